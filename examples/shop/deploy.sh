@@ -3,10 +3,13 @@
 set -eu
 
 job=migrate # It runs first, on every host. If it fails, no service is replaced.
+needed="db" # The services that the job uses. A new host starts those that it has first.
 kept=shop-migrate # The job's container, which stays after a failure.
 rolling="api" # These have a health check, the label plait.service or plait.http, and no published port.
 
 as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n -E "$@"; fi; } # -E keeps the variables of the files.
+
+is_here() { echo "$services" | grep -qxF "$1"; }
 
 health() { docker inspect -f '{{.State.Status}} {{.RestartCount}} {{.State.Health.Status}}' "$1"; }
 
@@ -28,11 +31,16 @@ as_root "$(command -v plait)" docker move --no-start
 services=$(docker compose config --services) # From here on, Compose knows only this host's.
 echo "$services" | xargs docker compose build "$job"
 
+for service in $needed; do
+    if is_here "$service" && [ -z "$(docker compose ps -q "$service")" ]; then
+        docker compose up -d --wait --no-recreate "$service"
+    fi
+done
 docker rm -f "$kept" 2>/dev/null
 docker compose run -T --no-deps --name "$kept" "$job" </dev/null
 docker rm "$kept"
 
 for service in $rolling; do
-    if echo "$services" | grep -qxF "$service"; then roll "$service"; fi
+    if is_here "$service"; then roll "$service"; fi
 done
 docker compose up -d --wait

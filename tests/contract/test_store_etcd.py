@@ -25,6 +25,7 @@ from plait.store.api import (
     StoreUnavailable,
 )
 from plait.store.etcd.driver import EtcdStore
+from plait.store.keys import SETTINGS
 from plait.store.open import open_store
 
 
@@ -479,3 +480,13 @@ async def committed_at_last(store: Store, key: str) -> None:
         except StoreUnavailable:
             continue
         return
+
+
+async def test_a_managers_dead_etcd_is_reported_although_the_url_lacks_it(members, opened):
+    store = opened(EtcdStore([members[0].endpoint], timeout_s=20))
+    await store.commit([], [Put(SETTINGS, b"{}")])
+    assert await store.problems() == ()
+    members[2].stop()
+    (problem,) = await store.problems()
+    assert f"({members[2].endpoint}, the manager " in problem
+    assert "'plait cluster demote' there, and then 'plait cluster promote TOKEN'" in problem.remedy

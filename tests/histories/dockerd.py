@@ -88,6 +88,7 @@ class Container:
     started_at: str = "0001-01-01T00:00:00Z"
     created: str = field(default_factory=lambda: datetime.now(UTC).isoformat())
     config: dict = field(default_factory=dict)
+    mounts: tuple = ()
 
     def fixed_address(self, network):
         return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
@@ -366,6 +367,7 @@ class Dockerd:
                     }
                     return self._shown(container) | {
                         "Name": f"/{container.name}",
+                        "Mounts": container.mounts,
                         "State": {"Running": container.state in ("running", "restarting"), **state},
                         "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}}
                         | container.config,

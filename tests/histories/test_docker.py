@@ -56,7 +56,7 @@ class Uplink:
 class Agent:
     """The real frontend. It is killed by taking its disk, links and store away, so it can't clean up."""
 
-    def __init__(self, host):
+    def __init__(self, host, make_reach=lambda engine: None):
         self.link, self.links, self.engine = Link(host.intent.store), Links(), Engine(host.name)
         self.links.devices = host.devices
         self.own = OwnPorts(self.link, host.name, self.engine.faults, host.disk, has_gossip=True)
@@ -67,6 +67,7 @@ class Agent:
             self.own,
             self.engine,
             host.switch,
+            others=make_reach(self.engine),
             links=self.links,
             ask_docker=host.docker.ask,
             host_uplink=Uplink(),

@@ -120,6 +120,7 @@ def machines() -> Iterator[Part]:
             "moved",
             "upgraded",
             "notified",
+            "replaced",
             "evpn",
             "swarm",
             "controllers",

@@ -11,7 +11,7 @@ from plait.model.service_data import ServiceData
 
 
 class PlacementRow(TypedDict):
-    """A service with the hosts that it belongs to, runs on and has data on, and its containers as NAME@HOST."""
+    """A service with the hosts that it belongs to, runs on and has data on. Containers are NAME@HOST."""
 
     service: str
     mode: str

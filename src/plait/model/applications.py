@@ -72,6 +72,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     """The data of a service on one machine, at these `paths` of its containers (`service_data.py`).
 
     `taken_at`: when it has replaced another copy, in seconds since 1970, and later than all earlier ones.
+    `term`: the number of the cluster's recoveries at that time.
     """
 
     service: str
@@ -79,6 +80,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     machine_id: str
     paths: tuple[str, ...] = ()
     taken_at: int = 0
+    term: int = 0
     is_outdated: bool = False
 
     def __post_init__(self) -> None:

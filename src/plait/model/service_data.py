@@ -4,7 +4,8 @@ Rule 1: the first machine that runs a service with data has that data. A new pla
 Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
 Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
 Rule 4: beside a placed host that has the data, each further host of the placement may begin its own copy.
-Rule 5: a machine remembers its handover, and writes it again into a store from an older backup.
+Rule 5: a machine remembers its handover, and writes it again into a store from an older backup. It
+forgets the handover if the operator gives up the recovery that came before it.
 
 `docs/design/applications.md` has the reasons.
 """
@@ -112,7 +113,7 @@ class ServiceData:
 
     # -- changes
 
-    def handed_to(self, machine: Machine, now: float) -> "ServiceData":
+    def handed_to(self, machine: Machine, *, now: float, term: int) -> "ServiceData":
         """Apply rule 2. The other hosts of the placement keep their copies."""
         own = DataCopy(
             service=self.name,
@@ -120,6 +121,7 @@ class ServiceData:
             machine_id=machine.id,
             paths=tuple(sorted({path for copy in self.current for path in copy.paths})),
             taken_at=max(int(now), self._last_taken_at + 1),
+            term=term,
         )
         return self._with_copy(own, staying=self.service.hosts)
 
@@ -135,10 +137,9 @@ class ServiceData:
         if self.is_superseded(machine) or not (runs or (is_placed and paths)):
             return self
         if not paths:  # A new version has no volume any more.
-            others = [copy for copy in self.copies if copy.machine != machine]
-            return self._with_copies(others if any(not copy.is_outdated for copy in others) else ())
+            return self._with_copies(copy for copy in self.copies if copy.machine != machine)
         own = self.copy_on(machine) or DataCopy(service=self.name, host=machine.host, machine_id=machine.id)
-        if own.is_outdated and not runs:
+        if own.is_outdated and not (runs and is_placed):
             return self
         is_alone = runs and self.service.hosts == (machine.host,)
         own = replace(own, paths=tuple(sorted(paths)), is_outdated=False)
@@ -152,8 +153,9 @@ class ServiceData:
         """Replace a host's copy. Those of all hosts that are not `staying` become outdated."""
         copies = [own]
         for copy in self.copies:
-            if copy.host != own.host:
-                copies.append(copy if copy.host in staying else replace(copy, is_outdated=True))
+            if copy.host == own.host:
+                continue
+            copies.append(copy if copy.host in staying else replace(copy, is_outdated=True))
         return self._with_copies(copies)
 
     def _with_copies(self, copies: Iterable[DataCopy]) -> "ServiceData":

@@ -6,5 +6,6 @@ roster          containers until they are removed: their groups, addresses and s
 leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own
 placement       the guard that refuses an application's services of other hosts
+data            the machines that have the data of those services
 refused         starts that have failed, and their repetition
 """

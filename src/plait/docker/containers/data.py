@@ -10,15 +10,18 @@ from functools import partial
 from plait.agent.frontend import Site
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
-from plait.intent.cluster.applications import running_hosts
+from plait.intent.cluster.applications import read_term, running_hosts
 from plait.model.applications import Application, DataCopy, Machine
-from plait.model.entities import Endpoint, Network
+from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.service_data import ServiceData
+from plait.model.view.screening import confined_hosts
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.store import keys
 
 MACHINE, HANDOVERS = "machine", "handover"
 """Topics of notes."""
+_WITHOUT_DATA = ("0.1.", "0.2.")
+"""The versions whose applications record no data."""
 
 
 class DataKeeper:
@@ -122,6 +125,8 @@ class DataKeeper:
         return data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
 
     async def _record(self, key: str) -> bool:
+        if self._awaits_upgrade():
+            return False
         try:
             await self._write(key)
         except IntentError as error:
@@ -132,24 +137,26 @@ class DataKeeper:
         return True
 
     async def _write(self, key: str) -> None:
+        store, handover = self._site.store, self._records.notes(HANDOVERS, DataCopy).get(key)
+        if handover is not None and await read_term(store) < handover.term:
+            self._records.note(HANDOVERS, key, None)
+            self.read_records()
         stored = self._stored.get(key)
         if stored is None or (updated := self._updated(key, stored)) == stored:
             return
-        is_new = stored.copy_on(self.machine) not in stored.current
-        if is_new and stored.service.is_refused_on(self.machine.host) and await self._runs_as_placed(stored):
-            if key in self._records.notes(HANDOVERS, DataCopy):
-                self._records.note(HANDOVERS, key, None)
-                self.read_records()
-            return
+        is_first_and_misplaced = key not in self._known and stored.service.is_refused_on(self.machine.host)
+        if is_first_and_misplaced and {*stored.service.hosts}.intersection(
+            await running_hosts(store, stored)
+        ):
+            return  # An earlier version has let two copies run. The placed one is to answer.
         if updated.copy_on(self.machine) is None:
             self._records.note(HANDOVERS, key, None)  # It would bring the record back.
-        applications = Intent(self._site.store, project=stored.application.project).applications
+        applications = Intent(store, project=stored.application.project).applications
         await applications.change_data(stored.application.id, stored.name, partial(self._updated, key))
 
-    async def _runs_as_placed(self, data: ServiceData) -> bool:
-        """Whether the service runs on one of its hosts. A misplaced copy yields to that."""
-        hosts = {*data.service.hosts}.intersection(await running_hosts(self._site.store, data))
-        if not (hosts and data.current):
-            return bool(hosts)
-        # A restored store still has the ports of a host that was retired since.
-        return bool((await self._site.store.get([keys.health(host) for host in hosts])).items)
+    def _awaits_upgrade(self) -> bool:
+        """Whether this host is confined, and an older manager may report its write as an intruder's."""
+        view = self._site.engine.view
+        if view.host not in confined_hosts(view):
+            return False
+        return any(host.version.startswith(_WITHOUT_DATA) for host in view.all(LiveHost))

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import host_states
@@ -25,6 +26,7 @@ from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
 from plait.model.applications import Application, ApplicationService, Machine, Mode, hosts_of, running_ports
 from plait.model.entities import Network, Port
+from plait.model.membership import Recovery
 from plait.model.service_data import GUIDE, ServiceData
 from plait.store import keys
 from plait.store.api import Reader
@@ -50,6 +52,12 @@ async def running_hosts(store: Reader, data: ServiceData) -> list[str]:
     """Return the hosts that have ports of a service, alive or not."""
     ports = await container_ports(store, data.application.project)
     return hosts_of(running_ports(data.application, ports).get(data.name, ()))
+
+
+async def read_term(store: Reader) -> int:
+    """Return the number of the cluster's recoveries."""
+    item = (await store.get([keys.RECOVERY])).items.get(keys.RECOVERY)
+    return 0 if item is None else msgspec.json.decode(item.value, type=Recovery).term
 
 
 def refuse_running(data: ServiceData, hosts: Iterable[str]) -> None:
@@ -160,12 +168,13 @@ class Applications(NamedObjects[Application]):
         """Record that a machine has a service's data from now on. Raises NotFound, InUse."""
         hosts = await running_hosts(self.store, ServiceData(await self.get(ref), service))
         alive = {*hosts} - await down_hosts(self.store)
+        term = await read_term(self.store)
 
         def edit(data: ServiceData) -> ServiceData:
             if machine.host not in data.service.hosts:
                 raise InUse(f"service {service!r} does not belong to {machine.host}", "place it there first")
             refuse_running(data, alive)
-            return data.handed_to(machine, time.time())
+            return data.handed_to(machine, now=time.time(), term=term)
 
         await self.change_data(ref, service, edit)
 

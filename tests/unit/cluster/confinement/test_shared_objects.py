@@ -25,6 +25,7 @@ from tests.unit.cluster.confinement.scene import (
 from plait.cluster.confinement import shared_objects
 from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent.services.declarations import publication_name
+from plait.model.applications import Application, ApplicationService, DataCopy
 from plait.model.policy import Protocol
 from plait.model.services import (
     Backend,
@@ -245,3 +246,26 @@ async def test_declarations_do_not_make_a_service_invalid():
 
 async def test_a_port_and_its_backend_are_created_in_one_commit():
     assert await verdict(NEW, replace(OWN_BACKEND, port=NEW.id, ips=NEW.ips), given=[API]) == ACCEPTED
+
+
+DATA_HERE, DATA_THERE = (DataCopy(service="db", host=host, machine_id=host) for host in ("h2", "m1"))
+OUTDATED = replace(DATA_THERE, is_outdated=True)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "change", "is_accepted"),
+    [
+        (("h2",), {"data_copies": (DATA_HERE, OUTDATED)}, True),
+        (("h2", "m1"), {"data_copies": (DATA_HERE, DATA_THERE)}, True),
+        (("h2", "m1"), {"data_copies": (DATA_HERE, OUTDATED)}, False),
+        (("m1",), {"data_copies": (DATA_HERE, DATA_THERE)}, False),
+        (("h2",), {"data_copies": (DATA_HERE,)}, False),
+        (("h2",), {"data_copies": (OUTDATED, DATA_THERE)}, False),
+        (("h2",), {"data_copies": (replace(DATA_THERE, host="h3"), DATA_THERE)}, False),
+        (("h2",), {"default_hosts": ("h2",)}, False),
+    ],
+)
+async def test_a_host_records_only_the_data_of_its_own_services(hosts, change, is_accepted):
+    services = (ApplicationService(name="db", hosts=hosts),)
+    shop = Application(id="abcdef01", name="shop", services=services, data_copies=(DATA_THERE,))
+    assert (await verdict(replace(shop, **change), given=[shop]) == ACCEPTED) == is_accepted

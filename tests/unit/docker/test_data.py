@@ -1,0 +1,128 @@
+"""Only the machine with a service's data starts it, and only one copy answers."""
+
+import pytest
+from tests.histories.servers import LABELS, VOLUME, on_servers, settle
+
+from plait.diagnose.status import overview
+from plait.intent import InUse
+from plait.store import keys
+from plait.store.api import Put
+
+pytestmark = pytest.mark.ci
+
+
+async def remedies(cluster) -> dict[str, str]:
+    return {problem.code: problem.remedy for problem in (await overview(cluster.intent.store)).verdict}
+
+
+async def replace_cut_off(cluster, h1, h2, **settings):
+    """Return the store as it was while h1 had the data."""
+    await cluster.place("h1")
+    await h1.deploy(**settings)
+    before = await cluster.snapshot()
+    await h1.set_store(False)
+    await cluster.place("h2")
+    await h2.take_data()
+    assert await h2.deploy() == ""
+    return before
+
+
+@on_servers
+async def test_a_new_placement_leaves_the_service_with_its_data_until_a_handover(cluster, h1, h2):
+    await h1.deploy()  # It runs before its record exists, as after an upgrade.
+    await cluster.place("h1")
+    await cluster.place("h2")
+    assert "the data of service shop/db is on h1" in await h2.deploy()
+    assert (h2.reaches(), h1.status()) == ({"h1"}, "ok")
+    assert "place shop db h1" in (await remedies(cluster))["application-data-left-behind"]
+    with pytest.raises(InUse, match="still runs on h1"):
+        await h2.take_data()
+    await h1.remove()
+    await h2.take_data()
+    assert (await h2.deploy(), h1.reaches()) == ("", {"h2"})
+    with pytest.raises(InUse, match="does not belong to h1"):
+        await h1.take_data()
+    await cluster.place("h1")
+    assert "is on h2" in await h1.deploy()
+
+
+@on_servers
+async def test_a_reinstalled_host_starts_no_empty_database(cluster, h1, h2):
+    await cluster.place("h1")
+    await h1.deploy()
+    h1 = await cluster.install("h1")
+    assert "the machine that was h1 before" in await h1.deploy()
+    assert "needs the data first" in (await remedies(cluster))["application-down"]
+    assert await h1.deploy(labels=LABELS | {"com.docker.compose.oneoff": "True"}) == ""
+    await cluster.intent.applications.forget("shop", "db")
+    assert await h1.deploy() == ""
+
+
+@on_servers
+async def test_a_host_that_returns_is_ignored_until_it_has_cut_off_its_copy(cluster, h1, h2):
+    await replace_cut_off(cluster, h1, h2, labels=LABELS | {"plait.service": "sql:80"}, published=5432)
+    assert await cluster.intent.published.list()
+    assert (h1.reaches(), h2.reaches()) == ({"h1"}, {"h2"})
+    await h1.set_store(True)
+    await settle()
+    assert (h1.reaches(), h1.runs, h1.devices) == ({"h2"}, True, {})
+    assert await cluster.intent.published.list() == []
+    assert not [key for key in (await cluster.snapshot()).items if "/backend/" in key]
+    assert "is cut off" in h1.status()
+    assert "restart" not in h1.status()
+    h1.docker.crash()
+    await settle()
+    assert "belongs to h2" in h1.db.error
+
+
+@on_servers
+async def test_a_superseded_container_on_a_bridge_is_stopped(cluster, h1, h2):
+    await h1.docker.add_network("plain", "172.20.0.0/27")
+    await replace_cut_off(cluster, h1, h2, networks=("back", "plain"))
+    await h1.set_store(True)
+    await settle()
+    assert not h1.runs
+
+
+@pytest.mark.parametrize(("term", "holder"), [(1, "h2"), (0, "h1")])
+@on_servers
+async def test_a_handover_outlasts_a_restore_but_not_its_recovery(cluster, h1, h2, term, holder):
+    await cluster.intent.store.commit([], [Put(keys.RECOVERY, b'{"term":1}')])
+    backup = await replace_cut_off(cluster, h1, h2)
+    if term == 0:
+        del backup.items[keys.RECOVERY]
+    h1.has_store = True
+    await cluster.restore(backup)
+    assert h1.reaches() == {holder}
+    assert ((await cluster.data()).hosts, h2.reaches()) == ([holder], {holder})
+
+
+@on_servers
+async def test_copies_on_several_hosts_stay_until_only_one_host_is_left(cluster, h1, h2):
+    await cluster.place("h1", "h2")
+    assert (await h1.deploy(), await h2.deploy(), h1.reaches()) == ("", "", {"h1", "h2"})
+    await cluster.place("h2")
+    assert (h1.reaches(), (await cluster.data()).hosts) == ({"h2"}, ["h2"])
+
+
+@on_servers
+async def test_of_two_unrecorded_copies_the_placed_one_answers(cluster, h1, h2):
+    await h1.deploy()
+    await h2.deploy()
+    await h2.set_store(False)
+    await cluster.place("h2")
+    await h2.set_store(True)
+    await settle()
+    assert h1.reaches() == {"h2"}
+
+
+@on_servers
+async def test_a_service_that_has_no_data_any_more_moves_freely(cluster, h1, h2):
+    await replace_cut_off(cluster, h1, h2)
+    await h1.set_store(True)
+    socket = VOLUME | {"Type": "bind", "Source": "/var/run/docker.sock"}
+    await h2.deploy(mounts=(VOLUME | {"RW": False}, VOLUME | {"Type": "tmpfs"}, socket))
+    assert (await cluster.data()).hosts == []
+    await h1.remove()
+    await cluster.place("h1")
+    assert (await h1.deploy(mounts=()), h1.reaches()) == ("", {"h1", "h2"})
