@@ -279,8 +279,10 @@ def test_two_hosts_deploy_a_new_project_at_once_and_add_and_move_a_service(serve
     assert "has the data of mailer, but not that of db" in h2.move("--undo", code=1)
     assert h2.running() == before
     servers.plait("application", "place", "notes", "mailer", "h1")
-    for folder in folders:
-        folder.move()
+    assert "still runs on h2" in folders[0].move(code=1)
+    h2.move()
+    assert "'/spool' is empty here" in folders[0].move(code=1)
+    folders[0].move("--accept-data", "mailer")
     assert [set(folder.running()) for folder in folders] == [{"db", "mailer"}, {"app", "sidecar"}]
     servers.wait_until_well()
 

@@ -96,6 +96,14 @@ def setup(session: Session, file: Path, undo: bool) -> None:
 @click.option("--all", "runs_all", is_flag=True, help="Run all services here, even if other hosts run them.")
 @click.option("--add", is_flag=True, help="Run SERVICES here, besides this host's others.")
 @click.option("--remove", is_flag=True, help="Take SERVICES from this host, and keep its others.")
+@click.option(
+    "--accept-data",
+    "accepted_data",
+    metavar="SERVICE",
+    multiple=True,
+    help="Use this host's volumes for a service whose data was on another machine, even if they are empty or "
+    "older (repeatable).",
+)
 @click.option("--no-start", is_flag=True, help="Start no container, because a script deploys them.")
 @click.option(
     "--renumber", is_flag=True, help="Give new subnets to this host's networks that overlap the project's."
@@ -111,6 +119,7 @@ def move(
     runs_all: bool,
     add: bool,
     remove: bool,
+    accepted_data: tuple[str, ...],
     no_start: bool,
     renumber: bool,
     undo: bool,
@@ -139,6 +148,8 @@ def move(
         )
     if undo and (no_start or renumber):
         raise click.UsageError("--undo takes neither --no-start nor --renumber: leave them out")
+    if undo and accepted_data:
+        raise click.UsageError("--undo takes over no data: leave out --accept-data")
     if session.project_option:
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
     given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
@@ -148,7 +159,10 @@ def move(
     if undo:
         outcome = mover.move_back()
     else:
-        outcome = mover.move(Request(choice, frozenset(services), starts=not no_start), renumber=renumber)
+        request = Request(
+            choice, frozenset(services), starts=not no_start, accepted_data=frozenset(accepted_data)
+        )
+        outcome = mover.move(request, renumber=renumber)
     rows = [service._asdict() for service in outcome.services]
     answer = {
         "name": outcome.project,

@@ -5,8 +5,9 @@
 moving     joins these three stages for `plait docker move`
 reading    asks Compose, Docker, the agent and the store
 facts      their answers
-decision   the services of this host, with all refusals and warnings; it uses the next three
+decision   the services of this host, with all refusals and warnings; it uses the next four
 placing    the application that a move stores
+handover   the data that it takes over from another machine
 obstacles  the checks of files, labels and containers
 grants     the needs of a service on a confined host
 planner    the steps of a move

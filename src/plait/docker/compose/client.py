@@ -12,6 +12,7 @@ import msgspec
 
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
+from plait.model.service_data import is_data
 from plait.net import programs
 
 OLDEST = (2, 24, 4)
@@ -26,7 +27,14 @@ _TIMEOUT_S = 24 * 3600
 class Mount(msgspec.Struct, frozen=True):
     type: str
     source: str = ""
+    target: str = ""
     read_only: bool = False
+
+
+class Volume(msgspec.Struct, frozen=True):
+    name: str
+    driver: str = ""
+    driver_opts: dict[str, Any] = {}
 
 
 class Service(msgspec.Struct, frozen=True):
@@ -61,9 +69,12 @@ class Service(msgspec.Struct, frozen=True):
         return int(self.deploy.get("replicas", 1)) if self.scale is None else self.scale
 
     @property
+    def data_mounts(self) -> list[Mount]:
+        return [mount for mount in self.volumes if not mount.read_only and is_data(mount.type, mount.source)]
+
+    @property
     def has_data(self) -> bool:
-        written = (each for each in self.volumes if not each.read_only and not each.source.endswith(".sock"))
-        return any(each.type in ("volume", "bind") for each in written)
+        return bool(self.data_mounts)
 
 
 class Ipam(msgspec.Struct, frozen=True):
@@ -122,6 +133,7 @@ class Config(msgspec.Struct, frozen=True):
     name: str
     services: dict[str, Service] = {}
     networks: dict[str, Network] = {}
+    volumes: dict[str, Volume] = {}
 
     @property
     def used_networks(self) -> dict[str, Network]:

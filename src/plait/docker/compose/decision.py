@@ -11,6 +11,7 @@ from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import grants, obstacles
 from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
 from plait.docker.compose.folder import FolderState, Texts
+from plait.docker.compose.handover import Handover, handovers
 from plait.docker.compose.placing import Choice, Placement
 from plait.frontends.engines import options
 from plait.model.applications import Application, Mode
@@ -30,6 +31,7 @@ class Request:
     choice: Choice = Choice.AS_BEFORE
     named: frozenset[str] = frozenset()
     starts: bool = True
+    accepted_data: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,6 +49,7 @@ class Decision:
     deploys: bool
     """Whether the `started` follow the files. A repeated first move deploys, or a failed start would last."""
     warnings: list[str]
+    handovers: list[Handover]
 
     @property
     def touched(self) -> set[str]:
@@ -64,7 +67,7 @@ class Decision:
 def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Decision:
     """Run the checks of every move. Raises Invalid."""
     config, host, stored, before = project.config, cluster.host, cluster.stored, project.files.before
-    obstacles.check_names(config, sorted(request.named))
+    obstacles.check_names(config, sorted(request.named | request.accepted_data))
     networks.check()
     _check_composes_networks(project, networks)
     has_bridge = BRIDGE in map(project.driver, networks.networks)
@@ -90,10 +93,16 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     if request.choice is Choice.AS_BEFORE and host not in stored.hosts:
         _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
     obstacles.check_split(config, here)
+    if strays := sorted(request.accepted_data - here):
+        raise Invalid(
+            f"--accept-data names {strays[0]!r}, which does not belong to {host}", "place it here first"
+        )
 
     unfinished = before.first_starts(host)
     is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
     wanted = here & (project.wanted | request.named)
+    accepted = request.accepted_data
+    taken = list(handovers(project, cluster, placed, wanted | accepted, accepted))
     started = set(wanted) if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
@@ -113,6 +122,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         is_first=is_first,
         deploys=not is_first or (unfinished is not None and not has_bridge),
         warnings=warnings,
+        handovers=taken,
     )
 
 

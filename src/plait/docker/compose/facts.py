@@ -2,17 +2,29 @@
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import cached_property
 
 from plait.docker.adoption.records import HostState
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.folder import FolderState
-from plait.model.applications import Application
+from plait.model.applications import Application, Machine
+from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.membership import Admission
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
+
+
+class Content(Enum):
+    """The content of a volume or a bind mount on this host."""
+
+    EMPTY = auto()
+    """It may also be missing or unreadable."""
+    FILES = auto()
+    PROVIDED = auto()
+    """A single file, which a deployment brings, or the storage of another machine."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,6 +43,8 @@ class Project:
     hashes: Mapping[str, str]
     """By service, Compose's digest of its settings under the present override file."""
     agent: HostState | None
+    contents: Mapping[tuple[str, str], Content] = field(default_factory=dict)
+    """By service and path, for the services that have run in the cluster."""
 
     @cached_property
     def own(self) -> list[Container]:
@@ -62,6 +76,10 @@ class Project:
             if named := self.options_of(network).get("plait.project"):
                 return named
         return DEFAULT_PROJECT
+
+    def machine(self, host: str) -> Machine:
+        network = self.networks.get(MACHINE_NETWORK)
+        return Machine(host, network.id if network else "")
 
     def containers_of(self, services: Collection[str]) -> list[Container]:
         of_project = (

@@ -54,11 +54,11 @@ class Mover:
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
             zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
             resolver = Resolver(zone, default_setting("search"), default_setting("options"))
-            plan = agentless.plan_move(project, cluster, resolver, request, read_kernel(()))
+            plan = agentless.plan_move(self._with_contents(cluster), cluster, resolver, request, read_kernel(()))
         else:
             networks = caller.run(partial(self._plan_networks, renumber=renumber))
             cluster = self._read_cluster(project.agent.host)
-            plan = planner.plan_move(project, cluster, networks, request)
+            plan = planner.plan_move(self._with_contents(cluster), cluster, networks, request)
         self._check_override(plan.override)
         self._carry_out(plan)
         if not self.is_dry:
@@ -81,6 +81,10 @@ class Mover:
         plan = undoing.plan_undo(project, host, stored, networks)
         self._carry_out(plan)
         return self._outcome(plan, host, {})
+
+    def _with_contents(self, cluster: ClusterFacts) -> Project:
+        contents = self.clients.docker(partial(reading.read_contents, self.project.config, cluster))
+        return replace(self.project, contents=contents)
 
     def _read_cluster(self, host: str) -> ClusterFacts:
         return self.clients.caller.run(partial(reading.read_cluster, self.project, host))

@@ -5,6 +5,7 @@ Rule 2: the steps follow from the present state, so a repeated command finishes 
 Rule 3: the containers that leave are gone before a network joins another host's. Otherwise a second database
 would answer to the name of the first.
 Rule 4: the override file notes a first move until its last step. Otherwise a deployment would finish it.
+Rule 5: a further copy that runs already is placed before its network joins, or it would be cut off.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,6 +25,7 @@ from plait.model.docker import (
     DRIVER,
     NetworkDefinition,
 )
+from plait.model.service_data import ServiceData
 
 _PULLS_ONCE = ("", "missing", "if_not_present", "never")
 
@@ -66,8 +68,11 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     planned = list(steps.fetch_images(project, decision.started))
     if joins:
         planned += steps.retire(leaving)
-    planned += map(steps.SwapNetwork, networks.steps)
-    planned += place(project, cluster, decision)
+    swaps, placing = map(steps.SwapNetwork, networks.steps), place(project, cluster, decision)
+    if _superseded(project, cluster, decision):
+        planned += (*placing, *swaps)
+    else:
+        planned += (*swaps, *placing)
     planned += steps.guard(project, placed_in=project.plait_project)
     planned += steps.write(project, steps.WriteFiles(texts))
     if not joins:
@@ -117,8 +122,18 @@ def as_plan(decision: Decision, planned: Sequence[Step], texts: Texts, warnings:
 def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterator[Step]:
     """A confined host writes no application, and a project whose name is too long has none."""
     may_store = decision.placed.name == project.config.name and not cluster.confined
+    if not decision.is_first:  # These have lost their ports, and get new ones by their next start.
+        yield from steps.stop(project.containers_of(_superseded(project, cluster, decision)))
     if may_store and decision.placed != cluster.stored:
         yield steps.Place(decision.placement, sorted(decision.here))
+    yield from map(steps.TakeData, decision.handovers)
+
+
+def _superseded(project: Project, cluster: ClusterFacts, decision: Decision) -> list[str]:
+    """Return the services that are to stay here, but that must not answer before this move."""
+    machine = project.machine(cluster.host)
+    staying = project.running & decision.here
+    return [name for name in staying if ServiceData(cluster.stored, name).is_superseded(machine)]
 
 
 def start(project: Project, decision: Decision, *, scales: Mapping[str, int]) -> Iterator[Step]:

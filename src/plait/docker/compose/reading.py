@@ -14,8 +14,8 @@ import msgspec
 from plait.docker.adoption.facts import host_state
 from plait.docker.adoption.records import HostState
 from plait.docker.compose import agentless, grants
-from plait.docker.compose.client import Compose, Config, Network, find_compose
-from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.client import Compose, Config, Mount, Network, find_compose
+from plait.docker.compose.facts import ClusterFacts, Content, Project
 from plait.docker.compose.folder import ProjectFolder, is_override
 from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
@@ -30,7 +30,7 @@ from plait.model.docker import (
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
-from plait.net.docker.objects import Image
+from plait.net.docker.objects import Image, Volume
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
 from plait.net.unix_http import HttpError
 from plait.store import keys
@@ -171,10 +171,44 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
         host=host,
         stored=stored,
         runs_on={name: hosts_of(own) for name, own in running_ports(stored, ports).items()},
-        down=await down_hosts(intent.store),
+        down=await down_hosts(intent.store, also=(copy.host for copy in stored.data_copies)),
         confined=await grants.confined_member(intent.store, host),
         missing_groups=await _missing_groups(project.config, intent.within(stored.project)),
     )
+
+
+async def read_contents(
+    config: Config, cluster: ClusterFacts, engine: DockerEngine
+) -> dict[tuple[str, str], Content]:
+    recorded = {copy.service for copy in cluster.stored.data_copies}
+    contents = {}
+    for name, service in config.services.items():
+        if name in recorded or cluster.runs_on.get(name):
+            for mount in service.data_mounts:
+                contents[name, os.path.normpath(mount.target)] = await _content(config, mount, engine)
+    return contents
+
+
+async def _content(config: Config, mount: Mount, engine: DockerEngine) -> Content:
+    if mount.type == "bind":
+        return _content_at(mount.source)
+    if (defined := config.volumes.get(mount.source)) is None:
+        return Content.EMPTY  # It is anonymous.
+    volume = await engine.volume(defined.name) or Volume(driver=defined.driver, options=defined.driver_opts)
+    given = volume.options or {}
+    if volume.driver not in ("", "local") or given.get("type") in ("nfs", "nfs4", "cifs"):
+        return Content.PROVIDED
+    return _content_at(given.get("device") or volume.mountpoint)
+
+
+def _content_at(path: str) -> Content:
+    """Folders alone are no data: images, checkouts and new file systems have some."""
+    if os.path.isfile(path):
+        return Content.PROVIDED if os.path.getsize(path) else Content.EMPTY
+    for _, _, files in os.walk(path):
+        if set(files) - {".gitkeep", ".gitignore", ".keep"}:
+            return Content.FILES
+    return Content.EMPTY
 
 
 async def _missing_groups(config: Config, intent: Intent) -> dict[str, str]:

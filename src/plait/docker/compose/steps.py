@@ -11,6 +11,7 @@ from typing import Literal
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.compose.facts import Project, is_retired, running, services_of
 from plait.docker.compose.folder import LINK, Texts
+from plait.docker.compose.handover import Handover
 from plait.docker.compose.placing import Placement
 from plait.model.applications import Application
 from plait.model.checks import Invalid
@@ -59,6 +60,14 @@ class Place:
 
     def __str__(self) -> str:
         return f"place {', '.join(self.services) or 'no service'} on {self.placement.host}"
+
+
+@dataclass(frozen=True, slots=True)
+class TakeData:
+    handover: Handover
+
+    def __str__(self) -> str:
+        return f"take over the data of {self.handover.service} from {self.handover.former}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +172,7 @@ Step = (
     | SwapNetwork
     | RemoveNetworks
     | Place
+    | TakeData
     | Leave
     | Guard
     | KeepUsersText

@@ -20,6 +20,7 @@ from plait.model.docker import (
     DRIVER,
     plait_name,
 )
+from plait.model.service_data import ServiceData
 from plait.net.docker.containers import Container
 
 
@@ -75,7 +76,8 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
 
 def _placed_here(project: Project, host: str, stored: Application | None) -> set[str]:
     if stored is not None and host in stored.hosts:
-        return stored.services_of(host)
+        placed, machine = stored.services_of(host), project.machine(host)
+        return {name for name in placed if not ServiceData(stored, name).needs_handover(machine)}
     if project.files.before.project:
         return set(project.files.before.services or project.config.services)
     return set(services_of(container for container in project.own if container.has_run))

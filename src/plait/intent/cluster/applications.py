@@ -42,9 +42,14 @@ async def container_ports(store: Reader, project: str) -> list[Port]:
     return [port for snapshot in snapshots for port in readable(Port, snapshot.items)]
 
 
-async def down_hosts(store: Reader) -> set[str]:
-    """Return the hosts whose containers don't run, though the store still has their ports."""
-    down = {state.host.name for state in await host_states(store) if state.is_down}
+async def down_hosts(store: Reader, *, also: Iterable[str] = ()) -> set[str]:
+    """Return the hosts whose containers don't run, though the store still has their ports.
+
+    `also`: hosts that count as down if they were deleted.
+    """
+    states = await host_states(store)
+    down = {*also} - {state.host.name for state in states}
+    down.update(state.host.name for state in states if state.is_down)
     return down - {key.removeprefix(keys.HELD) for key in (await store.snapshot(keys.HELD)).items}
 
 

@@ -13,7 +13,7 @@ from plait.model.docker import DRIVER, NetworkDefinition
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
-from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation
+from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, Volume
 from plait.net.docker.swarm import ListedNode, ListedPlugin, ListedService, ListedTask, SwarmObject
 from plait.net.unix_http import HttpError, whole
 
@@ -63,6 +63,11 @@ class DockerEngine:
 
     async def info(self) -> Installation:
         return await self._get("/info", Installation)
+
+    async def volume(self, name: str) -> Volume | None:
+        with _ignoring(_NOT_FOUND):
+            return await self._get(f"/volumes/{quote(name, safe='')}", Volume)
+        return None
 
     async def root(self) -> str:
         """The folder of Docker's data; "" if it is on another machine."""

@@ -52,6 +52,12 @@ class Image(EngineObject, frozen=True, kw_only=True):
         return list(self.config.exposed_ports or ()) if self.config else []
 
 
+class Volume(EngineObject, frozen=True, kw_only=True):
+    driver: str = ""
+    mountpoint: str = ""
+    options: dict[str, str] | None = None
+
+
 class EventActor(msgspec.Struct, frozen=True, kw_only=True):
     id: str = msgspec.field(name="ID", default="")
     attributes: dict[str, str] = msgspec.field(name="Attributes", default_factory=dict)

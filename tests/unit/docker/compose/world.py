@@ -131,9 +131,14 @@ class Host:
         return ClusterFacts(host=self.name, stored=self.world.stored, runs_on=runs_on)
 
     def plan(
-        self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=(), kernel=None
+        self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=(), kernel=None, accepted=()
     ) -> steps.Plan:
-        request = Request(choice or (Choice.EXACTLY if named else Choice.AS_BEFORE), frozenset(named), starts)
+        request = Request(
+            choice or (Choice.EXACTLY if named else Choice.AS_BEFORE),
+            frozenset(named),
+            starts,
+            frozenset(accepted),
+        )
         project, cluster = project or self.project(), cluster or self.cluster()
         if not self.has_agent:
             return agentless.plan_move(

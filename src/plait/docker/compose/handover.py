@@ -1,0 +1,99 @@
+"""The data that a move takes over from another machine (`model/service_data.py`). Pure.
+
+Rule 1: a service does not start while a live former host runs it.
+Rule 2: this host's files count as a copy of the data only if the service has never been here, and no path is
+empty. Anything else needs the user's `--accept-data`.
+Rule 3: a dead host's service gets no further copy unasked, because that host may return.
+"""
+
+from collections.abc import Collection, Iterator
+from os.path import normpath
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from plait.docker.compose.facts import ClusterFacts, Content, Project
+from plait.intent.cluster.applications import refuse_running
+from plait.model.applications import Application, DataCopy, Machine
+from plait.model.checks import Invalid
+from plait.model.service_data import GUIDE, ServiceData
+
+
+class Handover(NamedTuple):
+    """`former`: where the data has been, in words."""
+
+    service: str
+    machine: Machine
+    former: str
+
+
+def handovers(
+    project: Project,
+    cluster: ClusterFacts,
+    placed: Application,
+    wanted: Collection[str],
+    accepted: Collection[str],
+) -> Iterator[Handover]:
+    """Yield those that the `wanted` services need before they start. Raises Invalid, InUse."""
+    machine = project.machine(cluster.host)
+    for name in sorted(wanted):
+        data = _data_of(project, cluster, placed, name)
+        if data.needs_handover(machine):
+            refuse_running(data, set(cluster.runs_on.get(name, ())).difference(cluster.down))
+            if name not in accepted:
+                _refuse_empty(project, data, data.whereabouts(machine))
+                _refuse_own_files(project, data, machine)
+            yield Handover(name, machine, data.whereabouts(machine))
+        elif not data.current or name in accepted:
+            continue
+        elif machine.host not in data.hosts:
+            _refuse_beside_dead(data, cluster)
+        elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
+            # A disk image may have given a reinstalled machine the former one's id.
+            _refuse_empty(project, data, f"the machine that was {machine.host} before")
+
+
+def _data_of(project: Project, cluster: ClusterFacts, placed: Application, name: str) -> ServiceData:
+    """Without a record, the data is where the service has ports. An older or a dead agent writes none."""
+    data = ServiceData(placed, name)
+    paths = tuple(normpath(mount.target) for mount in project.config.services[name].data_mounts)
+    if data.current or not paths or any(container.has_run for container in project.containers_of([name])):
+        return data
+    hosts = cluster.runs_on.get(name, ())
+    copies = tuple(DataCopy(service=name, host=host, machine_id="", paths=paths) for host in hosts)
+    return ServiceData(replace(placed, data_copies=copies), name)
+
+
+def _contents(project: Project, data: ServiceData) -> dict[str, Content]:
+    paths = sorted({path for copy in data.current for path in copy.paths})
+    return {path: project.contents.get((data.name, path), Content.EMPTY) for path in paths}
+
+
+def _refuse_empty(project: Project, data: ServiceData, former: str) -> None:
+    for path, content in _contents(project, data).items():
+        if content is Content.EMPTY:
+            raise Invalid(
+                f"the data of service {data.name!r} is on {former}, and {path!r} is empty here",
+                f"copy it first ({GUIDE}), or add '--accept-data {data.name}' to the move to do without",
+            )
+
+
+def _refuse_own_files(project: Project, data: ServiceData, machine: Machine) -> None:
+    has_been_here = data.copy_on(machine) is not None or project.containers_of([data.name])
+    if has_been_here and Content.FILES in _contents(project, data).values():
+        raise Invalid(
+            f"the data of service {data.name!r} is on {data.whereabouts(machine)}, and this host may have an "
+            "older or separate copy",
+            f"replace that ({GUIDE}), and add '--accept-data {data.name}' to the move",
+        )
+
+
+def _refuse_beside_dead(data: ServiceData, cluster: ClusterFacts) -> None:
+    if {*data.hosts} <= {*cluster.down}:
+        application = data.application
+        raise Invalid(
+            f"service {data.name!r} also belongs to {', '.join(data.hosts)}, which is down and has its data",
+            f"to replace that host, run 'plait application place {application.name} {data.name} "
+            f"{cluster.host}{application.project_option}' ({GUIDE}); for a second copy, add "
+            f"'--accept-data {data.name}'",
+        )

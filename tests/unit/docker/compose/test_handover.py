@@ -1,0 +1,128 @@
+"""A move starts a service on a new machine only with its data, or with the user's word."""
+
+import dataclasses
+import json
+
+import pytest
+from msgspec.structs import replace
+from tests.unit.docker.compose.world import World, config_of
+
+from plait.docker.compose import reading
+from plait.docker.compose.client import Volume
+from plait.docker.compose.facts import Content
+from plait.intent import InUse
+from plait.model.applications import DataCopy
+from plait.model.checks import Invalid
+from plait.net.docker.engine import DockerEngine
+from plait.net.unix_http import HttpError
+
+ON_H1 = DataCopy(service="db", host="h1", machine_id="", paths=("/data",))
+MOUNT = {"type": "volume", "source": "data", "target": "/data/"}
+TAKEN = "take over the data of db from h1"
+
+
+@pytest.fixture
+def world() -> World:
+    """h1 runs db, and has its data."""
+    world = World(config_of(app={}, db={"volumes": [MOUNT]}))
+    world.hosts["h1"].move("app", "db")
+    world.stored = replace(world.stored, data_copies=(ON_H1,))
+    return world
+
+
+def place_on_h2(world: World) -> None:
+    world.stored = world.stored.with_host("h1", ["app"]).with_host("h2", ["db"])
+
+
+def plan(world: World, content=Content.EMPTY, *, on="h2", down=(), **more) -> list[str]:
+    host = world.hosts[on]
+    project = dataclasses.replace(host.project(), contents={("db", "/data"): content})
+    cluster = dataclasses.replace(host.cluster(), down=down)
+    return list(map(str, host.plan("db", project=project, cluster=cluster, **more).steps))
+
+
+@pytest.mark.parametrize("copies", [(ON_H1,), ()])
+def test_no_word_starts_a_service_that_runs_on_a_live_former_host(world, copies):
+    place_on_h2(world)
+    world.stored = replace(world.stored, data_copies=copies)
+    with pytest.raises(InUse, match="still runs on h1"):
+        plan(world, Content.FILES, accepted=["db"])
+    assert TAKEN in plan(world, Content.FILES, down=["h1"])
+
+
+@pytest.mark.parametrize("starts", [True, False])
+def test_empty_volumes_need_the_word(world, starts):
+    world.hosts["h1"].move("app")
+    with pytest.raises(Invalid, match="is on h1, and '/data' is empty here"):
+        plan(world, starts=starts)
+    assert TAKEN in plan(world, starts=starts, accepted=["db"])
+    with pytest.raises(Invalid, match="'app', which does not belong to h2"):
+        plan(world, accepted=["app"])
+
+
+@pytest.mark.parametrize("has_container", [True, False])
+def test_files_that_may_be_the_hosts_own_need_the_word(world, has_container):
+    world.hosts["h1"].move("app")
+    if has_container:
+        world.hosts["h2"].up("db")
+    else:
+        world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
+    with pytest.raises(Invalid, match="older or separate copy"):
+        plan(world, Content.FILES)
+    assert TAKEN in plan(world, Content.PROVIDED)
+
+
+@pytest.mark.parametrize("former_id", ["other", ""])
+def test_a_reinstalled_host_needs_its_data_also_with_the_id_of_a_disk_image(world, former_id):
+    assert TAKEN not in plan(world, on="h1")
+    world.stored = replace(world.stored, data_copies=(replace(ON_H1, machine_id=former_id),))
+    world.hosts["h1"].instances, world.hosts["h1"].moved = [], {}
+    with pytest.raises(Invalid, match="the machine that was h1 before"):
+        plan(world, on="h1")
+    assert "start db" in plan(world, Content.FILES, on="h1")
+
+
+def test_a_further_copy_is_placed_before_it_joins_and_needs_the_word_beside_a_dead_host(world):
+    world.hosts["h2"].up("db")
+    steps = plan(world)
+    assert steps.index("place db on h2") < steps.index("join network shop_default")
+    with pytest.raises(Invalid, match="plait application place shop db h2"):
+        plan(world, down=["h1"])
+    assert TAKEN not in plan(world, down=["h1"], accepted=["db"])
+
+
+def test_a_container_that_was_cut_off_restarts_when_it_gets_the_data_back(world):
+    world.stored = replace(world.stored, data_copies=(replace(ON_H1, host="h2"),))
+    steps = plan(world, on="h1", accepted=["db"])
+    assert (steps[0], steps[-1]) == ("stop db", "start db")
+
+
+def test_a_move_back_starts_no_service_whose_data_has_not_followed_it(world):
+    world.hosts["h2"].move("app")
+    place_on_h2(world)
+    assert world.hosts["h2"].plan_undo().here == []
+
+
+async def test_only_files_are_content(world, tmp_path, monkeypatch):
+    monkeypatch.setattr("plait.model.service_data._OF_THE_SYSTEM", ())  # The folder may be in /dev/shm.
+    for file in ("copied/base/1", "checkout/logs/.gitkeep", "nginx.conf"):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).write_text("text")
+
+    async def docker(method, target):
+        if target != "/volumes/shop_data":
+            raise HttpError(404, "no such volume")
+        yield json.dumps({"Driver": "local", "Mountpoint": f"{tmp_path}/copied", "Options": None}).encode()
+
+    volumes = {"data": Volume("shop_data"), "new": Volume("new"), "nfs": Volume("nfs", "", {"type": "nfs"})}
+    mounts = [{"type": "volume", "source": key, "target": f"/{key}"} for key in (*volumes, "")]
+    bound = ("copied", "checkout", "nginx.conf", "absent")
+    mounts += ({"type": "bind", "source": f"{tmp_path}/{name}", "target": f"/{name}/"} for name in bound)
+    config = replace(config_of(db={"volumes": mounts}), volumes=volumes)
+    contents = await reading.read_contents(config, world.hosts["h2"].cluster(), DockerEngine(docker))
+    assert {path: content for (_, path), content in contents.items() if content is not Content.EMPTY} == {
+        "/data": Content.FILES,
+        "/copied": Content.FILES,
+        "/nfs": Content.PROVIDED,
+        "/nginx.conf": Content.PROVIDED,
+    }
