@@ -10,6 +10,7 @@ from plait.diagnose.status import overview
 from plait.lab.errors import CommandError
 from plait.lab.waiting import wait_until
 from plait.model.accepted_problems import identity_of
+from plait.model.applications import Machine
 
 SERVER = "image: lab, command: [httpd, -f], stop_signal: SIGKILL, restart: always"
 
@@ -84,3 +85,34 @@ def test_a_start_without_the_driver_is_stopped_on_a_host_of_the_application(lab,
     compose("up", "--detach", "outside")
     wait_until(lambda: "'pad-outside-1' was stopped" in problems(lab, "h2"), "the host stops the container")
     assert not state(engines, "outside")["Running"]
+
+
+@needs_store("the record of data")
+def test_a_superseded_copy_loses_its_name_and_its_open_connections(lab, engines, compose, place, tmp_path):
+    def in_app(script):
+        return engines["h2"].docker("exec", "pad-app-1", "sh", "-c", script)
+
+    def recorded():
+        return lab.frontend.run(lambda to: to.applications.get("pad")).data_copies
+
+    place("db", "h2")
+    (with_data := tmp_path / "data.yaml").write_text("services: {db: {volumes: [/data]}}")
+    compose(f"--file={with_data}", "up", "--detach")
+    wait_until(recorded, "the host records the data")
+    assert [(copy.service, copy.paths) for copy in recorded()] == [("db", ("/data",))]
+    request = r"printf 'GET / HTTP/1.0\r\n\r\n'"
+    in_app(f"busybox mkfifo /go; (cat /go; {request}) 2>&- | busybox nc db 80 >/answer 2>&1 &")
+    wait_until(lambda: ":0050 01 " in in_app("cat /proc/net/tcp*"), "the client is connected")
+
+    def hand_over(data):
+        return data.handed_to(Machine("h1", "other"), now=1, term=0)
+
+    place("db", "h1")
+    lab.frontend.run(lambda to: to.applications.change_data("pad", "db", hand_over))
+    wait_until(lambda: "'pad-db-1' is cut off" in problems(lab, "h2"), "the host cuts the copy off")
+    devices = partial(engines["h2"].docker, "exec", "pad-db-1", "cat", "/proc/net/dev")
+    wait_until(lambda: "eth0" not in devices(), "the container runs without its interface")
+    assert in_app(": >/go; busybox timeout 2 wget -qO- http://db/ 2>&-; cat /answer") == ""
+    place("db", "h2")
+    with pytest.raises(CommandError, match="the data of service pad/db is on h1"):
+        compose("restart", "db")
