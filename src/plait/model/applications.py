@@ -71,6 +71,7 @@ class Machine(NamedTuple):
 class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The data of a service on one machine, at these `paths` of its containers (`service_data.py`).
 
+    `machine_id` "": another host has recorded it, and any machine of that name counts.
     `taken_at`: when it has replaced another copy, in seconds since 1970, and later than all earlier ones.
     `term`: the number of the cluster's recoveries at that time.
     """

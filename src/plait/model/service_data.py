@@ -4,6 +4,7 @@ Rule 1: the first machine that runs a service with data has that data. A new pla
 Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
 Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
 Rule 4: beside a placed host that has the data, each further host of the placement may begin its own copy.
+An outdated copy returns only by a handover.
 Rule 5: a machine remembers its handover, and writes it again into a store from an older backup. It
 forgets the handover if the operator gives up the recovery that came before it.
 
@@ -68,7 +69,8 @@ class ServiceData:
         return bool(self.current) and set(self.hosts).isdisjoint(self.service.hosts)
 
     def copy_on(self, machine: Machine) -> DataCopy | None:
-        return next((copy for copy in self.copies if copy.machine == machine), None)
+        of_host = (copy for copy in self.copies if copy.host == machine.host)
+        return next((copy for copy in of_host if copy.machine_id in (machine.id, "")), None)
 
     def whereabouts(self, machine: Machine) -> str:
         """Return where the data is, for a message on a machine that lacks it."""
@@ -83,12 +85,12 @@ class ServiceData:
         if not self.current or self.copy_on(machine) in self.current:
             return False
         is_further_host = machine.host in self.service.hosts and machine.host not in self.hosts
-        return self.is_left_behind or not is_further_host
+        return self.is_left_behind or not is_further_host or self.copy_on(machine) is not None
 
     def is_superseded(self, machine: Machine) -> bool:
         """Whether a container that runs on a machine must not answer."""
         if self.holder is not None:
-            return self.holder.machine != machine
+            return self.holder != self.copy_on(machine)
         if not self.service.hosts and self.copy_on(machine) is None:
             return False  # It ran on several hosts before the first of them recorded its data.
         return self.needs_handover(machine)
@@ -137,13 +139,23 @@ class ServiceData:
         if self.is_superseded(machine) or not (runs or (is_placed and paths)):
             return self
         if not paths:  # A new version has no volume any more.
-            return self._with_copies(copy for copy in self.copies if copy.machine != machine)
+            return self._with_copies(copy for copy in self.copies if copy != self.copy_on(machine))
         own = self.copy_on(machine) or DataCopy(service=self.name, host=machine.host, machine_id=machine.id)
         if own.is_outdated and not (runs and is_placed):
             return self
         is_alone = runs and self.service.hosts == (machine.host,)
-        own = replace(own, paths=tuple(sorted(paths)), is_outdated=False)
-        return self._with_copy(own, staying=() if is_alone else self.hosts)
+        own = replace(own, machine_id=machine.id, paths=tuple(sorted(paths)), is_outdated=False)
+        if is_alone and {*self.hosts} - {machine.host}:
+            return self._with_copy(replace(own, taken_at=self._last_taken_at + 1), staying=())
+        return self._with_copy(own, staying=self.hosts)
+
+    def also_on(self, hosts: Collection[str]) -> "ServiceData":
+        """Add the placed hosts that run the service, and whose agents may be too old to record that."""
+        unrecorded = {*hosts}.intersection(self.service.hosts) - {copy.host for copy in self.copies}
+        further = (
+            replace(copy, host=host, machine_id="") for copy in self.current[:1] for host in unrecorded
+        )
+        return self._with_copies((*self.copies, *further))
 
     @property
     def _last_taken_at(self) -> int:

@@ -67,7 +67,7 @@ _RECIPES = {
         ),
         (
             *(f"{_POSTGRES}/bin/{name}" for name in ("postgres", "initdb", "pg_isready", "psql")),
-            *(f"{_POSTGRES}/bin/pg_basebackup", "/bin/tar"),
+            *(f"{_POSTGRES}/bin/pg_basebackup", "/bin/tar", "/bin/chmod"),
             *(f"{_POSTGRES}/lib/{name}.so" for name in ("plpgsql", "dict_snowball")),
             *(_POSTGRES.replace("/lib/", "/share/"), "/usr/share/zoneinfo/UTC", "/usr/bin/locale"),
         ),

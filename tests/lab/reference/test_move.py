@@ -281,7 +281,7 @@ def test_two_hosts_deploy_a_new_project_at_once_and_add_and_move_a_service(serve
     servers.plait("application", "place", "notes", "mailer", "h1")
     assert "still runs on h2" in folders[0].move(code=1)
     h2.move()
-    assert "'/spool' is empty here" in folders[0].move(code=1)
+    assert "no volume for '/spool'" in folders[0].move(code=1)
     folders[0].move("--accept-data", "mailer")
     assert [set(folder.running()) for folder in folders] == [{"db", "mailer"}, {"app", "sidecar"}]
     servers.wait_until_well()

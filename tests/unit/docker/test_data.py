@@ -126,3 +126,30 @@ async def test_a_service_that_has_no_data_any_more_moves_freely(cluster, h1, h2)
     await h1.remove()
     await cluster.place("h1")
     assert (await h1.deploy(mounts=()), h1.reaches()) == ("", {"h1", "h2"})
+
+
+@on_servers
+async def test_a_stopped_copy_does_not_supersede_the_only_one_that_runs(cluster, h1, h2):
+    await h1.deploy()
+    await h2.deploy()
+    await h2.docker.stop(h2.db)
+    await h2.agent.plugin.handlers()["moved"](
+        {"project": "shop", "folder": "/", "services": [], "placed_in": "default"}
+    )
+    await h1.set_store(False)
+    await cluster.place("h2")
+    await h1.set_store(True)
+    await settle()
+    assert (await cluster.data()).hosts == ["h1"]
+
+
+@on_servers
+async def test_a_copy_that_its_host_records_late_stays_when_the_other_host_is_drained(cluster, h1, h2):
+    await h1.deploy()
+    await h2.deploy()
+    await h2.set_store(False)
+    await cluster.place("h1", "h2")
+    await cluster.place("h2")
+    await h2.set_store(True)
+    await settle()
+    assert (h1.reaches(), (await cluster.data()).holder.machine) == ({"h2"}, h2.machine)

@@ -58,3 +58,9 @@ def test_only_the_services_containers_on_other_hosts_are_hidden(host, network, n
 def test_sockets_and_the_systems_files_are_no_data():
     sources = ("/srv/db", "/runner", "/run/udev", "/srv/php.sock", "/etc/localtime", "/dev/dri")
     assert [source for source in sources if is_data("bind", source)] == ["/srv/db", "/runner"]
+
+
+def test_the_last_of_several_copies_counts_as_a_handover():
+    shrunk = data_on_h1("h2").also_on(["h2"]).observed(H2, ["/data"], runs=True)
+    assert data_on_h1("h1").remembering(shrunk.holder).hosts == ["h2"]
+    assert shrunk.observed(H2, ["/data"], runs=True) == shrunk

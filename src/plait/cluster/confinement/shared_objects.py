@@ -181,8 +181,10 @@ async def check_application(commit: Commit, before: Application | None, after: A
     places = [(copy.service, copy.host) for copy in after.data_copies]
     commit.require(places == sorted(set(places)), action)
     for copy in set(before.data_copies) ^ set(after.data_copies):
-        hosts = ServiceData(before, copy.service).service.hosts
-        commit.require(commit.host in hosts, action)
+        data = ServiceData(before, copy.service)
+        hosts = data.service.hosts
+        # A first record would bind the other hosts of a service that may have no data at all.
+        commit.require(hosts == (commit.host,) or (commit.host in hosts and data.current), action)
         if copy.host != commit.host and copy in after.data_copies:
             commit.require(replace(copy, is_outdated=False) in before.data_copies, action)
         elif copy.host != commit.host and not copy.is_outdated:

@@ -153,7 +153,10 @@ async def decide(
         heard = await _refuse_heard(dead, ask_gossip, etcd_port=etcd.port(files))
         if is_own_copy:
             ignored = {host, *(member.host for member in admitted if member.is_confined)}
-            ages = {name: at for name, at in (heard.ages | stored.ages).items() if name not in ignored}
+            # A host that has not met a restored store has a copy of the history that this store has lost.
+            unmet = heard.ages.keys() - stored.running
+            ages = {name: replace(heard.ages[name], is_ahead=age.is_ahead) for name in unmet} | stored.ages
+            ages = {name: theirs for name, theirs in ages.items() if name not in ignored}
             _refuse_older(age, ages, must_run_here=signer is not None and not is_outdated)
     before = settings_of(copy).authorities
     trusted = certificates.split_bundle(files.authorities.read_text()) if signer else []

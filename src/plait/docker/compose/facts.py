@@ -23,8 +23,10 @@ class Content(Enum):
     EMPTY = auto()
     """It may also be missing or unreadable."""
     FILES = auto()
+    IN_PROJECT = auto()
+    """Files in the project's folder, which may have come with a checkout or an early copy of it."""
     PROVIDED = auto()
-    """A single file, which a deployment brings, or the storage of another machine."""
+    """A single text file, which a deployment brings, or the storage of another machine."""
 
 
 @dataclass(frozen=True, kw_only=True)

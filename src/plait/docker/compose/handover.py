@@ -2,8 +2,9 @@
 
 Rule 1: a service does not start while a live former host runs it.
 Rule 2: this host's files count as a copy of the data only if the service has never been here, and no path is
-empty. Anything else needs the user's `--accept-data`.
+empty or in the project's folder. Anything else needs the user's `--accept-data`.
 Rule 3: a dead host's service gets no further copy unasked, because that host may return.
+Rule 4: naming another host's service begins no empty second copy. A placement on both hosts or `--all` does.
 """
 
 from collections.abc import Collection, Iterator
@@ -32,6 +33,8 @@ def handovers(
     cluster: ClusterFacts,
     placed: Application,
     wanted: Collection[str],
+    *,
+    named: Collection[str],
     accepted: Collection[str],
 ) -> Iterator[Handover]:
     """Yield those that the `wanted` services need before they start. Raises Invalid, InUse."""
@@ -48,6 +51,8 @@ def handovers(
             continue
         elif machine.host not in data.hosts:
             _refuse_beside_dead(data, cluster)
+            if name in named and name not in cluster.stored.services_of(machine.host) | project.running:
+                _refuse_empty_second(project, data)
         elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
             # A disk image may have given a reinstalled machine the former one's id.
             _refuse_empty(project, data, f"the machine that was {machine.host} before")
@@ -70,22 +75,44 @@ def _contents(project: Project, data: ServiceData) -> dict[str, Content]:
 
 
 def _refuse_empty(project: Project, data: ServiceData, former: str) -> None:
-    for path, content in _contents(project, data).items():
-        if content is Content.EMPTY:
-            raise Invalid(
-                f"the data of service {data.name!r} is on {former}, and {path!r} is empty here",
-                f"copy it first ({GUIDE}), or add '--accept-data {data.name}' to the move to do without",
-            )
+    empty = [path for path, content in _contents(project, data).items() if content is Content.EMPTY]
+    mounts = project.config.services[data.name].data_mounts
+    problem, word = f"the data of service {data.name!r} is on {former}", _word(data)
+    # These come first, because the word for an anonymous volume also accepts them.
+    if named := [
+        normpath(mount.target) for mount in mounts if mount.source and normpath(mount.target) in empty
+    ]:
+        raise Invalid(
+            f"{problem}, and {named[0]!r} is empty here", f"copy it first ({GUIDE}), or {word} to do without"
+        )
+    if empty:
+        raise Invalid(
+            f"{problem}, and the files name no volume for {empty[0]!r}",
+            f"name one and fill it ({GUIDE}), or {word} if that path needs no copy",
+        )
 
 
 def _refuse_own_files(project: Project, data: ServiceData, machine: Machine) -> None:
+    contents = _contents(project, data).values()
     has_been_here = data.copy_on(machine) is not None or project.containers_of([data.name])
-    if has_been_here and Content.FILES in _contents(project, data).values():
+    if Content.IN_PROJECT in contents or (has_been_here and Content.FILES in contents):
         raise Invalid(
             f"the data of service {data.name!r} is on {data.whereabouts(machine)}, and this host may have an "
             "older or separate copy",
-            f"replace that ({GUIDE}), and add '--accept-data {data.name}' to the move",
+            f"if this host's files are the current ones, {_word(data)}; otherwise see {GUIDE}",
         )
+
+
+def _refuse_empty_second(project: Project, data: ServiceData) -> None:
+    if Content.EMPTY in _contents(project, data).values():
+        raise Invalid(
+            f"service {data.name!r} stays on {', '.join(data.hosts)}, and would get an empty copy here",
+            f"to move it, see {GUIDE}; for separate copies under one name, {_word(data)}",
+        )
+
+
+def _word(data: ServiceData) -> str:
+    return f"give the move '--accept-data {data.name}'"
 
 
 def _refuse_beside_dead(data: ServiceData, cluster: ClusterFacts) -> None:
@@ -94,6 +121,5 @@ def _refuse_beside_dead(data: ServiceData, cluster: ClusterFacts) -> None:
         raise Invalid(
             f"service {data.name!r} also belongs to {', '.join(data.hosts)}, which is down and has its data",
             f"to replace that host, run 'plait application place {application.name} {data.name} "
-            f"{cluster.host}{application.project_option}' ({GUIDE}); for a second copy, add "
-            f"'--accept-data {data.name}'",
+            f"{cluster.host}{application.project_option}' ({GUIDE}); for a second copy, {_word(data)}",
         )

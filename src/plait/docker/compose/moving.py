@@ -83,7 +83,8 @@ class Mover:
         return self._outcome(plan, host, {})
 
     def _with_contents(self, cluster: ClusterFacts) -> Project:
-        contents = self.clients.docker(partial(reading.read_contents, self.project.config, cluster))
+        config, folder = self.project.config, self.project.files.folder.path
+        contents = self.clients.docker(partial(reading.read_contents, config, folder, cluster))
         return replace(self.project, contents=contents)
 
     def _read_cluster(self, host: str) -> ClusterFacts:

@@ -52,7 +52,8 @@ class Placement:
         is_default = self.host in stored.default_hosts and self.choice is not Choice.EXACTLY
         here = self._all if chosen is None else chosen & self._all
         placed = known.with_host(self.host, here | orphans, is_default=is_default or chosen is None)
-        return placed.with_services(each for each in placed.services if each.hosts or each.name in self._all)
+        lasting = self._all.union(copy.service for copy in stored.data_copies if not copy.is_outdated)
+        return placed.with_services(each for each in placed.services if each.hosts or each.name in lasting)
 
     @property
     def _all(self) -> set[str]:

@@ -178,20 +178,23 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
 
 
 async def read_contents(
-    config: Config, cluster: ClusterFacts, engine: DockerEngine
+    config: Config, folder: Path, cluster: ClusterFacts, engine: DockerEngine
 ) -> dict[tuple[str, str], Content]:
     recorded = {copy.service for copy in cluster.stored.data_copies}
     contents = {}
     for name, service in config.services.items():
         if name in recorded or cluster.runs_on.get(name):
             for mount in service.data_mounts:
-                contents[name, os.path.normpath(mount.target)] = await _content(config, mount, engine)
+                contents[name, os.path.normpath(mount.target)] = await _content(config, folder, mount, engine)
     return contents
 
 
-async def _content(config: Config, mount: Mount, engine: DockerEngine) -> Content:
+async def _content(config: Config, folder: Path, mount: Mount, engine: DockerEngine) -> Content:
     if mount.type == "bind":
-        return _content_at(mount.source)
+        content = _content_at(mount.source)
+        if content is Content.FILES and Path(mount.source).is_relative_to(folder):
+            return Content.IN_PROJECT
+        return content
     if (defined := config.volumes.get(mount.source)) is None:
         return Content.EMPTY  # It is anonymous.
     volume = await engine.volume(defined.name) or Volume(driver=defined.driver, options=defined.driver_opts)
@@ -204,7 +207,9 @@ async def _content(config: Config, mount: Mount, engine: DockerEngine) -> Conten
 def _content_at(path: str) -> Content:
     """Folders alone are no data: images, checkouts and new file systems have some."""
     if os.path.isfile(path):
-        return Content.PROVIDED if os.path.getsize(path) else Content.EMPTY
+        with suppress(OSError), open(path, "rb") as file:
+            if beginning := file.read(4096):
+                return Content.FILES if b"\0" in beginning else Content.PROVIDED
     for _, _, files in os.walk(path):
         if set(files) - {".gitkeep", ".gitignore", ".keep"}:
             return Content.FILES

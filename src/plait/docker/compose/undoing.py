@@ -38,6 +38,8 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
         failure = Invalid(f"project {config.name!r} is not moved", "'docker compose up -d' starts it")
         return Plan(steps=list(_leave(project, host, stored)), failure=failure)  # It was moved back by hand.
     here = _placed_here(project, host, stored)
+    if stored is not None:
+        here = {name for name in here if not ServiceData(stored, name).needs_handover(project.machine(host))}
     missing_data = _missing_data(project, here)
     stale = project.own if of_file else _stale(project, here)
     obstacles.check_strangers(of_file, project.strangers)
@@ -76,8 +78,7 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
 
 def _placed_here(project: Project, host: str, stored: Application | None) -> set[str]:
     if stored is not None and host in stored.hosts:
-        placed, machine = stored.services_of(host), project.machine(host)
-        return {name for name in placed if not ServiceData(stored, name).needs_handover(machine)}
+        return stored.services_of(host)
     if project.files.before.project:
         return set(project.files.before.services or project.config.services)
     return set(services_of(container for container in project.own if container.has_run))

@@ -5,7 +5,6 @@ of its view. `placement.py` applies the verdicts to its own containers.
 """
 
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.work_queue import WorkQueue
@@ -144,15 +143,27 @@ class DataKeeper:
         stored = self._stored.get(key)
         if stored is None or (updated := self._updated(key, stored)) == stored:
             return
-        is_first_and_misplaced = key not in self._known and stored.service.is_refused_on(self.machine.host)
-        if is_first_and_misplaced and {*stored.service.hosts}.intersection(
-            await running_hosts(store, stored)
-        ):
-            return  # An earlier version has let two copies run. The placed one is to answer.
+        others = set[str]()
+        if key not in self._known:
+            others = {*await running_hosts(store, stored)} - {self.machine.host}
+            if not self._may_record_first(key, stored, others):
+                return
         if updated.copy_on(self.machine) is None:
             self._records.note(HANDOVERS, key, None)  # It would bring the record back.
         applications = Intent(store, project=stored.application.project).applications
-        await applications.change_data(stored.application.id, stored.name, partial(self._updated, key))
+        await applications.change_data(
+            stored.application.id, stored.name, lambda data: self._updated(key, data).also_on(others)
+        )
+
+    def _may_record_first(self, key: str, data: ServiceData, others: set[str]) -> bool:
+        """`others` run the service, too. A running copy comes first, and then a placed one."""
+        host, placed = self.machine.host, {*data.service.hosts}
+        if host in confined_hosts(self._site.engine.view) and placed != {host}:
+            return False
+        if data.service.is_refused_on(host):
+            return others.isdisjoint(placed)
+        runs = any(container.state.running for container in self._containers.get(key, {}).values())
+        return runs or others <= placed
 
     def _awaits_upgrade(self) -> bool:
         """Whether this host is confined, and an older manager may report its write as an intruder's."""

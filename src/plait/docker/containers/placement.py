@@ -119,7 +119,7 @@ class PlacementGuard:
         if data and data.needs_handover(machine) and not self._awaits_take_over(origin):
             return Invalid(
                 f"the data of service {workload} is on {data.whereabouts(machine)}",
-                f"copy it here, and run 'plait docker move --add {origin.service}' ({GUIDE})",
+                f"once it is here, run 'plait docker move --add {origin.service}' ({GUIDE})",
             )
         return None
 

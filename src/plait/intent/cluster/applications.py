@@ -138,6 +138,10 @@ class Applications(NamedObjects[Application]):
             )
         if stored and service and (data := ServiceData(stored, service)).current:
             has, lacks = ", ".join(data.hosts), ", ".join(sorted({*hosts} - {*data.hosts}))
+            if len(hosts) == 1 and len(data.current) > 1:
+                review.warnings.append(
+                    f"service {service!r} has data on {has}: all copies but one are cut off"
+                )
             if lacks and {*hosts}.isdisjoint(data.hosts):
                 review.warnings.append(
                     f"service {service!r} needs its data from {has} on {lacks}: see {GUIDE}"

@@ -60,8 +60,9 @@ async def place(
 ) -> Result[ApplicationRow]:
     """Set the hosts of a service, which may be new.
 
-    No container starts or stops. Each host follows at its next 'plait docker move'. Volumes do not move:
-    a service with data starts on a new host only after you have copied that.
+    No container starts. Each host follows at its next 'plait docker move'. Volumes do not move:
+    a service with data starts on a new host only after you have copied that. If it has data on several
+    hosts and keeps only one, the other copies are cut off at once.
     """
     applications = context.intent.applications
     before = await applications.get(application)

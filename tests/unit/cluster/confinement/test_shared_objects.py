@@ -269,3 +269,10 @@ async def test_a_host_records_only_the_data_of_its_own_services(hosts, change, i
     services = (ApplicationService(name="db", hosts=hosts),)
     shop = Application(id="abcdef01", name="shop", services=services, data_copies=(DATA_THERE,))
     assert (await verdict(replace(shop, **change), given=[shop]) == ACCEPTED) == is_accepted
+
+
+@pytest.mark.parametrize("hosts", [("h2",), ("h2", "m1")])
+async def test_a_host_makes_no_first_record_of_a_shared_service(hosts):
+    shop = Application(id="abcdef01", name="shop", services=(ApplicationService(name="db", hosts=hosts),))
+    recorded = replace(shop, data_copies=(DATA_HERE,))
+    assert (await verdict(recorded, given=[shop]) == ACCEPTED) == (len(hosts) == 1)

@@ -216,3 +216,11 @@ async def test_a_copy_that_is_written_again_is_no_newer_than_a_file_with_a_later
     await keeper.protect_former()
     await keeper.write_copy()
     assert keys.admitted("h4") not in choose_copy(machine.files, machine.copies, other.current).membership
+
+
+async def test_a_newer_copy_counts_before_its_host_has_met_the_restored_store(machine):
+    await machine.become("h3")
+    machine.sees(Manager("m1", store=await store_of(FIRST_TERM)))
+    machine.gossip = Evidence(ages={"h5": CopyAge(revision=99, policy="other")})
+    with pytest.raises(MachineError, match="h5 has a newer copy"):
+        await machine.decide()

@@ -101,13 +101,15 @@ def test_a_move_back_starts_no_service_whose_data_has_not_followed_it(world):
     world.hosts["h2"].move("app")
     place_on_h2(world)
     assert world.hosts["h2"].plan_undo().here == []
+    world.stored = replace(world.stored.with_host("h1", ()), data_copies=(replace(ON_H1, host="h2"),))
+    assert world.hosts["h1"].plan_undo().here == []
 
 
 async def test_only_files_are_content(world, tmp_path, monkeypatch):
     monkeypatch.setattr("plait.model.service_data._OF_THE_SYSTEM", ())  # The folder may be in /dev/shm.
-    for file in ("copied/base/1", "checkout/logs/.gitkeep", "nginx.conf"):
+    for file in ("copied/base/1", "checkout/logs/.gitkeep", "nginx.conf", "shop/README", "a.db"):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / file).write_text("text")
+        (tmp_path / file).write_text("SQLite\0" if file == "a.db" else "text")
 
     async def docker(method, target):
         if target != "/volumes/shop_data":
@@ -116,13 +118,44 @@ async def test_only_files_are_content(world, tmp_path, monkeypatch):
 
     volumes = {"data": Volume("shop_data"), "new": Volume("new"), "nfs": Volume("nfs", "", {"type": "nfs"})}
     mounts = [{"type": "volume", "source": key, "target": f"/{key}"} for key in (*volumes, "")]
-    bound = ("copied", "checkout", "nginx.conf", "absent")
+    bound = ("copied", "checkout", "nginx.conf", "absent", "shop", "a.db")
     mounts += ({"type": "bind", "source": f"{tmp_path}/{name}", "target": f"/{name}/"} for name in bound)
     config = replace(config_of(db={"volumes": mounts}), volumes=volumes)
-    contents = await reading.read_contents(config, world.hosts["h2"].cluster(), DockerEngine(docker))
+    contents = await reading.read_contents(
+        config, tmp_path / "shop", world.hosts["h2"].cluster(), DockerEngine(docker)
+    )
     assert {path: content for (_, path), content in contents.items() if content is not Content.EMPTY} == {
         "/data": Content.FILES,
         "/copied": Content.FILES,
+        "/a.db": Content.FILES,
+        "/shop": Content.IN_PROJECT,
         "/nfs": Content.PROVIDED,
         "/nginx.conf": Content.PROVIDED,
     }
+
+
+def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):
+    world.hosts["h1"].move("app")
+    with pytest.raises(Invalid, match="older or separate copy"):
+        plan(world, Content.IN_PROJECT)
+    world.stored = replace(world.stored, data_copies=(replace(ON_H1, paths=("/config", "/data")),))
+    for content, says in ((Content.EMPTY, "'/data' is empty"), (Content.FILES, "no volume for '/config'")):
+        with pytest.raises(Invalid, match=says):
+            plan(world, content)
+
+
+def test_a_second_copy_begins_empty_only_if_it_was_placed_and_never_outdated(world):
+    with pytest.raises(Invalid, match="would get an empty copy"):
+        plan(world)
+    world.stored = world.stored.with_host("h2", ["db"])
+    assert "start db" in plan(world)
+    world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
+    with pytest.raises(Invalid, match="older or separate copy"):
+        plan(world, Content.FILES)
+
+
+def test_files_without_the_service_keep_the_record_of_its_data(world):
+    world.hosts["h1"].move("app")
+    world.config = config_of(app={})
+    world.hosts["h1"].move()
+    assert world.stored.data_copies == (ON_H1,)
