@@ -106,7 +106,6 @@ the_backup_is_restored() {
 
 the_manager_boots_from_its_snapshot() {
     say "h1 boots at a new address from a snapshot, which has a deleted rule and the former keys of h4"
-    local newest
     on h1 <<<'plait rule remove spare ssh'
     on_each 'h2 h4' 'while grep -q "\"ssh" /var/lib/plait/standby/current.dump; do [ $SECONDS -lt 60 ]; sleep 1; done'
     cut_power h1
@@ -114,6 +113,14 @@ the_manager_boots_from_its_snapshot() {
     echo 192.0.2.21 >"$place/shop-address"
     boot_snapshot h1
     eventually h1 'ip address | grep 192.0.2.21'
+    the_printed_remedies_bring_the_newest_state_back
+}
+
+the_printed_remedies_bring_the_newest_state_back() {
+    local newest source
+    for source in 'arp saddr ip' 'ip saddr'; do # The provider assigns the new address.
+        on_wire nft "insert rule bridge provider from_hosts iifname h1 $source 192.0.2.21 accept"
+    done
     on_each 'h2 h4' "$(on h1 <<<'plait cluster set-address')"
     within 120 "h2 and h4 are held" status_has h1 '3 of 3 hosts alive'
     within 120 "the status names the newest copy" status_has h1 "^h1: .*recover' on h[24]"
@@ -124,7 +131,7 @@ the_manager_boots_from_its_snapshot() {
     refused h1 'plait cluster recover' "$newest has a newer copy"
     under_orders h4 on_each "${hosts/$newest/}" "$(on "$newest" <<<'plait cluster recover')"
     is_well h1
-    on h1 <<<'[ -z "$(plait rule list spare -q)" ]'
+    on h1 <<<'[ "$(plait rule list spare -q)" = members ]'
 }
 
 block_tcp() { # $1: a host, $2: -I or -D
@@ -149,7 +156,8 @@ a_cut_off_database_returns() {
         docker run --rm -i -v shop_orders:$data postgres:15 tar -C $data -x <orders.tar
         cd shop; plait docker move --accept-data db'
     under_orders h2 the_link_returns
-    on h4 <<<'docker exec shop-db-1 psql -U shop -c "SELECT count(*) FROM orders"; cd shop; plait docker move'
+    on h4 <<<'docker exec shop-db-1 psql -U shop -c "SELECT count(*) FROM orders"; cd shop; plait docker move
+        [ -z "$(docker ps -aq)" ]; docker volume inspect shop_orders >/dev/null'
     is_well h2
 }
 

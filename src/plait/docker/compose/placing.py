@@ -61,8 +61,10 @@ class Placement:
 
     def _chosen(self, stored: Application, known: Application) -> set[str] | None:
         """Return this host's services; None for all, also for future ones."""
-        is_known = self.host in stored.hosts
         refused = {service.name for service in known.services if service.is_refused_on(self.host)}
+        # A host whose last service has left its data there must not take that back by its old override file.
+        had_data = {copy.service for copy in stored.data_copies if copy.host == self.host}
+        is_known = self.host in stored.hosts or bool(had_data & refused)
         before = known.services_of(self.host) if is_known else {*self.present} - refused - self.retired
         match self.choice:
             case Choice.ALL:

@@ -159,3 +159,16 @@ def test_files_without_the_service_keep_the_record_of_its_data(world):
     world.config = config_of(app={})
     world.hosts["h1"].move()
     assert world.stored.data_copies == (ON_H1,)
+
+
+def test_a_plain_move_removes_the_superseded_copy_of_a_host_without_other_services(world):
+    h1, h2 = world.hosts["h1"], world.hosts["h2"]
+    h1.move("db")
+    world.stored = world.stored.with_host("h1", ()).with_host("h2", ["db"])
+    world.stored = replace(
+        world.stored, data_copies=(replace(ON_H1, is_outdated=True), replace(ON_H1, host="h2"))
+    )
+    h2.up("db")
+    h2.move()
+    h1.move()
+    assert (h1.running(), world.stored.hosts) == ([], {"h2"})
