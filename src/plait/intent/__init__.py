@@ -50,7 +50,7 @@ _TYPES = {
     "intent.services.backend_spec": "BackendSpec",
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
-    "model.applications": "Application ApplicationService Mode",
+    "model.applications": "Application ApplicationService DataCopy Machine Mode",
     "model.checks": "Invalid",
     "model.containers": "Egress",
     "model.entities": (
@@ -66,6 +66,7 @@ _TYPES = {
     "model.qos": "Qos",
     "model.routers": "Router RouterInterface StaticRoute",
     "model.segments": "DirectLink DirectRange",
+    "model.service_data": "ServiceData",
     "model.services": (
         "Affinity Backend BackendCheck Check Declaration DeclaredPublication HealthCheck Readiness "
         "Orchestration "
