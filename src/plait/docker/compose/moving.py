@@ -54,7 +54,9 @@ class Mover:
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
             zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
             resolver = Resolver(zone, default_setting("search"), default_setting("options"))
-            plan = agentless.plan_move(self._with_contents(cluster), cluster, resolver, request, read_kernel(()))
+            plan = agentless.plan_move(
+                self._with_contents(cluster), cluster, resolver, request, read_kernel(())
+            )
         else:
             networks = caller.run(partial(self._plan_networks, renumber=renumber))
             cluster = self._read_cluster(project.agent.host)

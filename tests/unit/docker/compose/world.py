@@ -131,7 +131,15 @@ class Host:
         return ClusterFacts(host=self.name, stored=self.world.stored, runs_on=runs_on)
 
     def plan(
-        self, *named, choice=None, starts=True, project=None, cluster=None, obstacles=(), kernel=None, accepted=()
+        self,
+        *named,
+        choice=None,
+        starts=True,
+        project=None,
+        cluster=None,
+        obstacles=(),
+        kernel=None,
+        accepted=(),
     ) -> steps.Plan:
         request = Request(
             choice or (Choice.EXACTLY if named else Choice.AS_BEFORE),
