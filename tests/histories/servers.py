@@ -43,6 +43,8 @@ class Reach(WithheldEndpoints):
 
 
 class Server:
+    bridge = None
+
     def __init__(self, cluster: "Cluster", name: str) -> None:
         self.cluster, self.name, self.has_store = cluster, name, True
         self.disk, self.devices, self.switch = Disk(), {}, Switch()
