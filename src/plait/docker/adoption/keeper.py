@@ -178,6 +178,8 @@ class AdoptedNetworks(Part):
             ):
                 await self._end(earlier)  # The new bridge's network needs its name in Plait.
             self._adoptions.put(adoption.name, replace(adoption, swap=swap))
+            if earlier is None or has_returned:
+                self._former_groups.begin(adoption.name)
             try:
                 await self._swap_or_return(adoption.name)
             except (*TROUBLE, *_REFUSALS) as error:
@@ -308,7 +310,7 @@ class AdoptedNetworks(Part):
             if adoption.name in container.networks and container.state not in ("removing", "dead"):
                 return f"container {container.name!r}"
         if not self._site.own.replica.outage:
-            groups = self._former_groups.by_network.get(adoption.name, ())
+            groups = self._former_groups.by_network.get(adoption.name)
             found = uses.in_cluster(self._in_store(adoption), self._site.config.host, adoption, groups)
             with suppress(StoreError):
                 return next(iter([use async for use in found]), "")

@@ -23,7 +23,10 @@ _NOTES = "groups of adopted network"
 
 
 class FormerGroups:
-    """The names of the security groups that each network's containers have had, which `down` removes."""
+    """The names of the security groups that each network's containers have had, which `down` removes.
+
+    A network has no entry if no container has run in it since an upgrade from 0.2.0, or a lost replica.
+    """
 
     def __init__(self, records: ReplicaRecords, adoptions: Adoptions) -> None:
         self._records = records
@@ -31,6 +34,10 @@ class FormerGroups:
         self.by_network = records.notes(_NOTES, frozenset[str])
         records.watchers.append(self._records_changed)
         self._records_changed([keys.GROUPS])
+
+    def begin(self, network: str) -> None:
+        """Note that a bridge is being adopted. Its former containers had no groups."""
+        self._add(network, set())
 
     def follow_adoptions(self) -> None:
         """A record that was recovered from the store arrives after its ports."""
@@ -47,22 +54,22 @@ class FormerGroups:
             changed = [own + id for id in self._records.values(own)]
         for key in changed:
             port = self._records.find(Port, key) if key.startswith(own) else None
-            if port and port.groups and not port.is_auxiliary:
+            if port and not port.is_auxiliary:
                 self._note(port)
 
     def _note(self, port: Port) -> None:
         if (adoption := self._adoptions.of_network(port.network)) is None:
             return
         groups = (self._records.find(Group, keys.group(id)) for id in port.groups)
-        names = {group.name for group in groups if group} - {CLOSED}
-        known = self.by_network.get(adoption.name, frozenset())
-        if not names <= known:
-            self.by_network[adoption.name] = known | names
-            self._records.note(_NOTES, adoption.name, sorted(known | names))
+        self._add(adoption.name, {group.name for group in groups if group} - {CLOSED})
+
+    def _add(self, network: str, names: set[str]) -> None:
+        self.by_network[network] = self.by_network.get(network, frozenset()) | names
+        self._records.note(_NOTES, network, sorted(self.by_network[network]))
 
 
 async def in_cluster(
-    intent: Intent, host: str, adoption: Adoption, former_groups: Iterable[str]
+    intent: Intent, host: str, adoption: Adoption, former_groups: Iterable[str] | None
 ) -> AsyncIterator[str]:
     """Yield the uses other than this host's containers, like "host h2". Raises StoreError."""
     try:
@@ -72,7 +79,7 @@ async def in_cluster(
     for docker in await docked_networks(intent.store, network.id):
         if docker.host != host:
             yield f"host {docker.host}"
-    async for rule in _rules(intent, adoption, former_groups):
+    async for rule in _rules(intent, adoption, former_groups or ()):
         yield rule
     if not network.enabled:
         yield "its setting 'disabled'"
@@ -91,6 +98,8 @@ async def in_cluster(
     for router in await routers_on(intent.store, network.id):
         if router.name != egress.own_router(network):
             yield f"router {router.name!r}"
+    if former_groups is None and adoption.bridge.compose_project:
+        yield "the rules that its former containers may have had"
 
 
 async def _rules(intent: Intent, adoption: Adoption, former_groups: Iterable[str]) -> AsyncIterator[str]:

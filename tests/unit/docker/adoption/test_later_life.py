@@ -14,7 +14,7 @@ from tests.unit.docker.adoption.test_keeper import BRIDGE, PREFIX, adoption, dri
 from tests.unit.docker.server import Server, on_server
 
 from plait.agent.api.calls import NotNow
-from plait.docker.adoption import adopting, definitions, facts
+from plait.docker.adoption import adopting, definitions, facts, uses
 from plait.docker.adoption.planner import deleting
 from plait.docker.adoption.project_planner import ProjectPlanner
 from plait.docker.adoption.records import RESERVATION
@@ -138,7 +138,24 @@ async def test_an_unused_network_is_gone_with_its_subnet_when_its_removal_return
     await server.docker.remove_network("shop")
     assert (server.docker.networks, await server.intent.networks.list()) == ({}, [])
     assert (await codes(server), await records(server), server.docker.networks) == (set(), {}, {})
-    assert not [note for note in server.site.own.records._notes if "adopted" in note]
+    assert not any(notes for topic, notes in server.site.own.records._notes.items() if "adopted" in topic)
+
+
+@on_server
+async def test_a_network_whose_containers_this_version_has_not_seen_outlasts_a_prune(server, tmp_path):
+    project = await adopted_project(server, tmp_path)
+    await project.down()
+    await server.settle()
+    server.site.own.records.note(uses._NOTES, "shop", None)
+    await server.settle()
+    server.restart_agent()
+    await server.settle()
+    await prune(server)
+    assert "may have had" in (await records(server))["shop"].restored_for
+    await project.up()
+    await project.down()
+    await prune(server)
+    assert await records(server) == {}
 
 
 @on_server
