@@ -22,6 +22,13 @@ HAS_IPVS = Path("/proc/net/ip_vs").exists() or any(
     Path("/lib/modules", os.uname().release).glob("kernel/net/netfilter/ipvs/ip_vs.ko*")
 )
 """Docker loads this module for an overlay's virtual addresses, and for its ingress."""
+# Docker's load balancers copy this setting from the machine's first namespace, where only a server's own
+# dockerd turns it on.
+_FORWARD_IN_BALANCERS = """
+for balancer in /run/docker/netns/ingress_sbox /run/docker/netns/lb_*; do
+    [ ! -e "$balancer" ] || nsenter --net="$balancer" sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+done
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +112,11 @@ class Swarm:
                 return self._tasks_if_complete(without)
             return []
 
-        return self.wait(complete, "all tasks run")
+        tasks = self.wait(complete, "all tasks run")
+        for host, engine in self.engines.items():
+            if HAS_IPVS and host not in without:
+                engine.inside("sh", "-c", _FORWARD_IN_BALANCERS)
+        return tasks
 
     def _tasks_if_complete(self, without: Collection[str]) -> list[Task]:
         services = {service["ID"]: service for service in self.manager.ask("GET", "/services?status=true")}
