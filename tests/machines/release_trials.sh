@@ -176,12 +176,12 @@ a_host_joins_without_the_package() {
     cp dist/plait-*.whl requirements.lock "$place/h2/root"
     cp -rT "build/deb/wheels-$(dpkg --print-architecture)" "$place/h2/root/wheels"
     printf '%s\n' '[global]' 'no-index = true' 'find-links = /root/wheels' 'quiet = 1' >"$place/h2/etc/pip.conf"
-    follow docs/how-to/install.md '^## Without the package'
+    follow docs/reference/installation.md '^## Without the package'
     while_apt_is_locked h2 "plait cluster join $(token)" /var/lib/dpkg/lock-frontend
     on h2 <<<'plait status --wait 60; plait cluster leave
         plait cluster init; systemctl is-active plait-agent plait-manager plait-renew.timer; plait network create own
         plait cluster leave --force; plait cluster uninstall'
-    follow docs/how-to/install.md '^### Remove the wheel'
+    follow docs/reference/installation.md '^### Remove the wheel'
 }
 
 the_installer_works_without_settings() {
