@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from tests.lab.conftest import MakeContainer, MakeEndpoint, MakeNetwork
+from tests.lab.failures.restarting import prolong_lease
 from tests.lab.nested import Container
 from tests.lab.policy.conftest import MakeGroup, MakeRule, addresses, group, rule
 
@@ -67,6 +68,7 @@ def test_containers_in_machines_talk_by_their_own_networks(
     pings = Pinger(near.namespace, far.port.ips, interval_s=0.01).start()
     assert pings.wait_answered(100)
     host.kill_agent()
+    prolong_lease(lab, host)
     host.start_agent()
     lab.wait_ready("h1")
     assert host.ask("status")["sent"] == 0

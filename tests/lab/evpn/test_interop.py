@@ -75,7 +75,9 @@ def test_a_quiet_machine_is_reached_and_the_status_names_the_derived_target(fabr
     quiet = fabric.lab.plain_endpoint("quiet", "h3", mac="02:aa:00:00:00:20", addresses=addresses)
     fabric.rack.plug(quiet, fabric.vni)
     assert_talk(fabric.web, quiet)
+    wait_leads_to(fabric.web.host, quiet.mac, fabric.rack.host.address)
     quiet.delete()
+    wait_until(lambda: quiet.mac not in str(fabric.web.host.switch.flows()), "h1 forgets it")
     assert "racks can join 1 network (blue)" in plait(fabric.lab, "status -o json")[1]
 
 

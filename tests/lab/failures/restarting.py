@@ -29,7 +29,7 @@ def outlived(
     host.kill_agent(number)
     try:
         if number == signal.SIGKILL:
-            _prolong_lease(lab, host)
+            prolong_lease(lab, host)
         assert pings.wait_answered(1000)
         assert all(stream.wait_received(received_bytes) for stream in streams)
     finally:
@@ -43,7 +43,7 @@ def outlived(
     assert all(stream.stop().whole for stream in streams)
 
 
-def _prolong_lease(lab: Lab, host: LabHost) -> None:
+def prolong_lease(lab: Lab, host: LabHost) -> None:
     """Keep a killed agent's host alive: on a busy machine the next agent starts later than the lease ends,
     and the other hosts would rightly withdraw its endpoints."""
 
