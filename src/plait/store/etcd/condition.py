@@ -6,7 +6,7 @@ again. Only defragmentation makes the file smaller, and it blocks the member: so
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from urllib.parse import urlsplit
 
@@ -69,15 +69,16 @@ class EtcdCondition:
         self._client = client
         self._quotas: dict[str, int] = {}
 
-    async def problems(self, *, has_managers: bool) -> tuple[str, ...]:
+    async def problems(self, *, has_managers: Callable[[], Awaitable[bool]]) -> tuple[str, ...]:
         """Return one line for each problem, with the remedy. Raises StoreUnavailable.
 
-        `has_managers`: it is the etcd of a `plait cluster`, whose URL may lack a new manager.
+        `has_managers`: whether it is the etcd of a `plait cluster`, whose URL may lack a new manager.
         """
         answer = await self._client.ask_unless(_ANY_REFUSAL, MEMBERS, pb.MemberListRequest())
         members = list(answer.members) if answer else []
         voters = [member for member in members if member.clientURLs and not member.isLearner]
-        if has_managers and voters:
+        is_alone = len(voters) == len(self._client.addresses) == 1
+        if voters and not is_alone and await has_managers():
             found = await asyncio.gather(*map(self._problem_of_manager, voters))
         else:
             found = await asyncio.gather(*map(self._problem_of_endpoint, self._client.addresses))

@@ -174,7 +174,10 @@ class EtcdStore(Driver):
             await self._client.ask(REVOKE, pb.LeaseRevokeRequest(ID=lease))
 
     async def problems(self) -> tuple[str, ...]:
-        return await self._condition.problems(has_managers=bool((await self.get([SETTINGS])).items))
+        async def has_managers() -> bool:
+            return bool((await self.get([SETTINGS])).items)
+
+        return await self._condition.problems(has_managers=has_managers)
 
     async def compact(self, revision: Revision) -> None:
         """Make etcd compact the history before `revision`."""
