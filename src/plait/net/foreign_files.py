@@ -1,7 +1,7 @@
 """Files as another process sees them, below its `/proc/PID/root`. Functions block, and raise OSError.
 
 The kernel would resolve an absolute link in this process's mounts. That finds the wrong file, and would let a
-container point at the host's. So links are followed here, and never lead out of the root.
+container point at the host's. So links are followed here, and always resolve within that root.
 """
 
 import errno

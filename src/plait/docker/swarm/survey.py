@@ -1,4 +1,4 @@
-"""What a manager's Docker shows of its swarm, and what follows from that. Pure."""
+"""The state of a swarm as a manager's Docker reports it, and the conclusions from that state. Pure."""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
