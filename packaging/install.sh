@@ -184,7 +184,7 @@ install_docker() {
     # Debian 13's docker.io only recommends its client.
     has docker || ! is_installed docker.io || install_packages docker-cli
     has_compose || install_compose ||
-        say "to do: for Compose projects, install Compose as /usr/share/doc/plait/docs/how-to/compose.md says"
+        say "to do: for Compose projects, install Compose as /usr/share/doc/plait/docs/reference/installation.md says"
 }
 
 install_compose() {

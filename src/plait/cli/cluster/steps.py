@@ -118,7 +118,7 @@ def check_machine() -> None:
     if not Path("/run/systemd/system").exists():
         raise click.ClickException(
             "this machine has no systemd to start the cluster's services: "
-            "docs/how-to/cluster.md shows how to start them by hand"
+            "docs/reference/installation.md shows how to use your own store instead"
         )
 
 
