@@ -5,7 +5,7 @@
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypedDict
@@ -198,8 +198,13 @@ def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> F
     return FaultyPort(state, fault.of("port", port.name, port.project, seen_by=host))
 
 
-async def service_problems(store: Store, hosts: Sequence[HostState], ports: BoundPorts) -> list[Problem]:
-    """Return a problem for each service that has a dead backend, or none that takes connections."""
+async def service_problems(
+    store: Store, hosts: Sequence[HostState], ports: BoundPorts, held: Set[str]
+) -> list[Problem]:
+    """Return a problem for each service that has a dead backend, or none that takes connections.
+
+    The store can't show the state of a port on a `held` host.
+    """
     records = (await store.snapshot(keys.SERVICES)).items
     by_part: dict[str, dict[str, Item]] = {"info": {}, "backend": {}, "health": {}}
     for key, item in records.items():
@@ -223,7 +228,9 @@ async def service_problems(store: Store, hosts: Sequence[HostState], ports: Boun
     )
     dead = {port.id: port for port in readable(Port, await read_all(store, set(wanted)))}
     statuses = await read_statuses(store, dead.values())
-    unready = {id: not_ready(port, living, statuses.get(id)) for id, port in dead.items()}
+    unready = {
+        id: not_ready(port, living, statuses.get(id)) for id, port in dead.items() if port.host not in held
+    }
     states = [
         state_of(service, backends.get(service.id, ()), healths.get(service.id, {}), dead, unready, living)
         for service in readable(Service, by_part["info"])
@@ -287,17 +294,19 @@ def _service_problem(state: ServiceState) -> Problem | None:
 
 
 def publication_problems(
-    records: Mapping[str, Item], hosts: Sequence[HostState], ports: BoundPorts
+    records: Mapping[str, Item], hosts: Sequence[HostState], ports: BoundPorts, held: Set[str]
 ) -> Iterator[Problem]:
     """Yield the published ports that no host serves, and those at which an agent has found no listener.
 
-    Faults of a port or service are reported as theirs.
+    Faults of a port or service are reported as theirs. A `held` host serves, but may not report its uplinks.
     """
     uplinked = {(snat.network, host.host.name) for host in hosts if host.alive for snat in host.exits}
     networks = {network for network, _ in uplinked}
     for publication in readable(Publication, records):
         if publication.port is not None and publication.port not in ports.hosts:
             fault = fault_kinds.PUBLISHED_UNBOUND()
+        elif publication.host in held or (held and publication.host is None):
+            continue
         elif (
             publication.floating is None and publication.host is None and publication.network not in networks
         ):

@@ -295,8 +295,8 @@ async def overview(store: Store) -> Overview:
     of_objects = (
         *await group_problems(store, known),
         *await application_problems(store, applications.items, known, held.keys()),
-        *await service_problems(store, known, ports),
-        *publication_problems(published.items, known, ports),
+        *await service_problems(store, known, ports, held.keys()),
+        *publication_problems(published.items, known, ports, held.keys()),
     )
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
     hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
