@@ -355,6 +355,7 @@ class Dockerd:
                 return [
                     self._shown(each)
                     | {"State": each.state, "Names": [f"/{each.name}"], "Labels": each.labels}
+                    | {"Mounts": each.mounts}
                     for each in self.containers.values()
                 ]
             case ["containers", id, "json"] if container := self.containers.get(id):

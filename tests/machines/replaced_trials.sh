@@ -66,6 +66,9 @@ the_upgrade_guards_the_data() {
 }
 
 a_placement_alone_moves_nothing() {
+    refused h4 'cd shop; plait docker move --all' 'would get an empty copy'
+    on h1 <<<'plait application place shop db h2 h4'
+    refused h4 'cd shop; sh deploy.sh' 'would get an empty copy'
     on h1 <<<'plait application place shop db h4'
     refused h4 'cd shop; sh deploy.sh' 'still runs on h2'
     status_has h1 "belongs to h4, but its data is on h2.*'plait application place shop db h2'"
@@ -125,7 +128,7 @@ the_printed_remedies_bring_the_newest_state_back() {
     within 120 "h2 and h4 are held" status_has h1 '3 of 3 hosts alive'
     within 120 "the status names the newest copy" status_has h1 "^h1: .*recover' on h[24]"
     cat "$place/status"
-    ! grep -E "delete|DNS records" "$place/status" || fail "the status advises a deletion"
+    ! grep -E "delete|DNS records|not alive" "$place/status" || fail "the status takes a held host for dead"
     newest=$(grep -oPm 1 "recover' on \Kh\d" "$place/status")
     echo "$newest" >"$place/manager"
     refused h1 'plait cluster recover' "$newest has a newer copy"

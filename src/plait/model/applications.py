@@ -74,6 +74,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     `machine_id` "": another host has recorded it, and any machine of that name counts.
     `taken_at`: when it has replaced another copy, in seconds since 1970, and later than all earlier ones.
     `term`: the number of the cluster's recoveries at that time.
+    `first_hosts`: the other hosts of the service when its data was first recorded, while they stay placed.
     """
 
     service: str
@@ -82,6 +83,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     paths: tuple[str, ...] = ()
     taken_at: int = 0
     term: int = 0
+    first_hosts: tuple[str, ...] = ()
     is_outdated: bool = False
 
     def __post_init__(self) -> None:

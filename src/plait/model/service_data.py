@@ -3,8 +3,8 @@
 Rule 1: the first machine that runs a service with data has that data. A new placement does not move it.
 Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
 Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
-Rule 4: beside a placed host that has the data, each further host of the placement may begin its own copy.
-An outdated copy returns only by a handover.
+Rule 4: beside a placed host that has the data, each further host of the placement may have its own copy.
+The hosts of the first deployment begin theirs freely. A later or outdated copy starts only by a move.
 Rule 5: a machine remembers its handover, and writes it again into a store from an older backup. It
 forgets the handover if the operator gives up the recovery that came before it.
 
@@ -80,12 +80,24 @@ class ServiceData:
 
     # -- verdicts
 
-    def needs_handover(self, machine: Machine) -> bool:
+    def is_further_host(self, host: str) -> bool:
+        """Whether a host without the data is placed beside one that has it."""
+        lacks_data = host in self.service.hosts and host not in self.hosts
+        return lacks_data and bool(self.current) and not self.is_left_behind
+
+    def is_late_host(self, host: str) -> bool:
+        """Whether a further host was placed after the first deployment."""
+        return self.is_further_host(host) and all(host not in copy.first_hosts for copy in self.current)
+
+    def needs_move(self, machine: Machine) -> bool:
         """Whether the service must not start on a machine, by rules 2 and 4."""
+        return self.needs_handover(machine) or self.is_late_host(machine.host)
+
+    def needs_handover(self, machine: Machine) -> bool:
+        """Whether a machine's copy is outdated, or would replace another one."""
         if not self.current or self.copy_on(machine) in self.current:
             return False
-        is_further_host = machine.host in self.service.hosts and machine.host not in self.hosts
-        return self.is_left_behind or not is_further_host or self.copy_on(machine) is not None
+        return not self.is_further_host(machine.host) or self.copy_on(machine) is not None
 
     def is_superseded(self, machine: Machine) -> bool:
         """Whether a container that runs on a machine must not answer."""
@@ -116,15 +128,16 @@ class ServiceData:
     # -- changes
 
     def handed_to(self, machine: Machine, *, now: float, term: int) -> "ServiceData":
-        """Apply rule 2. The other hosts of the placement keep their copies."""
+        """Apply rule 2 or 4. The other hosts of the placement keep their copies."""
         own = DataCopy(
             service=self.name,
             host=machine.host,
             machine_id=machine.id,
             paths=tuple(sorted({path for copy in self.current for path in copy.paths})),
-            taken_at=max(int(now), self._last_taken_at + 1),
-            term=term,
         )
+        if self.is_further_host(machine.host):  # It replaces no copy, not even in an older store.
+            return self._with_copy(own, staying=self.hosts)
+        own = replace(own, taken_at=max(int(now), self._last_taken_at + 1), term=term)
         return self._with_copy(own, staying=self.service.hosts)
 
     def remembering(self, own: DataCopy) -> "ServiceData":
@@ -145,6 +158,9 @@ class ServiceData:
             return self
         is_alone = runs and self.service.hosts == (machine.host,)
         own = replace(own, machine_id=machine.id, paths=tuple(sorted(paths)), is_outdated=False)
+        others = (host for host in self.service.hosts if host != machine.host)
+        first_hosts = tuple(host for host in others if not self.current or host in own.first_hosts)
+        own = replace(own, first_hosts=first_hosts)
         if is_alone and {*self.hosts} - {machine.host}:
             return self._with_copy(replace(own, taken_at=self._last_taken_at + 1), staying=())
         return self._with_copy(own, staying=self.hosts)
@@ -153,7 +169,9 @@ class ServiceData:
         """Add the placed hosts that run the service, and whose agents may be too old to record that."""
         unrecorded = {*hosts}.intersection(self.service.hosts) - {copy.host for copy in self.copies}
         further = (
-            replace(copy, host=host, machine_id="") for copy in self.current[:1] for host in unrecorded
+            replace(copy, host=host, machine_id="", first_hosts=())
+            for copy in self.current[:1]
+            for host in unrecorded
         )
         return self._with_copies((*self.copies, *further))
 

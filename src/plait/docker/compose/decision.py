@@ -102,9 +102,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
     wanted = here & (project.wanted | request.named)
     accepted = request.accepted_data
-    taken = list(
-        handovers(project, cluster, placed, wanted | accepted, named=request.named, accepted=accepted)
-    )
+    taken = list(handovers(project, cluster, placed, wanted | accepted, accepted=accepted))
     started = set(wanted) if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.

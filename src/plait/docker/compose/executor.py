@@ -40,7 +40,7 @@ class Executor:
                     clients.docker(partial(DockerEngine.remove_network, network=name))
             case steps.Place(placement):
                 self._in_store(lambda to: to.applications.change(placement.config.name, placement))
-            case steps.TakeData((service, machine, _)):
+            case steps.TakeData((service, machine, _, _)):
                 self._in_store(
                     lambda to: to.applications.hand_over(self.project.config.name, service, machine)
                 )

@@ -17,6 +17,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.grants import Grant, joined, published_entries
 from plait.model.membership import Admission
+from plait.model.service_data import GUIDE, ServiceData
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_object
@@ -73,10 +74,10 @@ def check_move(member: Admission, stored: Application, wanted: Application) -> N
             place = (
                 f"plait application place {stored.name} {service.name} {' '.join(service.hosts) or 'HOST'}"
             )
-            raise Invalid(
-                f"the confined host {host} can't place service {service.name!r}",
-                f"run '{place}{stored.project_option}' on another host first",
-            )
+            remedy = f"run '{place}{stored.project_option}' on another host first"
+            if ServiceData(wanted, service.name).is_further_host(host):
+                remedy = f"to move its data, see {GUIDE}; for separate copies under one name, {remedy}"
+            raise Invalid(f"the confined host {host} can't place service {service.name!r}", remedy)
         if host in service.hosts and (
             missing := replace(needed.without(granted), project=DEFAULT_PROJECT).as_options()
         ):

@@ -4,7 +4,7 @@ Rule 1: a service does not start while a live former host runs it.
 Rule 2: this host's files count as a copy of the data only if the service has never been here, and no path is
 empty or in the project's folder. Anything else needs the user's `--accept-data`.
 Rule 3: a dead host's service gets no further copy unasked, because that host may return.
-Rule 4: naming another host's service begins no empty second copy. A placement on both hosts or `--all` does.
+Rule 4: after the first deployment, a further copy that is empty or outdated needs `--accept-data`, too.
 """
 
 from collections.abc import Collection, Iterator
@@ -21,11 +21,12 @@ from plait.model.service_data import GUIDE, ServiceData
 
 
 class Handover(NamedTuple):
-    """`former`: where the data has been, in words."""
+    """`former`: where the data has been, in words. `is_separate`: that copy stays."""
 
     service: str
     machine: Machine
     former: str
+    is_separate: bool = False
 
 
 def handovers(
@@ -34,14 +35,22 @@ def handovers(
     placed: Application,
     wanted: Collection[str],
     *,
-    named: Collection[str],
     accepted: Collection[str],
 ) -> Iterator[Handover]:
     """Yield those that the `wanted` services need before they start. Raises Invalid, InUse."""
     machine = project.machine(cluster.host)
     for name in sorted(wanted):
         data = _data_of(project, cluster, placed, name)
-        if data.needs_handover(machine):
+        if data.is_further_host(machine.host):
+            if name not in accepted:
+                _refuse_beside_dead(data, cluster)
+            if not _begins_copy(project, cluster, data):
+                continue
+            if name not in accepted:
+                _refuse_second(project, data, machine)
+            if ServiceData(placed, name).current:
+                yield Handover(name, machine, data.whereabouts(machine), is_separate=True)
+        elif data.needs_handover(machine):
             refuse_running(data, set(cluster.runs_on.get(name, ())).difference(cluster.down))
             if name not in accepted:
                 _refuse_empty(project, data, data.whereabouts(machine))
@@ -49,10 +58,6 @@ def handovers(
             yield Handover(name, machine, data.whereabouts(machine))
         elif not data.current or name in accepted:
             continue
-        elif machine.host not in data.hosts:
-            _refuse_beside_dead(data, cluster)
-            if name in named and name not in cluster.stored.services_of(machine.host) | project.running:
-                _refuse_empty_second(project, data)
         elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
             # A disk image may have given a reinstalled machine the former one's id.
             _refuse_empty(project, data, f"the machine that was {machine.host} before")
@@ -65,7 +70,11 @@ def _data_of(project: Project, cluster: ClusterFacts, placed: Application, name:
     if data.current or not paths or any(container.has_run for container in project.containers_of([name])):
         return data
     hosts = cluster.runs_on.get(name, ())
-    copies = tuple(DataCopy(service=name, host=host, machine_id="", paths=paths) for host in hosts)
+    first_hosts = ServiceData(cluster.stored, name).service.hosts
+    copies = tuple(
+        DataCopy(service=name, host=host, machine_id="", paths=paths, first_hosts=first_hosts)
+        for host in hosts
+    )
     return ServiceData(replace(placed, data_copies=copies), name)
 
 
@@ -103,12 +112,28 @@ def _refuse_own_files(project: Project, data: ServiceData, machine: Machine) -> 
         )
 
 
-def _refuse_empty_second(project: Project, data: ServiceData) -> None:
-    if Content.EMPTY in _contents(project, data).values():
-        raise Invalid(
-            f"service {data.name!r} stays on {', '.join(data.hosts)}, and would get an empty copy here",
-            f"to move it, see {GUIDE}; for separate copies under one name, {_word(data)}",
-        )
+def _begins_copy(project: Project, cluster: ClusterFacts, data: ServiceData) -> bool:
+    """Whether a further host needs this move's record. The agent records a copy that is in use already."""
+    if data.needs_handover(project.machine(cluster.host)):
+        return True
+    was_placed = data.name in cluster.stored.services_of(cluster.host)
+    has_run = any(container.has_run for container in project.containers_of([data.name]))
+    is_in_use = data.name in project.running or (was_placed and has_run)
+    return data.is_late_host(cluster.host) and not is_in_use
+
+
+def _refuse_second(project: Project, data: ServiceData, machine: Machine) -> None:
+    contents = {*_contents(project, data).values()}
+    if Content.EMPTY in contents:
+        state = "empty"
+    elif data.copy_on(machine) is not None and contents != {Content.PROVIDED}:
+        state = "outdated"
+    else:
+        return
+    raise Invalid(
+        f"service {data.name!r} stays on {', '.join(data.hosts)}, and would get an {state} copy here",
+        f"to move it, see {GUIDE}; for separate copies under one name, {_word(data)}",
+    )
 
 
 def _word(data: ServiceData) -> str:

@@ -67,6 +67,8 @@ class TakeData:
     handover: Handover
 
     def __str__(self) -> str:
+        if self.handover.is_separate:
+            return f"begin a separate copy of {self.handover.service} beside {self.handover.former}"
         return f"take over the data of {self.handover.service} from {self.handover.former}"
 
 

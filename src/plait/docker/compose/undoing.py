@@ -39,7 +39,7 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
         return Plan(steps=list(_leave(project, host, stored)), failure=failure)  # It was moved back by hand.
     here = _placed_here(project, host, stored)
     if stored is not None:
-        here = {name for name in here if not ServiceData(stored, name).needs_handover(project.machine(host))}
+        here = {name for name in here if not ServiceData(stored, name).needs_move(project.machine(host))}
     missing_data = _missing_data(project, here)
     stale = project.own if of_file else _stale(project, here)
     obstacles.check_strangers(of_file, project.strangers)

@@ -81,7 +81,7 @@ class DataKeeper:
     def lacks_any(self, project: str) -> bool:
         """Whether a service of a project must not start here."""
         of_project = (data for data in self._known.values() if data.application.project == project)
-        return any(data.needs_handover(self.machine) for data in of_project)
+        return any(data.needs_move(self.machine) for data in of_project)
 
     def _hides(self, endpoint: Endpoint) -> bool:
         if endpoint.host == self.machine.host or not (self._known and endpoint.names):

@@ -98,7 +98,7 @@ class PlacementGuard:
         if (starting := await self._refused_at(docker, endpoint)) is None:
             return
         await self._site.own.refresh()
-        if error := self._error(ComposeOrigin.of(starting.labels), docker.project):
+        if error := self._start_error(starting, docker.project):
             raise error
 
     def check_return(self, docker: DockerNetwork, workload: str) -> None:
@@ -107,6 +107,18 @@ class PlacementGuard:
         origin = ComposeOrigin(application, service)
         if self._superseded(origin, [docker.project]) and (error := self._error(origin, docker.project)):
             raise error
+
+    def _start_error(self, container: ListedContainer, project: str) -> Invalid | None:
+        origin = ComposeOrigin.of(container.labels)
+        data = self.data.of(origin, [project])
+        has_data = any(mount.has_data for mount in container.mounts or ())
+        if has_data and data and data.is_late_host(self._host) and not self._awaits_take_over(origin):
+            return Invalid(
+                f"the data of service {origin.project}/{origin.service} is on {', '.join(data.hosts)}, "
+                f"and {self._host} would begin a separate copy",
+                f"run 'plait docker move --add {origin.service}', which checks the volumes ({GUIDE})",
+            )
+        return self._error(origin, project)
 
     def _error(self, origin: ComposeOrigin, project: str) -> Invalid | None:
         workload, machine = f"{origin.project}/{origin.service}", self.data.machine
@@ -217,7 +229,7 @@ class PlacementGuard:
                 refused = {
                     listed.name: listed
                     for listed in await self._engine.stopped_containers()
-                    if self._error(ComposeOrigin.of(listed.labels), docker.project)
+                    if self._start_error(listed, docker.project)
                 }
                 if refused:
                     return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))

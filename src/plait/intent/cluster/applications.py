@@ -148,7 +148,8 @@ class Applications(NamedObjects[Application]):
                 )
             elif lacks:
                 review.warnings.append(
-                    f"service {service!r} gets separate data on {lacks}, and clients reach all copies"
+                    f"service {service!r} gets separate data on {lacks}, and clients reach all copies: "
+                    f"an empty one needs 'plait docker move --accept-data {service}'; to move it, see {GUIDE}"
                 )
         return review
 

@@ -138,6 +138,10 @@ class Mount(EngineObject, frozen=True, kw_only=True):
     type: str = ""
     is_writable: bool = msgspec.field(name="RW", default=False)
 
+    @property
+    def has_data(self) -> bool:
+        return self.is_writable and is_data(self.type, self.source)
+
 
 class _RestartPolicy(EngineObject, frozen=True, kw_only=True):
     name: str = ""
@@ -205,8 +209,7 @@ class Container(EngineObject, frozen=True, kw_only=True):
     @property
     def data_paths(self) -> list[str]:
         """The paths of its writable volumes and bind mounts."""
-        writable = (mount for mount in self.mounts or () if mount.is_writable)
-        return [mount.destination for mount in writable if is_data(mount.type, mount.source)]
+        return [mount.destination for mount in self.mounts or () if mount.has_data]
 
     @property
     def has_anonymous_volumes(self) -> bool:
@@ -321,6 +324,7 @@ class ListedContainer(EngineObject, frozen=True, kw_only=True):
     names: list[str] | None = None
     labels: dict[str, str] | None = None
     network_settings: _ListedNetworking | None = None
+    mounts: list[Mount] | None = None
 
     @property
     def networks(self) -> dict[str, EndpointSettings]:
