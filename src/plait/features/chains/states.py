@@ -1,6 +1,6 @@
 """The states of members, functions and chains: whether their ports are up, and the results of probes."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from typing import Literal, get_args
 
 import msgspec
@@ -8,6 +8,7 @@ import msgspec
 from plait.diagnose.extension import ObjectOverview
 from plait.features.chains.model import Chain, Function, Member, MemberHealth, OnFailure
 from plait.features.chains.records import CHAIN, FUNCTION, function_healths, port_keys
+from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.lookup.names import record_key
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model import fault_kinds
@@ -46,15 +47,19 @@ class MemberState(msgspec.Struct, frozen=True):
     reason: str
 
 
-async def read_states(store: Store, functions: Iterable[Function]) -> dict[str, list[MemberState]]:
-    """Return the states of the members of each function, by its id."""
+async def read_states(
+    store: Store, functions: Iterable[Function], *, held: Set[str] = frozenset()
+) -> dict[str, list[MemberState]]:
+    """Return the states of the members of each function, by its id. Ports on `held` hosts count as up."""
     functions = list(functions)
     ports = {each.id: each for each in readable(Port, await read_all(store, port_keys(functions)))}
     wanted = [key for function in functions for key in function_healths(function)]
     healths = list(readable(MemberHealth, await read_all(store, wanted)))
     hosts = not_lost(await screened.live_hosts(store))
     statuses = await read_statuses(store, ports.values())
-    unready = {id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items()}
+    unready = {
+        id: not_ready(port, hosts, statuses.get(id)) for id, port in ports.items() if port.host not in held
+    }
     return {each.id: states_of(each, healths, ports, unready) for each in functions}
 
 
@@ -92,7 +97,8 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     functions = {each.id: each for each in all_functions if each.chain is not None}
     if not functions:
         return ()
-    members = await read_states(store, functions.values())
+    held = {record.host for record in await held_hosts(store)}
+    members = await read_states(store, functions.values(), held=held)
     ids = {each.chain for each in functions.values() if each.chain is not None}
     chains = list(readable(Chain, await read_all(store, [CHAIN.key(id) for id in ids])))
     unrouted = await read_unrouted(store, chains, functions.values())
