@@ -17,6 +17,7 @@ from tests.histories.test_stores import rush
 
 from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.withheld import WithheldEndpoints
+from plait.features.https import model as https
 from plait.intent import Intent, egress
 from plait.model.applications import Machine
 from plait.model.codec import encode
@@ -77,7 +78,8 @@ class Server:
         """Connect or cut the host. Its records end at once, as after their lease."""
         self.has_store = has_store
         (self.agent.link.find if has_store else self.agent.link.lose)()
-        live = LiveHost(name=self.name, vtep=f"192.0.2.{self.name[1]}")
+        abilities = https.ABILITY, https.OPTIONS_ABILITY
+        live = LiveHost(name=self.name, vtep=f"192.0.2.{self.name[1]}", abilities=abilities)
         records = {keys.host(self.name): live, keys.health(self.name): Health(host=self.name)}
         writes = [Put(key, encode(record)) if has_store else Delete(key) for key, record in records.items()]
         await self.intent.store.commit([], writes)
@@ -102,7 +104,14 @@ class Server:
 
     def endpoints(self) -> list[Endpoint]:
         return [
-            Endpoint(network=port.network, port=port.id, mac=port.mac, host=self.name, names=port.aliases)
+            Endpoint(
+                network=port.network,
+                port=port.id,
+                mac=port.mac,
+                host=self.name,
+                ips=port.ips,
+                names=port.aliases,
+            )
             for port in self.agent.ports().values()
         ]
 

@@ -10,6 +10,7 @@ from plait.intent import InUse
 
 STEPS = (
     "place",
+    "widen",
     "deploy",
     "deploy",
     "replace",
@@ -53,6 +54,12 @@ async def test_no_host_reaches_two_copies_or_one_without_the_data(cluster, h1, h
         match step:
             case "place":
                 await cluster.place(server.name)
+            case "widen":
+                placed = (await cluster.data()).service.hosts
+                await cluster.place(*placed, server.name)
+                await server.deploy()
+                assert not server.endpoints() or server.machine in entitled
+                await cluster.place(*placed)
             case "deploy":
                 await server.deploy()
             case "replace" if server.has_store:

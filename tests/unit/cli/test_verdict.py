@@ -30,6 +30,7 @@ from plait.model.external import HostSnatAddresses
 from plait.model.services import BackendHealth
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
+from plait.store.identity import HeldHost
 from plait.store.kinds import records_of
 from plait.store.memory import MemoryStore
 from plait.store.open import open_store
@@ -136,6 +137,17 @@ def test_a_published_port_is_a_problem_until_a_host_has_an_address_for_it(world)
     assert problems(world) == [("published", "8080/tcp", "error")]
     world.put(*address)
     assert problems(world) == []
+
+
+def test_a_held_host_is_the_only_problem_of_its_backends_and_published_ports(world) -> None:
+    publish(world)
+    world.ok("host", "set", "h1", "--label", "rack=1")
+    world.ok("publish", "a", "8081:80", "--network", "ext", "--host", "h1")
+    world.put(Delete(keys.host("h1")), Delete(keys.health("h1")))
+    assert {name for _, name, _ in problems(world)} >= {"h1", "shop", "8080/tcp"}
+    assert "host h1 is not alive" in world("status").out
+    world.put(Put(keys.held("h1"), encode(HeldHost(host="h1", reason="it was restored"))))
+    assert problems(world) == [("host", "h1", "error")]
 
 
 def test_why_finds_the_published_port_of_a_service_by_its_name(world, refused) -> None:

@@ -7,7 +7,7 @@ from tests.unit.cluster.recovery.test_trust import CONFINED
 from plait.docker.compose import grants
 from plait.docker.compose.client import Config, Service
 from plait.intent import Intent, NotFound
-from plait.model.applications import Application, ApplicationService
+from plait.model.applications import Application, ApplicationService, DataCopy
 from plait.model.checks import Invalid
 from plait.model.grants import Grant, NetworkGrant
 from plait.operations.cluster.grants import read_grants
@@ -42,6 +42,9 @@ def test_a_move_on_a_confined_host_neither_places_nor_widens_a_service():
     grants.check_move(CONFINED, stored, stored)
     with pytest.raises(Invalid, match="plait application place shop db h1 h3"):
         grants.check_move(CONFINED, stored, stored.with_host("h3", ["api", "db"]))
+    with_data = replace(stored, data_copies=(DataCopy(service="db", host="h1", machine_id="a"),))
+    with pytest.raises(Invalid, match=r"to move its data, see .*; for separate copies"):
+        grants.check_move(CONFINED, with_data, with_data.with_host("h3", ["api", "db"]))
     with pytest.raises(Invalid, match=r"\(--group db\)"):
         grants.check_move(CONFINED, stored, wider)
     grants.check_move(replace(CONFINED, grants=(Grant(networks=("front",), groups=("db",)),)), stored, wider)

@@ -3,8 +3,13 @@
 import pytest
 from tests.histories.servers import LABELS, VOLUME, on_servers, settle
 
+from plait.apps.balance import is_living
 from plait.diagnose.status import overview
+from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
+from plait.model.entities import LiveHost
+from plait.model.view.lens import Lens
+from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Put
 
@@ -13,6 +18,10 @@ pytestmark = pytest.mark.ci
 
 async def remedies(cluster) -> dict[str, str]:
     return {problem.code: problem.remedy for problem in (await overview(cluster.intent.store)).verdict}
+
+
+async def has_backends(cluster) -> bool:
+    return any("/backend/" in key for key in (await cluster.snapshot()).items)
 
 
 async def replace_cut_off(cluster, h1, h2, **settings):
@@ -62,17 +71,47 @@ async def test_a_reinstalled_host_starts_no_empty_database(cluster, h1, h2):
 async def test_a_host_that_returns_is_ignored_until_it_has_cut_off_its_copy(cluster, h1, h2):
     await replace_cut_off(cluster, h1, h2, labels=LABELS | {"plait.service": "sql:80"}, published=5432)
     assert await cluster.intent.published.list()
+    assert await has_backends(cluster)
     assert (h1.reaches(), h2.reaches()) == ({"h1"}, {"h2"})
     await h1.set_store(True)
     await settle()
     assert (h1.reaches(), h1.runs, h1.devices) == ({"h2"}, True, {})
     assert await cluster.intent.published.list() == []
-    assert not [key for key in (await cluster.snapshot()).items if "/backend/" in key]
+    assert not await has_backends(cluster)
     assert "is cut off" in h1.status()
     assert "restart" not in h1.status()
     h1.docker.crash()
     await settle()
     assert "belongs to h2" in h1.db.error
+
+
+@on_servers
+async def test_a_superseded_copy_serves_no_site_while_the_store_still_has_its_backend(cluster, h1, h2):
+    await cluster.place("h1")
+    await h1.deploy(labels=LABELS | {"plait.http": "db.example.com", "plait.http.sticky": "true"})
+    assert h1.status() == "ok"
+    (route,) = await cluster.intent.http_routes.list()
+    service = await cluster.intent.services.get(route.service)
+    await h2.deploy(labels={}, mounts=())
+    (proxy,) = h2.agent.ports().values()
+    h2.agent.engine.change([Change(LiveHost, "h1", LiveHost(name="h1", vtep="192.0.2.1"))])
+
+    def is_chosen() -> dict[str, bool]:
+        h2.reaches()
+        lens = Lens(h2.agent.engine.view)
+        (backend,) = lens.backends(service.id)
+        plan = SitePlan(lens, [route], [service], own={proxy.network: proxy}, devices=(), former={})
+        by_proxy = (proxy.network, backend.ips[0]) in plan.upstreams
+        return {"by the switch": is_living(lens, service, backend), "by the proxy": by_proxy}
+
+    assert is_chosen() == {"by the switch": True, "by the proxy": True}
+    await h1.set_store(False)
+    await cluster.place("h2")
+    await h2.take_data()
+    assert is_chosen() == {"by the switch": False, "by the proxy": False}
+    await h1.set_store(True)
+    await settle()
+    assert not await has_backends(cluster)
 
 
 @on_servers
@@ -103,6 +142,22 @@ async def test_copies_on_several_hosts_stay_until_only_one_host_is_left(cluster,
     assert (await h1.deploy(), await h2.deploy(), h1.reaches()) == ("", "", {"h1", "h2"})
     await cluster.place("h2")
     assert (h1.reaches(), (await cluster.data()).hosts) == ({"h2"}, ["h2"])
+
+
+@on_servers
+async def test_a_host_that_is_placed_later_begins_its_copy_only_by_a_move(cluster, h1, h2):
+    await cluster.place("h1", "h2")
+    await h1.deploy()
+    await cluster.place("h1")
+    backup = await cluster.snapshot()
+    await cluster.place("h1", "h2")
+    assert "h2 would begin a separate copy" in await h2.deploy()
+    assert await h2.deploy(mounts=()) == ""
+    await h2.remove()
+    await h2.take_data()
+    assert (await h2.deploy(), h1.reaches()) == ("", {"h1", "h2"})
+    await cluster.restore(backup)
+    assert (await cluster.data()).hosts == ["h1"]
 
 
 @on_servers

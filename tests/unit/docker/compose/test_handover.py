@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from tests.unit.docker.compose.world import World, config_of
 from plait.docker.compose import reading
 from plait.docker.compose.client import Volume
 from plait.docker.compose.facts import Content
+from plait.docker.compose.placing import Choice
 from plait.intent import InUse
 from plait.model.applications import DataCopy
 from plait.model.checks import Invalid
@@ -19,6 +21,7 @@ from plait.net.unix_http import HttpError
 ON_H1 = DataCopy(service="db", host="h1", machine_id="", paths=("/data",))
 MOUNT = {"type": "volume", "source": "data", "target": "/data/"}
 TAKEN = "take over the data of db from h1"
+SEPARATE = "begin a separate copy of db beside h1"
 
 
 @pytest.fixture
@@ -99,6 +102,8 @@ def test_a_container_that_was_cut_off_restarts_when_it_gets_the_data_back(world)
 
 def test_a_move_back_starts_no_service_whose_data_has_not_followed_it(world):
     world.hosts["h2"].move("app")
+    world.stored = world.stored.with_host("h2", ["db"])
+    assert world.hosts["h2"].plan_undo().here == []
     place_on_h2(world)
     assert world.hosts["h2"].plan_undo().here == []
     world.stored = replace(world.stored.with_host("h1", ()), data_copies=(replace(ON_H1, host="h2"),))
@@ -144,14 +149,36 @@ def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world)
             plan(world, content)
 
 
-def test_a_second_copy_begins_empty_only_if_it_was_placed_and_never_outdated(world):
+@pytest.mark.parametrize("choice", [Choice.ADD, Choice.ALL, Choice.AS_BEFORE])
+def test_an_empty_second_copy_needs_the_word_however_it_is_placed(world, choice):
+    if choice is Choice.AS_BEFORE:
+        world.stored = world.stored.with_host("h2", ["db"])
+    move = partial(world.hosts["h2"].plan, *(["db"] if choice is Choice.ADD else []), choice=choice)
+    with pytest.raises(Invalid, match="stays on h1, and would get an empty copy"):
+        move()
+    assert SEPARATE in map(str, move(accepted=["db"]).steps)
+
+
+@pytest.mark.parametrize("copies", [(replace(ON_H1, first_hosts=("h2",)),), ()])
+def test_only_the_hosts_of_the_first_deployment_begin_empty_without_the_word(world, copies):
+    world.stored = replace(world.stored, data_copies=())
     with pytest.raises(Invalid, match="would get an empty copy"):
         plan(world)
-    world.stored = world.stored.with_host("h2", ["db"])
+    world.stored = replace(world.stored.with_host("h2", ["db"]), data_copies=copies)
     assert "start db" in plan(world)
+
+
+def test_the_refusal_of_an_outdated_second_copy_names_the_host_that_stays(world):
+    assert SEPARATE in plan(world, Content.FILES)
     world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
-    with pytest.raises(Invalid, match="older or separate copy"):
+    with pytest.raises(Invalid, match="stays on h1, and would get an outdated copy"):
         plan(world, Content.FILES)
+    with pytest.raises(Invalid, match=r"h1, which is down.*'plait application place shop db h2'"):
+        plan(world, Content.FILES, down=["h1"])
+    place_on_h2(world)
+    with pytest.raises(Invalid, match="older or separate copy"):
+        plan(world, Content.FILES, down=["h1"])
+    assert TAKEN in plan(world, Content.FILES, down=["h1"], accepted=["db"])
 
 
 def test_files_without_the_service_keep_the_record_of_its_data(world):

@@ -15,7 +15,8 @@ from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
+from plait.store.identity import HeldHost
 
 PORTS = {"a": "h1", "b": "h1", "fw-in": "h2", "fw-out": "h2", "x": "h1", "y": "h1"}
 SETUP = """
@@ -79,6 +80,13 @@ def test_status_counts_chains_and_names_a_function_without_a_living_member(world
         assert f"chain inspect: function 'fw' has no living member, so it {effect}" in out
         assert "0 of 1 chain passing" in out
         assert [each["state"] for each in world("status", "-o", "json").json["chains"]] == [state]
+
+
+def test_status_takes_no_function_on_a_held_host_for_dead(world) -> None:
+    world.put(Delete(keys.host("h2")))
+    assert "no living member" in world("status").out
+    world.put(Put(keys.held("h2"), encode(HeldHost(host="h2", reason="it was restored"))))
+    assert "no living member" not in world("status").out
 
 
 def test_status_names_a_chain_whose_end_has_no_router_to_a_function(world) -> None:
