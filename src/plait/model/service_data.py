@@ -151,6 +151,8 @@ class ServiceData:
         is_placed = machine.host in self.service.hosts
         if self.is_superseded(machine) or not (runs or (is_placed and paths)):
             return self
+        if self.is_late_host(machine.host) and not runs:
+            return self  # Its container is left from an earlier time.
         if not paths:  # A new version has no volume any more.
             return self._with_copies(copy for copy in self.copies if copy != self.copy_on(machine))
         own = self.copy_on(machine) or DataCopy(service=self.name, host=machine.host, machine_id=machine.id)
@@ -158,9 +160,10 @@ class ServiceData:
             return self
         is_alone = runs and self.service.hosts == (machine.host,)
         own = replace(own, machine_id=machine.id, paths=tuple(sorted(paths)), is_outdated=False)
-        others = (host for host in self.service.hosts if host != machine.host)
-        first_hosts = tuple(host for host in others if not self.current or host in own.first_hosts)
-        own = replace(own, first_hosts=first_hosts)
+        if is_placed:
+            others = (host for host in self.service.hosts if host != machine.host)
+            first_hosts = tuple(host for host in others if not self.current or host in own.first_hosts)
+            own = replace(own, first_hosts=first_hosts)
         if is_alone and {*self.hosts} - {machine.host}:
             return self._with_copy(replace(own, taken_at=self._last_taken_at + 1), staying=())
         return self._with_copy(own, staying=self.hosts)

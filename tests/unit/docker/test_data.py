@@ -161,6 +161,17 @@ async def test_a_host_that_is_placed_later_begins_its_copy_only_by_a_move(cluste
 
 
 @on_servers
+async def test_one_of_two_copies_is_replaced_while_it_runs(cluster, h1, h2):
+    h3 = await cluster.install("h3")
+    await cluster.place("h1", "h2")
+    await h1.deploy()
+    await h2.deploy()
+    await cluster.place("h1", "h3")
+    await h3.take_data()
+    assert await h3.deploy() == ""
+
+
+@on_servers
 async def test_of_two_unrecorded_copies_the_placed_one_answers(cluster, h1, h2):
     await h1.deploy()
     await h2.deploy()

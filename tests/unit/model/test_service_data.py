@@ -1,6 +1,7 @@
 """The machines that may start a service with data, and the announcements that count."""
 
 import pytest
+from msgspec.structs import replace
 
 from plait.model.applications import Application, ApplicationService, DataCopy, Machine
 from plait.model.entities import Endpoint, Network
@@ -64,3 +65,15 @@ def test_the_last_of_several_copies_counts_as_a_handover():
     shrunk = data_on_h1("h2").also_on(["h2"]).observed(H2, ["/data"], runs=True)
     assert data_on_h1("h1").remembering(shrunk.holder).hosts == ["h2"]
     assert shrunk.observed(H2, ["/data"], runs=True) == shrunk
+
+
+def test_a_stopped_container_gives_a_late_host_no_copy():
+    data = data_on_h1("h1", "h2")
+    assert data.observed(H2, ["/data"], runs=False).needs_move(H2)
+    assert not data.observed(H2, ["/data"], runs=True).needs_move(H2)
+
+
+def test_a_former_host_leaves_its_record_as_it_is():
+    copy = DataCopy(service="db", host="h1", machine_id="a", paths=("/data",), first_hosts=("h2",))
+    data = ServiceData(replace(data_on_h1("h3").application, data_copies=(copy,)), "db")
+    assert data.observed(H1, ["/data"], runs=True) == data

@@ -44,7 +44,7 @@ def handovers(
         if data.is_further_host(machine.host):
             if name not in accepted:
                 _refuse_beside_dead(data, cluster)
-            if not _begins_copy(project, cluster, data):
+            if not data.needs_move(machine) or _has_no_data_here(project, name):
                 continue
             if name not in accepted:
                 _refuse_second(project, data, machine)
@@ -112,21 +112,22 @@ def _refuse_own_files(project: Project, data: ServiceData, machine: Machine) -> 
         )
 
 
-def _begins_copy(project: Project, cluster: ClusterFacts, data: ServiceData) -> bool:
-    """Whether a further host needs this move's record. The agent records a copy that is in use already."""
-    if data.needs_handover(project.machine(cluster.host)):
-        return True
-    was_placed = data.name in cluster.stored.services_of(cluster.host)
-    has_run = any(container.has_run for container in project.containers_of([data.name]))
-    is_in_use = data.name in project.running or (was_placed and has_run)
-    return data.is_late_host(cluster.host) and not is_in_use
+def _has_no_data_here(project: Project, name: str) -> bool:
+    """Hosts may have different files. Only a container shows the volumes of its image."""
+    containers = project.containers_of([name])
+    has_mounts = project.config.services[name].data_mounts or any(c.data_paths for c in containers)
+    return bool(containers) and not has_mounts
 
 
 def _refuse_second(project: Project, data: ServiceData, machine: Machine) -> None:
+    is_outdated = data.copy_on(machine) is not None
+    if data.name in project.running and not is_outdated:
+        return
+    has_run = any(container.has_run for container in project.containers_of([data.name]))
     contents = {*_contents(project, data).values()}
     if Content.EMPTY in contents:
         state = "empty"
-    elif data.copy_on(machine) is not None and contents != {Content.PROVIDED}:
+    elif (is_outdated or has_run) and contents != {Content.PROVIDED}:
         state = "outdated"
     else:
         return

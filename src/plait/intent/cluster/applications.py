@@ -183,7 +183,8 @@ class Applications(NamedObjects[Application]):
         def edit(data: ServiceData) -> ServiceData:
             if machine.host not in data.service.hosts:
                 raise InUse(f"service {service!r} does not belong to {machine.host}", "place it there first")
-            refuse_running(data, alive)
+            if not data.is_further_host(machine.host):
+                refuse_running(data, alive)
             return data.handed_to(machine, now=time.time(), term=term)
 
         await self.change_data(ref, service, edit)

@@ -181,6 +181,17 @@ def test_the_refusal_of_an_outdated_second_copy_names_the_host_that_stays(world)
     assert TAKEN in plan(world, Content.FILES, down=["h1"], accepted=["db"])
 
 
+def test_a_further_copy_that_runs_is_recorded_and_a_stopped_one_needs_the_word(world):
+    world.stored = world.stored.with_host("h2", ["db"])
+    world.hosts["h2"].up("db")
+    assert SEPARATE in plan(world)
+    world.hosts["h2"].instances[0].status = "exited"
+    with pytest.raises(Invalid, match="would get an outdated copy"):
+        plan(world, Content.FILES)
+    world.config = config_of(app={}, db={})
+    assert SEPARATE not in plan(world)
+
+
 def test_files_without_the_service_keep_the_record_of_its_data(world):
     world.hosts["h1"].move("app")
     world.config = config_of(app={})
