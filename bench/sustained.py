@@ -5,6 +5,7 @@
 The lab of `tests/lab/load` runs in QEMU, whose clock counts instructions, so this machine may be busy. Two
 further hosts route their bridges over WireGuard. First each load is counted alone, with the agents stopped.
 Then all loads run at once: on the bridge with the stock tracker, and on Plait with the size that it sets.
+At last the bridge also tracks, filters and translates, and the loads are counted on it again.
 """
 
 import argparse
@@ -47,7 +48,19 @@ from plait.net.netlink_messages import ask
 BRIDGE, PLAIT = "bridge", "Plait"
 BARE = "bare connections within a host"
 DIRECT_PORT, BALANCED_PORT = 7000, 7001
-RATIO = "work per instruction against the bridge"
+TRACKING = "bridge that tracks and translates"
+LIKE_GROUP_AND_SERVICE = """table ip tracking {{
+    chain service {{
+        type nat hook prerouting priority -90
+        ip daddr {server} tcp dport != {direct} dnat to {backend}
+    }}
+    chain rules {{
+        type filter hook forward priority 0; policy drop
+        ct state established,related accept
+        ip saddr 10.210.0.0/16 accept
+        tcp dport {{ 80, 443 }} accept
+    }}
+}}"""
 AS_POSTGRES = "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"
 
 
@@ -126,6 +139,19 @@ def on_bridge(lab: Lab, stack: ExitStack) -> Side:
     return Side(client, servers, {name: end.v4 for name, end in servers.items()})
 
 
+def track_and_translate(lab: Lab, side: Side) -> None:
+    """Give the bridges a stateful filter. Each server's address becomes a service in front of a new one."""
+    subprocess.run(["modprobe", "br_netfilter"], check=True)
+    netns.configure(lab.settings.fabric, {"bridge/bridge-nf-call-iptables": 0})
+    for server in side.servers.values():
+        backend = f"{server.v4}0"
+        server.exec("ip", "address", "add", f"{backend}/24", "dev", "eth0")
+        rules = LIKE_GROUP_AND_SERVICE.format(server=server.v4, direct=DIRECT_PORT, backend=backend)
+        server.host.run("nft", rules)
+        # The proxy's open connections would stay untranslated.
+        server.exec("ss", "--kill", "--tcp", "state", "established")
+
+
 def bare_loads(lab: Lab, folder: Path) -> Iterator[tuple[str, Exchanges]]:
     """Yield the same connections with and without each function that tracks them, as a profile."""
 
@@ -153,8 +179,11 @@ def contenders(folder: Path) -> Iterator[tuple[Lab, dict[str, tuple[Side, Loads]
             host.run("nft", LIKE_DOCKER)
         sides = {BRIDGE: on_bridge(lab, stack), PLAIT: scene.on_plait(lab, dns=False, lease_ttl_s=120)}
         bare = {PLAIT: dict(bare_loads(lab, folder))}
-        bridged = Exchanges(sides[BRIDGE].client, sides[BRIDGE].servers["near"], folder)
-        bare[BRIDGE] = dict.fromkeys(bare[PLAIT], bridged)
+        client, near = sides[BRIDGE].client, sides[BRIDGE].servers["near"]
+        bare[BRIDGE] = {
+            what: Exchanges(client, near, folder, near.v4 if load.service else "")
+            for what, load in bare[PLAIT].items()
+        }
         everyone: dict[str, tuple[Side, Loads]] = {}
         for who, side in sides.items():
             loads: dict[str, Load] = dict(scene.web_loads(lab, side))
@@ -180,22 +209,23 @@ def report(what: str, values: list[float], who: str, unit: str) -> None:
     print(json.dumps(figure), flush=True)
 
 
-def count(lab: Lab, what: str, everyone: Mapping[str, tuple[Side, Loads]], runs: int) -> None:
-    """Report the instructions and the tracker's new entries for a request."""
-    costs: dict[str, list[float]] = {who: [] for who in everyone}
-    for who, (side, loads) in everyone.items():
-        load = loads[what]
-        # Caddy collects its garbage every few hundred requests.
-        requests = 12 if isinstance(load, Pgbench) else 1000 if what.startswith("HTTPS,") else 200
-        sent = requests + (1 if isinstance(load, Pgbench) else requests // 4)
-        load.busy_ns(8)
-        with agents_stopped(lab):
-            netns.inside(side.client.host.namespace, flush_tracker)
-            costs[who] = [load.busy_ns(requests) / requests for _ in range(runs)]
-            report(f"entries for a request: {what}", [side.entries() / sent / runs], who, "entries")
-        report(f"a request: {what}", costs[who], who, "instructions")
-    ratios = [theirs / ours for theirs, ours in zip(costs[BRIDGE], costs[PLAIT], strict=True)]
-    report(f"{RATIO}: {what}", ratios, PLAIT, "×")
+def count(lab: Lab, what: str, *, who: str, side: Side, load: Load, runs: int) -> list[float]:
+    """Report the instructions and the tracker's new entries for a request, and return the instructions."""
+    # Caddy collects its garbage every few hundred requests.
+    requests = 12 if isinstance(load, Pgbench) else 1000 if what.startswith("HTTPS,") else 200
+    sent = requests + (1 if isinstance(load, Pgbench) else requests // 4)
+    load.busy_ns(8)
+    with agents_stopped(lab):
+        netns.inside(side.client.host.namespace, flush_tracker)
+        costs = [load.busy_ns(requests) / requests for _ in range(runs)]
+        report(f"entries for a request: {what}", [side.entries() / sent / runs], who, "entries")
+    report(f"a request: {what}", costs, who, "instructions")
+    return costs
+
+
+def report_ratio(what: str, peer: str, theirs: list[float], ours: list[float]) -> None:
+    ratios = [their / our for their, our in zip(theirs, ours, strict=True)]
+    report(f"work per instruction against the {peer}: {what}", ratios, PLAIT, "×")
 
 
 def flush_tracker() -> None:
@@ -222,13 +252,21 @@ def tracker_size() -> int:
 
 def measure(options: argparse.Namespace) -> None:
     with contenders(options.inside) as (lab, everyone):
-        for what in everyone[PLAIT][1] if options.runs else ():
-            count(lab, what, everyone, options.runs)
+        (bridge, their_loads), (plait, our_loads) = everyone[BRIDGE], everyone[PLAIT]
+        counted, ours = partial(count, lab, runs=options.runs), {}
+        for what in our_loads if options.runs else ():
+            theirs = counted(what, who=BRIDGE, side=bridge, load=their_loads[what])
+            ours[what] = counted(what, who=PLAIT, side=plait, load=our_loads[what])
+            report_ratio(what, BRIDGE, theirs, ours[what])
         if options.seconds:
             hold(BRIDGE, *everyone[BRIDGE], options.rate, options.seconds)
             # A server's agent does this itself. Those of a lab are not in the machine's first namespace.
             KernelTracker().adjust(0, tracker_size())
             hold(PLAIT, *everyone[PLAIT], options.rate, options.seconds)
+        track_and_translate(lab, bridge)
+        for what in (what for what in ours if what != BARE):
+            theirs = counted(what, who=TRACKING, side=bridge, load=their_loads[what])
+            report_ratio(what, TRACKING, theirs, ours[what])
 
 
 def prepare(folder: Path) -> None:
@@ -265,7 +303,7 @@ def main() -> None:
         measure(options)
         return
     require("wrk", "pgbench", "caddy", "nginx")
-    record = Record("sustained")
+    record = Record("sustained", part="" if options.seconds else "counts")
     with tempfile.TemporaryDirectory() as folder:
         prepare(Path(folder))
         command = (
