@@ -48,6 +48,8 @@ STALLED_S = 180.0
 DOCKER_S = 3600
 DOCKERD = AS_INSTALLED, f"--shutdown-timeout={DOCKER_S}"
 """By default dockerd ends after 15 s, and may leave more shims than its next containerd clears in time."""
+SHIM_GROUP = "io.containerd.runc.v2.group"
+"""A project's containers share a shim, as a pod's do. About 850 idle shims would keep two cores busy."""
 AGENT = "the agent"
 START = "one more start"
 
@@ -87,14 +89,19 @@ class CrowdedHost:
 
     def start(self, number: int) -> str:
         name = f"c{number}"
-        labels = {"project": f"shop{number // SERVICES}", "service": name, "oneoff": "False"}
+        project = f"shop{number // SERVICES}"
+        labels = {"project": project, "service": name, "oneoff": "False"}
         settings = {
             "Image": IMAGE,
             "Hostname": name,
             "Cmd": ["httpd", "-f", "-h", "/etc"],
             "StopSignal": "SIGKILL",
             "Labels": {f"com.docker.compose.{key}": value for key, value in labels.items()},
-            "HostConfig": {"NetworkMode": "web", "RestartPolicy": {"Name": "always"}},
+            "HostConfig": {
+                "NetworkMode": "web",
+                "RestartPolicy": {"Name": "always"},
+                "Annotations": {SHIM_GROUP: project},
+            },
         }
         self.engine.ask("POST", f"/containers/create?name={name}", settings)
         self.engine.docker("start", name, timeout_s=DOCKER_S)
