@@ -93,6 +93,20 @@ async def test_a_guard_follows_the_names_of_its_own_networks_only(sandbox) -> No
         assert guards._actual[path] == GuardRules((5300, 5301), frozenset({b"app", *names}))
 
 
+async def test_a_full_guard_is_rewritten_only_for_a_name_that_it_has_room_for(sandbox) -> None:
+    inspect(engine := host_with(sandbox, "r"), sandbox)
+    served = {str(sandbox): Intercepted(Origin(str(sandbox), Upstream.HOST), (5300, 5301))}
+    (guards := Guards(engine, DockerDaemon(), served))._entries.mark_all_stale()
+    crowd = tuple(f"c{number}" for number in range(300))
+    for names, writes in ((crowd, 1), (("a-longer-name",), 0), (("db",), 1)):
+        neighbour = ContainerDns(names[0], "elsewhere", (JoinedNetwork("docker-id", "web", "", names),))
+        engine.change([Change(ContainerDns, names[0], neighbour)])
+        with patch.object(guards, "_set", wraps=guards._set) as write:
+            await guards.catch_up()
+        assert write.call_count == writes
+    assert not engine.faults.reported
+
+
 async def test_a_running_container_keeps_its_queries_until_the_resolver_has_listed_its_ports(sandbox) -> None:
     inspect(engine := host_with(sandbox, "r"), sandbox)
     (guards := Guards(engine, DockerDaemon(), {}))._entries.mark_all_stale()

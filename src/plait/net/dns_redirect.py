@@ -126,6 +126,11 @@ class GuardRules(NamedTuple):
     names: frozenset[bytes] | None
 
 
+def fitting_names(names: Iterable[bytes]) -> frozenset[bytes]:
+    """Return the names that a guard has room for: the shortest."""
+    return frozenset(sorted(names, key=lambda name: (len(name), name))[:_MOST_NAMES])
+
+
 class Guard:
     """A namespace's guard. The container can't remove it while any process has the socket `owner`."""
 
@@ -209,7 +214,7 @@ def _guard_rules(guard: GuardRules) -> Iterator[bytes]:
     for protocol, port in zip(_PROTOCOLS, guard.ports, strict=True):
         yield _match(_PROTOCOL, bytes([protocol])) + _match(_DESTINATION_PORT, port.to_bytes(2)) + accept
     yield _match(_PROTOCOL, bytes([socket.IPPROTO_UDP]), differs=True) + drop
-    names = sorted(guard.names or (), key=lambda name: (len(name), name))[:_MOST_NAMES]
+    names = sorted(fitting_names(guard.names or ()))
     for length in _LABEL_LENGTHS if guard.names is None else sorted(set(map(len, names))):
         has_length, end = _in_question(0, bytes([length])), 1 + length
         other_type = (_match((_TRANSPORT, _NAME_AT + end + 1), type, differs=True) for type in _ADDRESS_TYPES)

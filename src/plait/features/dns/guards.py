@@ -14,12 +14,13 @@ from contextlib import suppress
 from functools import partial
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import CachePart
 from plait.features.dns.docker_daemon import DockerDaemon
 from plait.features.dns.feed import EntryFeed, sandboxes_in
-from plait.features.dns.resolver.entries import CONTAINER, SANDBOX
+from plait.features.dns.resolver.entries import CONTAINER, SANDBOX, Sandbox
 from plait.features.dns.resolver.sandboxes import Origin
 from plait.features.dns.sandbox_servers import Guarded, Intercepted
 from plait.model.container_dns import ContainerDns, Upstream
@@ -71,6 +72,8 @@ class Guards(CachePart):
         """The sandboxes whose last change has failed, or is under way."""
         self._networks: dict[str, set[str]] = {}
         """The ids of Docker's networks by the ids of their containers."""
+        self._names: dict[Sandbox, frozenset[bytes] | None] = {}
+        """The results of `_names_of`, until a container changes."""
         self._changing = asyncio.Lock()
 
     async def run(self) -> None:
@@ -137,6 +140,7 @@ class Guards(CachePart):
                 if change.kind == SANDBOX:
                     self._due.add(change.id)
                     continue
+                self._names.clear()
                 networks.update(self._networks.pop(change.id, ()))
                 if isinstance(change.entry, ContainerDns):
                     self._networks[change.id] = {joined.id for joined in change.entry.networks}
@@ -160,7 +164,16 @@ class Guards(CachePart):
         origin, ports = served or (Origin(path, self._daemon.upstream), _NO_PORTS)
         if (sandbox := self._sandboxes.get(path)) is None or not sandbox.needs_guard(origin.default):
             return None
-        return GuardRules(ports, sandbox.names_for_docker(self._engine.view.all(ContainerDns)))
+        return GuardRules(ports, self._names_of(sandbox))
+
+    def _names_of(self, sandbox: Sandbox) -> frozenset[bytes] | None:
+        """Return the names of a guard. Containers with the same networks and links share them."""
+        networks = tuple(replace(joined, names=(), ips=()) for joined in sandbox.joined)
+        alike = replace(sandbox, ofport=0, joined=networks)
+        if alike not in self._names:
+            names = alike.names_for_docker(self._engine.view.all(ContainerDns))
+            self._names[alike] = None if names is None else dns_redirect.fitting_names(names)
+        return self._names[alike]
 
     async def _reconcile(self, path: str) -> None:
         async with self._changing:
