@@ -6,9 +6,9 @@ At each size it measures one more start and removal, DNS, memory, a restart of t
 Docker, which starts all containers at once as after a boot. Each container is a web server of a Compose
 project with 20 services. It answers by name if its neighbour resolves the name and fetches its host name.
 
-One population grows through the sizes, first on Plait and then on the bridge, because 1,000 containers need
-about 9 GB of memory and 13,000 process ids. They also need `net.ipv4.neigh.default.gc_thresh3` of 16,000,
-which the benchmark does not set. `--busy` leaves out the elapsed times, for a machine that does other work.
+One population grows through the sizes, first on Plait and then on the bridge. 1,000 containers need
+`net.ipv4.neigh.default.gc_thresh3` of 16,000, which the benchmark does not set. `--busy` leaves out the
+elapsed times, for a machine that does other work.
 """
 
 import argparse

@@ -8,7 +8,7 @@ Rule 3: an address is marked on disk before it is returned, because the store's 
 Rule 4: the address of a stopped container is the last choice for another, and none during an outage.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 
@@ -224,7 +224,9 @@ def _readable_port(value: bytes) -> Port | None:
     return None
 
 
-def _in_pool(subnet: Subnet, held: Iterable[str]) -> set[str]:
+def _in_pool(subnet: Subnet, held: set[str]) -> set[str]:
     """Return those of these addresses that a subnet assigns. Its pool may have changed since their claim."""
-    pool = addresses.space(subnet)
+    pool, numbers = addresses.space(subnet), set(map(_number, held))
+    if numbers and min(numbers) in pool and max(numbers) in pool and numbers.isdisjoint(pool.reserved):
+        return set(held)
     return {address for address in held if _number(address) in pool}

@@ -272,16 +272,20 @@ class ReplicaRecords(MemoryStore):
             self._disk.save(entries)
         for key in changed:
             if prefix := self.prefix_of(key):
-                named = set(self._named_by(key)) - {prefix} or None
-                if named != self._references[prefix].get(key):
-                    _set_or_remove(self._references[prefix], key, named)
-                    self._reached = None
+                self._set_references(prefix, key, set(self._named_by(key)) - {prefix})
         self._derive({self._service_folder(key) or key for key in changed})
         for watcher in self.watchers if entries else ():
             try:
                 watcher(changed)
             except Exception as error:
                 self.on_failure(watcher, error)
+
+    def _set_references(self, prefix: str, key: str, named: set[str]) -> None:
+        """A further reference to a reached prefix, as most new ports have, changes no result."""
+        before = self._references[prefix].get(key, set())
+        _set_or_remove(self._references[prefix], key, named or None)
+        if self._reached is not None and not (before <= named and named - before <= self._reached[1]):
+            self._reached = None
 
     def _named_by(self, key: str) -> Iterator[str]:
         """A record counts until its removal is stored, because the container or network may return."""
