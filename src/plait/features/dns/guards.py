@@ -177,6 +177,7 @@ class Guards(CachePart):
 
     async def _reconcile(self, path: str) -> None:
         async with self._changing:
+            self._derive()
             self._due.discard(path)
             self._unfinished.discard(path)
             self._failures.pop(path, None)
