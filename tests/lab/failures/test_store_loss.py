@@ -117,8 +117,8 @@ def test_hosts_recover_by_themselves_once_a_full_store_takes_writes_again(cluste
         cluster.network("late", "10.5.0.0/24")
     restarted = cluster.host("h1")
     restarted.kill_agent()
-    restarted.start_agent(**OPTIONS)
-    wait_until(lambda: _is_in_step(restarted), "the agent has its flows, though it gets no lease")
+    agent = restarted.start_agent(**OPTIONS)
+    wait_until(lambda: _is_in_step(restarted), "the agent has its flows, though it gets no lease", of=[agent])
     wait_until(lambda: not cluster.frontend.run(lambda intent: intent.hosts.get("h1")).alive, "it has none")
     assert two.ping(one.v4).received
     _set_alarm(cluster, pb.AlarmRequest.DEACTIVATE)

@@ -105,14 +105,20 @@ def test_a_second_agent_of_one_name_says_so_and_disturbs_nobody_until_the_first_
     pings = Pinger(one.namespace, [two.v4], interval_s=0.002).start()
     stranger.start_agent(**OPTIONS, host="h2")
     # It opens its socket only after it has joined the mesh.
-    wait_until(lambda: "another agent runs as 'h2'" in stranger.agent_log.read_text(), "the mesh refuses it")
+    wait_until(
+        lambda: "another agent runs as 'h2'" in stranger.agent_log.read_text(),
+        "the mesh refuses it",
+        of=[stranger.agent],
+    )
     stranger.kill_agent()
-    stranger.start_agent(**OPTIONS, host="h2", encryption="off")
+    agent = stranger.start_agent(**OPTIONS, host="h2", encryption="off")
 
     def trouble() -> str:
         return str(stranger.ask("status")["components"].get("host name", ""))
 
-    wait_until(lambda: stranger.agent_socket.exists() and "another agent" in trouble(), "it says so")
+    wait_until(
+        lambda: stranger.agent_socket.exists() and "another agent" in trouble(), "it says so", of=[agent]
+    )
     assert cluster.frontend.run(lambda intent: intent.hosts.get("h2")).live.vtep in trouble()
     assert stranger.ask("status")["flows"] == 0
     assert pings.wait_answered(500)

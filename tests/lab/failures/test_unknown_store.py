@@ -62,8 +62,8 @@ def restore(lab: Lab, backup: Path) -> None:
 def restart(host: LabHost, **options: str) -> None:
     """Kill the agent, start it again, and wait until the switch has what it wants."""
     host.kill_agent()
-    host.start_agent(**options)
-    wait_until(lambda: is_in_step(host), "the agent is in step with its switch")
+    agent = host.start_agent(**options)
+    wait_until(lambda: is_in_step(host), "the agent is in step with its switch", of=[agent])
 
 
 def is_in_step(host: LabHost) -> bool:
