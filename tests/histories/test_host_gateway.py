@@ -27,15 +27,21 @@ class Bridge:
     """A relay that finds no files of Docker's. `links`: the state that each device's link was set to."""
 
     def __init__(self):
-        self.links, self.guarded, self.can_guard = {}, None, True
+        self.links, self.guarded, self.can_guard = {}, {}, True
+        self.exempt = set()
 
     async def saved_container(self, sandbox):
         return None
 
-    async def guard_tunnels(self, udp_ports):
+    async def guard_gateway(self, device, udp_ports):
         if not self.can_guard:
             raise OSError("no nft")
-        self.guarded = udp_ports
+        self.guarded[device] = udp_ports
+
+    async def exempt_gateway(self, device):
+        if not self.can_guard:
+            raise OSError("no call")
+        self.exempt.add(device)
 
     async def set_gateway_link(self, device, is_up):
         self.links[device] = is_up
@@ -88,7 +94,20 @@ async def test_an_unfiltered_container_leaves_its_ports_to_docker(host):
     await host.check_quiet()
     host.agent.engine.change([Change(LiveHost, "h2", LiveHost(name="h2", vtep="192.0.2.2", vxlan_port=7777))])
     await asyncio.sleep(2)
-    assert 7777 in host.bridge.guarded
+    assert any(7777 in udp_ports for udp_ports in host.bridge.guarded.values())
+    assert set(host.bridge.guarded) == {port.device for port in await host.intent.ports.list()}
+    assert not host.bridge.exempt
+
+
+@pytest.mark.parametrize("is_new_relay", [True, False])
+@in_virtual_time
+async def test_a_chosen_gateway_is_not_guarded_and_needs_no_new_relay(host, is_new_relay):
+    host.bridge.can_guard = is_new_relay
+    await host.docker.create_network("chosen", "10.3.0.0/24", {"plait.gateway": "docker"})
+    web = await start(host, "chosen")
+    (port,) = await host.intent.ports.list()
+    assert (web.error, host.given, host.bridge.guarded, faults(host)) == ("", {web.sandbox}, {}, [])
+    assert host.bridge.exempt == ({port.device} if is_new_relay else set())
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
-from plait.controller.docker.gateway_bridge import TABLE
+from plait.controller.docker.gateway_rules import TABLES
 from plait.model.pool import HOST_FOLDER, AgentlessHost, Controller
 
 KEY, CERTIFICATE, AUTHORITY = "host.key", "host.crt", "ca.crt"
@@ -30,7 +30,8 @@ vsctl() { ovs-vsctl --timeout=30 "$@"; }
 """
 
 _CHECK_SWITCH = """\
-command -v ovs-vsctl >/dev/null || refuse "Open vSwitch is missing: run 'apt-get install openvswitch-switch'"
+command -v ovs-vsctl >/dev/null ||
+    refuse "Open vSwitch is missing: run 'apt-get update; apt-get install openvswitch-switch'"
 key=$(vsctl --bare --columns=private_key list ssl 2>/dev/null) ||
     refuse "Open vSwitch does not run: run 'systemctl start openvswitch-switch'"
 again="repeat 'plait host add' with --replace and"
@@ -107,7 +108,7 @@ if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
         refuse "Docker has networks of Plait's: remove their containers, then 'docker network rm $networks'"
     plait docker setup --undo
     systemctl disable --quiet --now plait-docker-relay
-    nft delete table {TABLE} 2>/dev/null || true
+    for table in {shlex.join(reversed(TABLES))}; do nft "delete table $table" 2>/dev/null || true; done
 fi
 vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"
 for port in $(vsctl --bare --columns=name find interface type=patch external_ids:plait=owned); do

@@ -52,8 +52,7 @@ _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
 _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
-_IFLA_LINK, _IFLA_MASTER, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 10, 37, 46, 1
-_IFLA_PROTINFO, _IFLA_BRPORT_ISOLATED, _NLA_F_NESTED = 12, 33, 0x8000
+_IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 37, 46, 1
 _IFF_UP, _IFF_NOARP, _IFF_PROMISC = 0x1, 0x80, 0x100
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
@@ -305,26 +304,6 @@ def bridges() -> set[str]:
     answers = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, question)
     found = (_state(body) for kind, body in answers if kind == _RTM_NEWLINK)
     return {name for name, state in found if state.kind == "bridge"}
-
-
-def bridged_beside(device: str, bridge: str) -> list[str]:
-    """Return a bridge's ports that lead into the same namespace as the veth `device`. Raises OSError."""
-    if (master := state(bridge)) is None or not exists(device):
-        return []
-    (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))
-    if (namespace := dict(attributes(body[_LINK.size :])).get(_IFLA_LINK_NETNSID)) is None:
-        return []
-    question = _LINK.pack(0, 0, 0, 0, 0) + attribute(_IFLA_MASTER, struct.pack("=I", master.index))
-    answers = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, question)
-    ports = (dict(attributes(body[_LINK.size :])) for kind, body in answers if kind == _RTM_NEWLINK)
-    return [_name(fields) for fields in ports if fields.get(_IFLA_LINK_NETNSID) == namespace]
-
-
-def isolate_port(device: str) -> None:
-    """Keep a bridge from forwarding between this port and its other isolated ones. Raises OSError."""
-    header = _LINK.pack(socket.AF_BRIDGE, 0, socket.if_nametoindex(device), 0, 0)
-    isolated = attribute(_IFLA_PROTINFO | _NLA_F_NESTED, attribute(_IFLA_BRPORT_ISOLATED, b"\1"))
-    request_change(_RTM_SETLINK, 0, header + isolated)
 
 
 def set_state(device: str, *, is_up: bool) -> None:

@@ -40,12 +40,12 @@ class Table:
         next suspicion has nothing to compare it with, and writes it again.
         """
         is_intact = (
-            (bool(self._listed) and self._list() == self._listed) if is_suspect else bool(self._chains)
+            (bool(self._listed) and self.listing() == self._listed) if is_suspect else bool(self._chains)
         )
         if chains != self._chains or not is_intact:
             self.write(*chains)
             # The listing is part of no transaction: without a rule, another program has flushed the table.
-            listed = self._list() if is_suspect else ""
+            listed = self.listing() if is_suspect else ""
             self._chains, self._listed = chains, listed if _RULE.search(listed) else ""
         return is_intact
 
@@ -60,7 +60,8 @@ class Table:
         listed = output("nft", f"list table {self._name}", may_fail=True)
         return {word: int(packets) for word, packets in re.findall(r"(\S+) counter packets (\d+)", listed)}
 
-    def _list(self) -> str:
+    def listing(self) -> str:
+        """Return the table as nft prints it; "" if it does not exist."""
         return output("nft", "--handle", "--stateless", f"list table {self._name}", may_fail=True)
 
 

@@ -1,28 +1,38 @@
 """A host without an agent is the gateway of its containers, with a real Docker."""
 
+import select
 import signal
 import socket
+import struct
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import cache
 
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import SERVE, page, says, start
 
-from plait.controller.docker.gateway_bridge import TABLE
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
-from plait.net import namespaces
+from plait.net import conntrack, namespaces
+
+BRIDGE = "docker_gwbridge"
+LINK_LOCAL = "169.254.77.1"
+"""A server of the lab that stands in for a cloud's metadata service."""
+LLDP = "01:80:c2:00:00:0e"
+UNGUARDED = {"udp", "gre", "tunnel", "link-local"}
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
     with Lab.up(lab_name(), hosts=1, provider=True) as lab:
         lab.enable_host_uplink()
+        netns.ip_batch([f"addr add {LINK_LOCAL}/32 dev lo"], namespace=lab.settings.fabric)
         lab.pool.start(docker=True)
         lab.frontend.run(lambda intent: intent.groups.create("closed"))
         yield lab
@@ -38,6 +48,10 @@ def engine(lab: Lab) -> Engine:
     engine.docker("network", "connect", "inner", "open")
     start(engine, "web", "closed", "--restart=always", "-lplait.groups=closed")
     start(engine, "inner", "inner", "--restart=always")
+    create_network("chosen", "--opt=plait.gateway=docker", engine)
+    start(engine, "chosen", "chosen", "--restart=always")
+    create_network("blue", engine)
+    start(engine, "blue", "blue", "--restart=always")
     return engine
 
 
@@ -47,6 +61,94 @@ def has_egress(engine: Engine, container: str) -> bool:
 
 def is_published(lab: Lab) -> bool:
     return bool(page(lab.provider.far, f"{lab.host('h1').address}:8080"))
+
+
+def socket_in(engine: Engine, container: str, *kind: int) -> socket.socket:
+    return namespaces.inside(engine.namespaces()[container], lambda: socket.socket(*kind))
+
+
+def has_received(server: socket.socket, text: bytes) -> bool:
+    try:
+        while text not in server.recv(2048, socket.MSG_DONTWAIT):
+            pass
+    except BlockingIOError:
+        return False
+    return True
+
+
+@cache
+def tunnel_port(lab: Lab) -> int:
+    """A host has that record only while a controller drives it."""
+    return lab.frontend.run(lambda intent: intent.hosts.get("h1")).live.vxlan_port
+
+
+def passing(lab: Lab, engine: Engine, container: str) -> set[str]:
+    """Return the kinds of packets that arrive outside, once the last one has: a plain datagram."""
+    udp, gre = (socket.AF_INET, socket.SOCK_DGRAM), (socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_GRE)
+    # The host can translate only one container's GRE to a server at a time.
+    netns.inside(lab.host("h1").namespace, lambda: conntrack.delete_of_host(lambda connection: True))
+    packet, servers = b"\0\0\x08\0hello", {}
+    with ExitStack() as stack:
+        for name, kind, namespace, address in (
+            ("gre", gre, lab.provider.far, (FAR_V4, 0)),
+            ("tunnel", udp, lab.provider.far, (FAR_V4, tunnel_port(lab))),
+            ("link-local", udp, lab.settings.fabric, (LINK_LOCAL, 7000)),
+            ("udp", udp, lab.provider.far, (FAR_V4, 7000)),
+        ):
+            servers[name] = stack.enter_context(
+                netns.inside(namespace, lambda kind=kind: socket.socket(*kind))
+            )
+            servers[name].bind(address)
+            stack.enter_context(socket_in(engine, container, *kind)).sendto(packet, address)
+        select.select([servers["udp"]], [], [], 30)
+        return {name for name, server in servers.items() if has_received(server, packet)}
+
+
+def on_bridge(engine: Engine, container: str) -> tuple[str, str]:
+    """Return the MAC and the address that Docker has given a container on its bridge."""
+    id = engine.ask("GET", f"/containers/{container}/json")["Id"]
+    member = engine.ask("GET", f"/networks/{BRIDGE}")["Containers"][id]
+    return member["MacAddress"], member["IPv4Address"].partition("/")[0]
+
+
+def wire_of(engine: Engine, container: str) -> socket.socket:
+    """Return a packet socket on a container's interface to the bridge."""
+    route = engine.docker("exec", container, "ip", "route", "get", FAR_V4).split()
+    wire = socket_in(engine, container, socket.AF_PACKET, socket.SOCK_RAW)
+    wire.bind((route[route.index("dev") + 1], 3))  # ETH_P_ALL
+    return wire
+
+
+def packed(mac: str) -> bytes:
+    return bytes.fromhex(mac.replace(":", ""))
+
+
+def announcement(mac: str, ip: str, *, to: str = "ff:ff:ff:ff:ff:ff") -> bytes:
+    """Return a gratuitous ARP request."""
+    sender = packed(mac) + socket.inet_aton(ip)
+    return packed(to) + packed(mac) + struct.pack("!HHHBBH", 0x806, 1, 0x800, 6, 4, 1) + sender + sender
+
+
+def check_takes_no_traffic(lab: Lab, engine: Engine, thief: str, owner: str) -> None:
+    """Send each kind of forged frame, and then a datagram of the host's to the owner's address."""
+    own_mac, (mac, ip) = on_bridge(engine, thief)[0], on_bridge(engine, owner)
+    forgeries = {
+        b"by ARP": announcement(own_mac, ip),
+        b"by its MAC": announcement(mac, ip),
+        b"by a frame to the bridge itself": announcement(mac, ip, to=LLDP),
+    }
+    host = netns.inside(lab.host("h1").namespace, lambda: socket.socket(type=socket.SOCK_DGRAM))
+    with host, wire_of(engine, thief) as stolen, wire_of(engine, owner) as delivered:
+        assert has_egress(engine, owner)
+        for text, frame in forgeries.items():
+            stolen.send(frame)
+            host.sendto(text, (ip, 7000))
+            assert not has_received(stolen, text)
+            wait_until(lambda text=text: has_received(delivered, text), f"the owner receives {text!r}")
+        lab.host("h1").run("ip", "link", "set", BRIDGE, "type", "bridge", "fdb_flush")
+        host.sendto(b"flooded", (ip, 7000))
+        wait_until(lambda: has_received(delivered, b"flooded"), "the owner receives its datagram")
+        assert not has_received(stolen, b"flooded")
 
 
 def check_only_one_is_open(lab: Lab, engine: Engine) -> None:
@@ -64,6 +166,7 @@ def test_only_an_unfiltered_container_has_the_gateway_also_after_a_restart(lab: 
     engine.kill_dockerd(signal.SIGTERM)
     engine.start_dockerd(AS_INSTALLED)
     check_only_one_is_open(lab, engine)
+    assert (passing(lab, engine, "open"), passing(lab, engine, "chosen")) == ({"udp"}, UNGUARDED)
 
 
 def test_a_group_closes_a_running_container_and_no_other(lab: Lab, engine: Engine) -> None:
@@ -78,39 +181,108 @@ def test_a_group_closes_a_running_container_and_no_other(lab: Lab, engine: Engin
     wait_until(lambda: is_published(lab), "it is open again", timeout_s=60)
 
 
-def test_the_tunnel_port_stays_closed_to_containers_after_a_flush(lab: Lab, engine: Engine) -> None:
-    def udp() -> socket.socket:
-        return socket.socket(type=socket.SOCK_DGRAM)
-
-    host, far = lab.host("h1"), lab.provider.far
-    port = lab.frontend.run(lambda intent: intent.hosts.get("h1")).live.vxlan_port
-    host.run("nft", f"delete table {TABLE}")
-    wait_until(lambda: TABLE in host.run("nft", "list tables"), "the relay restores its rules", timeout_s=60)
-    client = namespaces.inside(engine.namespaces()["open"], udp)
-    with client, netns.inside(far, udp) as tunnel, netns.inside(far, udp) as control:
-        for server, number in ((tunnel, port), (control, 7000)):
-            server.bind((FAR_V4, number))
-            client.sendto(b"hello", (FAR_V4, number))
-        control.settimeout(30)
-        assert control.recvfrom(16)[1][0] == host.address
-        with pytest.raises(BlockingIOError):
-            tunnel.recv(16, socket.MSG_DONTWAIT)
+def test_the_other_users_of_the_bridge_are_not_guarded(lab: Lab, engine: Engine) -> None:
+    start(engine, BRIDGE, "foreign")
+    assert passing(lab, engine, "blue") == {"udp"}
+    assert passing(lab, engine, "chosen") == passing(lab, engine, "foreign") == UNGUARDED
+    engine.docker("network", "connect", "chosen", "blue")
+    wait_until(lambda: passing(lab, engine, "blue") == UNGUARDED, "the option counts", timeout_s=60)
+    engine.docker("network", "disconnect", "chosen", "blue")
+    wait_until(lambda: passing(lab, engine, "blue") == {"udp"}, "it is guarded again", timeout_s=60)
 
 
-def test_the_bridge_leads_to_no_other_tenant_and_no_link_local_server(lab: Lab, engine: Engine) -> None:
-    host, link_local = lab.host("h1"), "169.254.77.1"
-    netns.ip_batch([f"addr add {link_local}/32 dev lo"], namespace=lab.settings.fabric)
-    create_network("blue", engine)
-    start(engine, "blue", "blue")
-    members = engine.ask("GET", "/networks/docker_gwbridge")["Containers"]
-    neighbour = members[engine.ask("GET", "/containers/blue/json")["Id"]]["IPv4Address"].partition("/")[0]
-    wait_until(
-        lambda: "isolated off" not in host.run("ip", "-d", "link", "show", "master", "docker_gwbridge"),
-        "all links are isolated",
-        timeout_s=60,
+@pytest.mark.parametrize(("thief", "owner"), [("blue", "open"), ("blue", "chosen"), ("chosen", "open")])
+def test_a_container_takes_no_traffic_of_another(lab: Lab, engine: Engine, thief: str, owner: str) -> None:
+    check_takes_no_traffic(lab, engine, thief, owner)
+
+
+def test_a_container_sends_only_ipv4_from_its_own_address(lab: Lab, engine: Engine) -> None:
+    (mac, ip), (_, other_ip) = on_bridge(engine, "blue"), on_bridge(engine, "chosen")
+    host = netns.inside(lab.host("h1").namespace, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW))
+    host.bind((BRIDGE, 3))
+    ethernet = host.getsockname()[4] + packed(mac)
+    ipv6 = struct.pack("!HIHBB32x", 0x86DD, 6 << 28, 5, 59, 255)
+    tagged = struct.pack("!HH", 0x8100, 0) + announcement(mac, other_ip)[12:]
+    with host, wire_of(engine, "blue") as wire:
+        for packet in (ipv6, tagged):
+            wire.send(ethernet + packet + b"hello")
+        for source, text in ((other_ip, b"hello"), (ip, b"last")):
+            with socket_in(engine, "blue", socket.AF_INET, socket.SOCK_DGRAM) as client:
+                client.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)
+                client.bind((source, 0))
+                client.sendto(text, (FAR_V4, 7000))
+        host.settimeout(30)
+        while b"last" not in (frame := host.recv(2048)):
+            assert b"hello" not in frame
+
+
+def test_a_frame_to_the_bridge_itself_carries_no_packet_to_the_host(lab: Lab, engine: Engine) -> None:
+    host = lab.host("h1")
+    host.run(
+        "sh",
+        "-c",
+        "echo 0 | tee /proc/sys/net/ipv4/conf/all/rp_filter /proc/sys/net/ipv4/conf/veth*/rp_filter",
     )
+    server = netns.inside(host.namespace, lambda: socket.socket(type=socket.SOCK_DGRAM))
+    client = socket_in(engine, "blue", socket.AF_INET, socket.SOCK_DGRAM)
+    with server, client, wire_of(engine, "blue") as wire:
+        server.bind((host.address, 7000))
+        server.settimeout(30)
+        wire.settimeout(30)
+        client.sendto(b"first", (host.address, 7000))
+        assert server.recv(16) == b"first"
+        while not (frame := wire.recv(2048)).endswith(b"first"):
+            pass
+        headers = frame[6:40] + bytes(2)  # Without the destination's MAC, and with no checksum of UDP.
+        wire.send(packed(LLDP) + headers + b"wrong")
+        wire.send(frame[:6] + headers + b"right")
+        assert server.recv(16) == b"right"
+
+
+def test_the_rules_return_after_a_flush(lab: Lab, engine: Engine) -> None:
+    host = lab.host("h1")
+    host.run("nft", "; ".join(f"delete table {family} plait-relay" for family in ("bridge", "inet", "arp")))
+    wait_until(lambda: host.run("nft", "list tables").count("plait-relay") == 3, "they return", timeout_s=60)
+    assert passing(lab, engine, "open") == {"udp"}
+
+
+def test_a_new_port_is_closed_until_the_relay_has_bound_it(lab: Lab, engine: Engine) -> None:
+    """Docker replaces a container's port after a visit to another bridge, and needs no plugin for that."""
+    host = lab.host("h1")
+    assert passing(lab, engine, "blue") == {"udp"}
+    engine.docker("network", "create", "visited")
+    engine.docker("network", "connect", "visited", "blue")
+    wait_until(
+        lambda: "0x00000000 drop" in host.run("nft", "list table arp plait-relay"), "a port is awaited"
+    )
+    lab.pool.kill("c1", signal.SIGTERM)
+    lab.journal.process("h1/relay").kill()
+    engine.docker("network", "disconnect", "visited", "blue")
+    assert not has_egress(engine, "blue")
+    for owner in ("open", "chosen"):
+        check_takes_no_traffic(lab, engine, "blue", owner)
+
+    lab.pool.start_relay(host)  # It needs no controller.
+    wait_until(lambda: has_egress(engine, "blue"), "the port is bound", timeout_s=60)
+    assert passing(lab, engine, "blue") == passing(lab, engine, "open") == {"udp"}
+    assert passing(lab, engine, "chosen") == UNGUARDED
+    lab.pool.start_controller("c1")
+    lab.pool.wait_settled("h1")
+
+
+def test_the_bridge_leads_to_no_other_tenant(lab: Lab, engine: Engine) -> None:
+    host = lab.host("h1")
     host.run("iptables", "-I", "FORWARD", "-j", "ACCEPT")  # Docker's own rules must not be needed.
     assert has_egress(engine, "open")
-    for address in (neighbour, link_local):
+    for neighbour in ("blue", "chosen"):
+        _, address = on_bridge(engine, neighbour)
         host.run("ping", "-c", "1", "-W", "10", address)
         assert not says(engine, "exec", "open", "ping", "-c", "1", "-W", "1", address)
+
+
+def test_the_rules_end_with_the_last_automatic_gateway(lab: Lab, engine: Engine) -> None:
+    engine.docker("rm", "--force", *(engine.namespaces().keys() - {"chosen"}))
+    wait_until(
+        lambda: "plait-relay" not in lab.host("h1").run("nft", "list tables"), "they end", timeout_s=60
+    )
+    assert passing(lab, engine, "chosen") == UNGUARDED

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from plait.controller.docker.channel import Channel
+from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.controller.docker.relay import HostSide, Relay
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
@@ -28,7 +29,7 @@ async def host(folder: Path) -> AsyncIterator[tuple[Channel, list[str]]]:
         return HttpResponse(404, b"gone") if "gone" in target else HttpResponse(200, b"[]")
 
     here, there = [Channel(*await asyncio.open_connection(sock=each)) for each in socket.socketpair()]
-    there.handlers = HostSide(folder / "docker.sock").handlers()
+    there.handlers = HostSide(folder / "docker.sock", GatewayGuard()).handlers()
     async with serving(folder / "docker.sock", engine), asyncio.TaskGroup() as tasks:
         tasks.create_task(here.run())
         tasks.create_task(there.run())
@@ -54,6 +55,8 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
             ("remove", "no-such0"),
             ("set_mtu", "no-such0", 1300),
             ("set_alias", "no-such0", "a"),
+            ("guard_gateway", "no-such0", (4789,)),
+            ("exempt_gateway", "no-such0"),
             ("set_gateway_link", "no-such0", False),
         ):
             with pytest.raises(LinkUnusable, match="does not belong to Plait"):

@@ -3,6 +3,8 @@
     Docker --plugin calls--> relay.py --TLS--> remote_docker.py --> docker --> store
     Docker, links <--------- relay.py <------- remote_docker.py <-- questions, veths
 
-channel.py         calls in both directions on the relay's connection
-gateway_bridge.py  the relay's part in containers' egress
+channel.py           calls in both directions on the relay's connection
+gateway_rules.py     the rules for each port of Docker's gateway bridge
+gateway_guard.py     keeps them in force
+saved_containers.py  a starting container, from Docker's files
 """

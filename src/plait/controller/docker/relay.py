@@ -17,8 +17,9 @@ from pathlib import Path
 
 import structlog
 
-from plait.controller.docker import gateway_bridge
+from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
+from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE
 from plait.net.docker.activation import EngineSocket
@@ -62,7 +63,7 @@ class Relay:
         self._patience_s = patience_s
         self._driving: Channel | None = None
         self._has_driver = asyncio.Event()
-        self._guard = gateway_bridge.TunnelGuard()
+        self._guard = GatewayGuard()
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -111,12 +112,8 @@ class Relay:
             self._driving = channel
             self._has_driver.set()
 
-        host_side = HostSide(self._engine)
-        channel.handlers = {
-            **host_side.handlers(),
-            "ask_here": ask_here,
-            "guard_tunnels": self._guard.guard_tunnels,
-        }
+        host_side = HostSide(self._engine, self._guard)
+        channel.handlers = {**host_side.handlers(), "ask_here": ask_here}
         try:
             await channel.run()
         finally:
@@ -170,8 +167,9 @@ async def run(*, ovsdb: str, plugins: Path, engine: Path) -> None:
 class HostSide:
     """The calls of one controller, which can't run or read anything else. Docker answers at `engine`."""
 
-    def __init__(self, engine: Path) -> None:
+    def __init__(self, engine: Path, guard: GatewayGuard) -> None:
         self._engine = EngineSocket(engine)
+        self._guard = guard
         self._links = HostLinks()
         self._numbers = count()
         self._answers: dict[int, AsyncGenerator[bytes, None]] = {}
@@ -179,7 +177,7 @@ class HostSide:
     def handlers(self) -> Handlers:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.begin_request, self.read_answer, self.end_request
-        of_gateway = self.saved_container, self.set_gateway_link
+        of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
         return {each.__name__: each for each in (*of_links, self.reached, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
@@ -217,13 +215,21 @@ class HostSide:
     async def reached(self) -> list[Reached]:
         return await self._links.reached()
 
+    # -- the gateway
+
+    async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
+        await asyncio.to_thread(self._guard.guard, _ours(device), udp_ports)
+
+    async def exempt_gateway(self, device: str) -> None:
+        await asyncio.to_thread(self._guard.exempt, _ours(device))
+
     async def set_gateway_link(self, device: str, is_up: bool) -> bool:
-        return await asyncio.to_thread(gateway_bridge.set_link, _ours(device), is_up=is_up)
+        return await asyncio.to_thread(self._guard.set_link, _ours(device), is_up=is_up)
 
     # -- Docker
 
     async def saved_container(self, sandbox: str) -> ListedContainer | None:
-        return await asyncio.to_thread(gateway_bridge.saved_container, sandbox)
+        return await asyncio.to_thread(saved_containers.saved_container, sandbox)
 
     async def begin_request(self, method: str, target: str) -> int:
         """Return a number for the request, once Docker's answer has begun. Raises OSError, HttpError."""

@@ -77,8 +77,11 @@ class _RelayedBridge:
         saved = cast(type[ListedContainer], ListedContainer | None)
         return await _relay(self._line).call("saved_container", sandbox, returns=saved)
 
-    async def guard_tunnels(self, udp_ports: tuple[int, ...]) -> None:
-        await _relay(self._line).call("guard_tunnels", udp_ports)
+    async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
+        await _relay(self._line).call("guard_gateway", device, udp_ports)
+
+    async def exempt_gateway(self, device: str) -> None:
+        await _relay(self._line).call("exempt_gateway", device)
 
     async def set_gateway_link(self, device: str, is_up: bool) -> bool:
         try:

@@ -5,11 +5,12 @@ Docker adds that bridge to a container whose networks name no gateway. Its packe
 Rule 1: a container gets the bridge only if the host uplink would give it egress, and no rule filters it.
 Rule 2: a container that Docker does not name at its start does not get it.
 Rule 3: when rule 1 ends for a running container, its link to the bridge is set down.
-Rule 4: no container gets the bridge before the tunnels are guarded against it.
+Rule 4: no container gets the bridge before the relay guards its port, unless its owner has chosen the bridge.
 Source: moby, libnetwork/default_gateway.go.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
@@ -42,11 +43,13 @@ _PUBLISHED = Message(
 
 
 class GatewayBridge(Protocol):
-    """The host's side, which `controller/docker/gateway_bridge.py` describes. Methods raise OSError."""
+    """The host's side, which `controller/docker/gateway_guard.py` describes. Methods raise OSError."""
 
     async def saved_container(self, sandbox: str) -> ListedContainer | None: ...
 
-    async def guard_tunnels(self, udp_ports: tuple[int, ...]) -> None: ...
+    async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None: ...
+
+    async def exempt_gateway(self, device: str) -> None: ...
 
     async def set_gateway_link(self, device: str, is_up: bool) -> bool: ...
 
@@ -147,6 +150,9 @@ class HostGateway:
         self, docker: DockerNetwork, endpoint: str, port: Port, starting: Sequence[ListedContainer] | None
     ) -> bool:
         """Whether a joining endpoint leaves its gateway to Docker. Raises StoreError."""
+        if docker.has_docker_gateway:
+            await self._exempt(port)
+            return True
         joining = await self._membership(docker, port)
         memberships, label_names = [joining], set[str]()
         for candidate in starting or ():
@@ -161,7 +167,7 @@ class HostGateway:
         for candidate in starting or ():
             if reason is None and await self._is_published(port, candidate.labels or {}):
                 reason = _PUBLISHED
-        self._at_start[endpoint] = reason or await self._guard()
+        self._at_start[endpoint] = reason or await self._guard(port.device or "")
         return self._at_start[endpoint] is None
 
     def publishes(self, endpoint: str) -> bool:
@@ -211,6 +217,8 @@ class HostGateway:
             judged_by |= {keys.bound(self._site.config.host, port.id), keys.network(port.network)}
             memberships.append(await self._membership(docker, port))
             is_published |= await self._is_published(port, container.labels)
+            if docker.has_docker_gateway:
+                await self._exempt(port)  # An earlier version may have started it.
             if docker.allows_host_gateway and not (joined.gateway or joined.gateway_v6):
                 device = port.device
         if any(member.docker.has_docker_gateway for member in memberships):
@@ -220,11 +228,11 @@ class HostGateway:
         is_needed, reason = needs_gateway(memberships), obstacle(memberships, container.labels)
         has_gateway = False
         if device is not None:
-            if is_needed and reason is None:
-                reason = await self._guard()
-                if reason is not None:
-                    self._reconciler.queue.begin("", self._guard_again)
             self._devices[container.id] = device
+            if is_needed and reason is None:
+                reason = await self._guard(device)
+                if reason is not None:
+                    self._reconciler.queue.begin(container.id, self._guard_again)
             has_gateway = await self._bridge.set_gateway_link(device, is_needed and reason is None)
         elif container.id in self._devices:  # It has lost that port.
             await self._bridge.set_gateway_link(self._devices[container.id], False)
@@ -258,10 +266,10 @@ class HostGateway:
             for id in self._judged_by:
                 self.on_doubt(id)
 
-    async def _guard_again(self, _: str) -> bool:
-        if await self._guard() is not None:
-            return False
-        for id in self.lacking:
+    async def _guard_again(self, id: str) -> bool:
+        if id in self._devices:
+            if await self._guard(self._devices[id]) is not None:
+                return False
             self.on_doubt(id)
         return True
 
@@ -280,11 +288,15 @@ class HostGateway:
             for publication in self._records.find_all(Publication, self._publications)
         )
 
-    async def _guard(self) -> Message | None:
+    async def _exempt(self, port: Port) -> None:
+        with suppress(OSError):  # A relay before version 0.3 lacks the call, and guards no port.
+            await self._bridge.exempt_gateway(port.device or "")
+
+    async def _guard(self, device: str) -> Message | None:
         """Apply rule 4, and return the obstacle if that fails."""
         self._guarded = tunnel_ports(self._site.engine.view.all(LiveHost))
         try:
-            await self._bridge.guard_tunnels(self._guarded)
+            await self._bridge.guard_gateway(device, self._guarded)
         except OSError as error:
             remedy = "upgrade Plait there, and check that 'nft list tables' works"
             return Message(f"its host can't guard the tunnels ({error})", remedy)

@@ -336,7 +336,7 @@ class DockerPlugin(Part):
         attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
         others = other_networks(starting, docker.id, self.networks.names)
         has_docker_gateway = docker.has_docker_gateway
-        if self._gateway is not None and not has_docker_gateway:
+        if self._gateway is not None:
             has_docker_gateway = await self._gateway.admits(
                 docker, request.endpoint_id, attached.port, starting
             )

@@ -1,0 +1,174 @@
+"""Keeps `gateway_rules.py` in force on the relay's host. `docker/driver/host_gateway.py` decides for whom.
+
+The kernel has all state, as the groups and aliases of links. So it outlives the relay, and ends with them.
+"""
+
+import asyncio
+import socket
+import threading
+from contextlib import suppress
+
+from plait.controller.docker import gateway_rules as rules
+from plait.model.docker import GATEWAY_BRIDGE
+from plait.model.entities import Transport
+from plait.net import bridge_ports, links, nftables
+from plait.net.bridge_ports import Link
+from plait.net.links import LinkUnusable
+from plait.net.namespaces import NamespaceUnusable
+
+_STANDARD_PORTS = Transport.VXLAN.standard_port, Transport.GENEVE.standard_port
+_RETRY_S = 1.0
+_NOTICE_BYTES = 256 * 1024
+
+
+class GatewayGuard:
+    """A container is named by a `device` of Plait's. All methods but `run` block, and raise OSError."""
+
+    def __init__(self) -> None:
+        self._tables = {name: nftables.Table(name) for name in rules.TABLES}
+        self._lock = threading.RLock()
+        self._devices: set[str] | None = None
+        """The devices in a group. They are read by name, because a dump may skip one while links change."""
+        self._udp_ports: tuple[int, ...] | None = None
+        self._prepared_bridge: int | None = None
+        self._in_force: rules.Plan | None = None
+        """None: the content of the tables is not known."""
+
+    def guard(self, device: str, udp_ports: tuple[int, ...]) -> None:
+        """Guard the port that a container has or will get. `udp_ports` are those of the cluster's tunnels."""
+        with self._lock:
+            is_new = self._set_group(device, rules.AUTOMATIC)
+            if is_new or udp_ports != self._udp_ports or self._in_force is None:
+                self._udp_ports = udp_ports
+                self.reconcile()
+
+    def exempt(self, device: str) -> None:
+        """Leave a container's port open for as long as it has this device."""
+        with self._lock:
+            self._set_group(device, rules.CHOSEN)
+
+    def set_link(self, device: str, *, is_up: bool) -> bool:
+        """Set a container's guarded port up or down. Return whether it has one that passes packets.
+
+        Docker would add an endpoint again that its API has disconnected.
+        """
+        with self._lock:
+            link = bridge_ports.find(device)
+            if link is None or link.namespace is None:
+                return False
+            ports = [port for port in rules.guarded_ports(*self._read()) if port.namespace == link.namespace]
+            for port in ports:
+                links.set_state(port.name, is_up=is_up)
+            if not is_up or not ports:
+                return False
+            return bool(rules.binding_of(ports[0])) or ports[0].ifindex in self.reconcile().bound
+
+    def reconcile(self, *, is_suspect: bool = False) -> rules.Plan:
+        """Write the rules for the present links. `is_suspect`: another program has changed the tables."""
+        with self._lock:
+            former, self._in_force = self._in_force, None
+            try:
+                plan = self._bind_ports()
+                if plan.bound or plan.holds_unknown:
+                    self._write(plan, is_suspect=is_suspect or former is None)
+                elif former is None or former.bound or former.holds_unknown or is_suspect:
+                    for table in reversed(self._tables.values()):
+                        table.remove()
+            except (LinkUnusable, NamespaceUnusable) as error:
+                raise OSError(" ".join(str(error).split())) from None
+            self._in_force = plan
+            if former is not None and former.holds_unknown:
+                _probe_released(former, plan)
+            return plan
+
+    async def run(self) -> None:
+        """Run for ever: follow the links, and restore the rules when another program has flushed them."""
+        loop, has_notices, foreign = asyncio.get_running_loop(), asyncio.Event(), nftables.ForeignChanges()
+        with links.subscribe() as of_links, nftables.subscribe() as of_rules:
+            while True:
+                with suppress(OSError):  # ENOBUFS: there were many changes.
+                    links.changed_names(of_links)
+                try:
+                    await asyncio.to_thread(self.reconcile, is_suspect=_names_our_tables(of_rules, foreign))
+                except OSError:  # The controller's next call reports it.
+                    await asyncio.sleep(_RETRY_S)
+                    continue
+                has_notices.clear()
+                try:
+                    loop.add_reader(of_links, has_notices.set)
+                    loop.add_reader(of_rules, has_notices.set)
+                    await has_notices.wait()
+                finally:
+                    loop.remove_reader(of_links)
+                    loop.remove_reader(of_rules)
+
+    def _grouped(self) -> set[str]:
+        if self._devices is None:
+            groups = rules.AUTOMATIC, rules.CHOSEN
+            self._devices = {link.name for link in bridge_ports.all_links() if link.group in groups}
+        return self._devices
+
+    def _set_group(self, device: str, group: int) -> bool:
+        """Return whether that is a change. The device of a container that is ending may be gone."""
+        link = bridge_ports.find(device)
+        if link is None or (link.group == group and device in self._grouped()):
+            return False
+        bridge_ports.set_group(device, group)
+        self._grouped().add(device)
+        return True
+
+    def _read(self) -> tuple[list[Link], list[Link]]:
+        """Return the bridge's ports and Plait's devices.
+
+        Docker moves the gateway's interface into a container last. In this order of reading, a port that has
+        a carrier therefore finds the devices of its namespace.
+        """
+        ports = bridge_ports.ports_of(GATEWAY_BRIDGE)
+        devices = list(filter(None, map(bridge_ports.find, self._grouped())))
+        self._devices = {device.name for device in devices}
+        return ports, devices
+
+    def _bind_ports(self) -> rules.Plan:
+        ports, devices = self._read()
+        behind = {}
+        for port in ports:
+            if port.has_carrier:  # Docker sets an interface up after it has given it its addresses.
+                behind[port] = rules.binding_of(port) or bridge_ports.addresses_behind(port)
+        plan = rules.plan(ports, devices, behind)
+        for port in ports:
+            if port.ifindex in plan.bound and not rules.binding_of(port):
+                links.set_alias(port.name, rules.alias_for(plan.bound[port.ifindex]))
+        return plan
+
+    def _write(self, plan: rules.Plan, *, is_suspect: bool) -> None:
+        bridge = bridge_ports.find(GATEWAY_BRIDGE)
+        if bridge is not None and bridge.ifindex != self._prepared_bridge:
+            bridge_ports.stop_link_local_learning(GATEWAY_BRIDGE)
+            self._prepared_bridge = bridge.ifindex
+        if self._udp_ports is None:  # The relay has restarted, and no controller has called yet.
+            self._udp_ports = rules.udp_ports_in(self._tables[rules.IP_TABLE].listing()) or _STANDARD_PORTS
+        for name, chains in rules.tables(plan, self._udp_ports).items():
+            self._tables[name].ensure(*chains, is_suspect=is_suspect)
+
+
+def _probe_released(former: rules.Plan, plan: rules.Plan) -> None:
+    """Make up for the ARP packets that new ports have lost. Their containers then send at once."""
+    guarded_ips = {addresses.ip for addresses in plan.bound.values()}
+    for port, addresses in {**plan.open, **plan.bound}.items():
+        if addresses is None or port in former.bound or port in former.open:
+            continue
+        if port in plan.bound or addresses.ip not in guarded_ips:
+            with suppress(OSError):  # ARP repeats its requests anyway.
+                bridge_ports.probe(GATEWAY_BRIDGE, addresses)
+
+
+def _names_our_tables(notices: socket.socket, foreign: nftables.ForeignChanges) -> bool:
+    """Read all waiting notices; return whether another program may have changed one of the tables."""
+    changed: set[str] = set()
+    try:
+        while True:
+            changed.update(table for table, _ in foreign.chains(notices.recv(_NOTICE_BYTES)))
+    except BlockingIOError:
+        return rules.TABLE_NAME in changed
+    except OSError:  # ENOBUFS: notices are lost.
+        return True
