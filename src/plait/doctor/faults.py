@@ -129,7 +129,7 @@ NEIGHBOUR_TABLE_SMALL = _warning(
 NEIGHBOUR_TABLE_CROWDED = _warning(
     "neighbour-table-crowded",
     "{count} endpoints may fill the kernel's neighbour table, which all containers share",
-    "run 'sysctl {settings}', and add that to /etc/sysctl.d",
+    "run 'sysctl {settings} >>/etc/sysctl.d/90-neighbours.conf'",
 )
 SWITCH_TOO_OLD = FaultKind("switch-too-old", "Open vSwitch is too old", "install a newer one")
 BRIDGE_FOREIGN = FaultKind(

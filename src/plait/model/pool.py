@@ -36,7 +36,7 @@ def needs_agent(host: str) -> str:
     """Return the remedy for a host without an agent in a cluster that encrypts."""
     return (
         f"run 'plait host delete {host}' and join it with an agent ('plait cluster token'), "
-        "or use a cluster from 'plait cluster init --encryption off'"
+        "or add it to a new cluster, from 'plait cluster init --encryption off' on a host that is in none"
     )
 
 
