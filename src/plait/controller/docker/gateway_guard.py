@@ -6,6 +6,7 @@ The kernel has all state, as the groups and aliases of links. So it outlives the
 import asyncio
 import socket
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 
 from plait.controller.docker import gateway_rules as rules
@@ -25,10 +26,9 @@ class GatewayGuard:
     """A container is named by a `device` of Plait's. All methods but `run` block, and raise OSError."""
 
     def __init__(self) -> None:
-        self._tables = {name: nftables.Table(name) for name in rules.TABLES}
         self._lock = threading.RLock()
-        self._devices: set[str] | None = None
-        """The devices in a group. They are read by name, because a dump may skip one while links change."""
+        self._devices: dict[str, int | None] | None = None
+        """The group of Plait's devices. They are read by name, because a dump may skip one."""
         self._udp_ports: tuple[int, ...] | None = None
         self._prepared_bridge: int | None = None
         self._in_force: rules.Plan | None = None
@@ -38,14 +38,25 @@ class GatewayGuard:
         """Guard the port that a container has or will get. `udp_ports` are those of the cluster's tunnels."""
         with self._lock:
             is_new = self._set_group(device, rules.AUTOMATIC)
-            if is_new or udp_ports != self._udp_ports or self._in_force is None:
-                self._udp_ports = udp_ports
+            if udp_ports != self._udp_ports:
+                self._udp_ports, self._in_force = udp_ports, None
+            if not is_new and self._in_force is not None:
+                return
+            try:
                 self.reconcile()
+            except OSError:
+                link = bridge_ports.find(device)
+                if link is not None and link.namespace is None:  # It starts without the gateway.
+                    bridge_ports.set_group(device, 0)
+                raise
 
     def exempt(self, device: str) -> None:
         """Leave a container's port open for as long as it has this device."""
         with self._lock:
             self._set_group(device, rules.CHOSEN)
+            for port in _ports_beside(bridge_ports.find(device)):
+                if rules.binding_of(port) and not port.has_carrier:  # A security group has closed it.
+                    links.set_state(port.name, is_up=True)
 
     def set_link(self, device: str, *, is_up: bool) -> bool:
         """Set a container's guarded port up or down. Return whether it has one that passes packets.
@@ -54,9 +65,9 @@ class GatewayGuard:
         """
         with self._lock:
             link = bridge_ports.find(device)
-            if link is None or link.namespace is None:
-                return False
-            ports = [port for port in rules.guarded_ports(*self._read()) if port.namespace == link.namespace]
+            chosen = [name for name, group in self._grouped().items() if group == rules.CHOSEN]
+            devices = list(filter(None, [link, *map(bridge_ports.find, chosen)]))
+            ports = rules.guarded_ports(_ports_beside(link), devices)
             for port in ports:
                 links.set_state(port.name, is_up=is_up)
             if not is_up or not ports:
@@ -70,10 +81,12 @@ class GatewayGuard:
             try:
                 plan = self._bind_ports()
                 if plan.bound or plan.holds_unknown:
-                    self._write(plan, is_suspect=is_suspect or former is None)
+                    self._prepare_bridge()
+                    if plan != former or is_suspect:
+                        nftables.write_tables(rules.tables(plan, self._tunnel_ports()))
                 elif former is None or former.bound or former.holds_unknown or is_suspect:
-                    for table in reversed(self._tables.values()):
-                        table.remove()
+                    for name in reversed(rules.TABLES):  # The hold ends before the marks do.
+                        nftables.Table(name).remove()
             except (LinkUnusable, NamespaceUnusable) as error:
                 raise OSError(" ".join(str(error).split())) from None
             self._in_force = plan
@@ -81,18 +94,26 @@ class GatewayGuard:
                 _probe_released(former, plan)
             return plan
 
-    async def run(self) -> None:
-        """Run for ever: follow the links, and restore the rules when another program has flushed them."""
+    async def run(self, on_failure: Callable[[], None]) -> None:
+        """Run for ever: follow the links, and restore the rules when another program has flushed them.
+
+        `on_failure` is called once each time that this begins to fail.
+        """
         loop, has_notices, foreign = asyncio.get_running_loop(), asyncio.Event(), nftables.ForeignChanges()
+        has_failed = False
         with links.subscribe() as of_links, nftables.subscribe() as of_rules:
             while True:
-                with suppress(OSError):  # ENOBUFS: there were many changes.
-                    links.changed_names(of_links)
+                is_suspect = _names_our_tables(of_rules, foreign)
                 try:
-                    await asyncio.to_thread(self.reconcile, is_suspect=_names_our_tables(of_rules, foreign))
-                except OSError:  # The controller's next call reports it.
+                    if _has_changed(of_links) or is_suspect or self._in_force is None:
+                        await asyncio.to_thread(self.reconcile, is_suspect=is_suspect)
+                except OSError:
+                    if not has_failed:
+                        on_failure()
+                    has_failed = True
                     await asyncio.sleep(_RETRY_S)
                     continue
+                has_failed = False
                 has_notices.clear()
                 try:
                     loop.add_reader(of_links, has_notices.set)
@@ -102,10 +123,12 @@ class GatewayGuard:
                     loop.remove_reader(of_links)
                     loop.remove_reader(of_rules)
 
-    def _grouped(self) -> set[str]:
+    def _grouped(self) -> dict[str, int | None]:
         if self._devices is None:
             groups = rules.AUTOMATIC, rules.CHOSEN
-            self._devices = {link.name for link in bridge_ports.all_links() if link.group in groups}
+            self._devices = {
+                link.name: link.group for link in bridge_ports.all_links() if link.group in groups
+            }
         return self._devices
 
     def _set_group(self, device: str, group: int) -> bool:
@@ -114,7 +137,7 @@ class GatewayGuard:
         if link is None or (link.group == group and device in self._grouped()):
             return False
         bridge_ports.set_group(device, group)
-        self._grouped().add(device)
+        self._grouped()[device] = group
         return True
 
     def _read(self) -> tuple[list[Link], list[Link]]:
@@ -125,7 +148,7 @@ class GatewayGuard:
         """
         ports = bridge_ports.ports_of(GATEWAY_BRIDGE)
         devices = list(filter(None, map(bridge_ports.find, self._grouped())))
-        self._devices = {device.name for device in devices}
+        self._devices = {device.name: device.group for device in devices}
         return ports, devices
 
     def _bind_ports(self) -> rules.Plan:
@@ -137,18 +160,36 @@ class GatewayGuard:
         plan = rules.plan(ports, devices, behind)
         for port in ports:
             if port.ifindex in plan.bound and not rules.binding_of(port):
-                links.set_alias(port.name, rules.alias_for(plan.bound[port.ifindex]))
+                try:
+                    links.set_alias(port.name, rules.alias_for(plan.bound[port.ifindex]))
+                except LinkUnusable:
+                    if links.exists(port.name):  # Otherwise its container has just ended.
+                        raise
         return plan
 
-    def _write(self, plan: rules.Plan, *, is_suspect: bool) -> None:
+    def _prepare_bridge(self) -> None:
         bridge = bridge_ports.find(GATEWAY_BRIDGE)
         if bridge is not None and bridge.ifindex != self._prepared_bridge:
             bridge_ports.stop_link_local_learning(GATEWAY_BRIDGE)
             self._prepared_bridge = bridge.ifindex
+
+    def _tunnel_ports(self) -> tuple[int, ...]:
         if self._udp_ports is None:  # The relay has restarted, and no controller has called yet.
-            self._udp_ports = rules.udp_ports_in(self._tables[rules.IP_TABLE].listing()) or _STANDARD_PORTS
-        for name, chains in rules.tables(plan, self._udp_ports).items():
-            self._tables[name].ensure(*chains, is_suspect=is_suspect)
+            self._udp_ports = rules.udp_ports_in(nftables.Table(rules.IP_TABLE).listing()) or _STANDARD_PORTS
+        return self._udp_ports
+
+
+def _ports_beside(device: Link | None) -> list[Link]:
+    """Return the bridge's ports into a device's namespace. Only two equal dumps show that there is none."""
+    if device is None or device.namespace is None:
+        return []
+    former = None
+    while True:
+        ports = bridge_ports.ports_of(GATEWAY_BRIDGE)
+        beside = [port for port in ports if port.namespace == device.namespace]
+        if beside or ports == former:
+            return beside
+        former = ports
 
 
 def _probe_released(former: rules.Plan, plan: rules.Plan) -> None:
@@ -160,6 +201,13 @@ def _probe_released(former: rules.Plan, plan: rules.Plan) -> None:
         if port in plan.bound or addresses.ip not in guarded_ips:
             with suppress(OSError):  # ARP repeats its requests anyway.
                 bridge_ports.probe(GATEWAY_BRIDGE, addresses)
+
+
+def _has_changed(notices: socket.socket) -> bool:
+    try:
+        return bool(links.changed_names(notices))
+    except OSError:  # ENOBUFS: there were many changes.
+        return True
 
 
 def _names_our_tables(notices: socket.socket, foreign: nftables.ForeignChanges) -> bool:

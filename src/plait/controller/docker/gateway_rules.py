@@ -79,7 +79,7 @@ def _unique_addresses(port: Link, behind: Mapping[Link, Addresses | None]) -> Ad
 
 
 def tables(plan: Plan, udp_ports: Iterable[int]) -> dict[str, list[str]]:
-    """Return the chains of each table, in the order of writing: a port is bound before the hold ends."""
+    """Return the chains of each table. They need one transaction, or a port would pass half guarded."""
     return {
         BRIDGE_TABLE: [
             chain("sent", _sent(plan)),

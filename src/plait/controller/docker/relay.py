@@ -87,7 +87,7 @@ class Relay:
         """Run for ever: keep one connection to each of the switch's managers."""
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
-            tasks.create_task(self._guard.run())
+            tasks.create_task(self._guard.run(self._reconnect))
             async for pool in pools:
                 for former in calls.keys() - pool:
                     calls.pop(former).cancel()
@@ -119,6 +119,11 @@ class Relay:
         finally:
             self._lose(channel)
             await host_side.close()
+
+    def _reconnect(self) -> None:
+        """Make the controller inspect all containers. It closes and reports those that can't be guarded."""
+        if self._driving is not None:
+            self._lose(self._driving)
 
     def _lose(self, channel: Channel) -> None:
         channel.close()
