@@ -73,7 +73,7 @@ async def enrol(
     if not controllers:
         raise IntentError(
             "no controller is running, so the host could not connect to any",
-            "run 'systemctl enable plait-controller; systemctl restart plait-controller' first",
+            "run 'systemctl enable --now plait-controller' first",
         )
     authority.refuse_other(controllers)
     identity = authority.issue(host.name, time.time())
