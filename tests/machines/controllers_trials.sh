@@ -11,6 +11,10 @@ all_trials() {
     the_remedies_work
     a_reboot_opens_and_closes_nothing
     a_server_leaves
+    a_new_manager_follows_the_remedies
+    a_bare_server_follows_the_remedies
+    an_encrypted_cluster_takes_the_server_with_an_agent
+    a_cluster_without_encryption_takes_the_server
 }
 
 the_hosts_are_prepared() {
@@ -38,11 +42,17 @@ the_script_runs_again_without_loss() {
     on h1 <<<'plait status --wait 60'
 }
 
-paste_remedy() { # $1: host, $2: a command that is refused there, $3: the host for the first command that it quotes
+paste_quoted() { # $1: host, $2: a message, $3: the first words of a command that it quotes
     local remedy
-    remedy=$(on "$1" <<<"! $2" 2>&1 | grep -oE "'(plait|docker) [^']*'" | sed -n "1s/'//gp")
-    say "the remedy on $3: $remedy"
-    on "$3" <<<"$remedy"
+    remedy=$(grep -oE "'($3)[^']*'" <<<"$2" | sed -n "1s/'//gp") || fail "no remedy '$3' in: $2"
+    say "the remedy on $1: $remedy" >&2
+    on "$1" <<<"$remedy"
+}
+
+paste_remedy() { # $1: host, $2: a command that is refused there, $3: the host for the first command that it quotes [$1]
+    local said
+    said=$(on "$1" <<<"! $2" 2>&1) || fail "'$2' was not refused"
+    paste_quoted "${3:-$1}" "$said" '(plait|docker|systemctl|apt-get|sh) '
 }
 
 the_remedies_work() {
@@ -54,6 +64,11 @@ the_remedies_work() {
         docker run -d --rm --network open --label plait.groups=closed -p 8081:80 nginx"
     within 30 "the isolated network is open" fetches http://192.0.2.12:8082/large
     within 30 "the chosen gateway is open" fetches http://192.0.2.12:8081/large
+    start='docker run -d --rm --network kept -p 8083:80 nginx'
+    on h2 <<<"$create -o plait.gateway=plait kept"
+    refused h2 "$start" 'create it again in Docker, without plait.gateway'
+    on h2 <<<"docker network rm kept; $create kept; $start"
+    within 30 "the new network is open" fetches http://192.0.2.12:8083/large
 }
 
 a_reboot_opens_and_closes_nothing() {
@@ -64,7 +79,7 @@ a_reboot_opens_and_closes_nothing() {
         reboot_host $host
         within 120 "$host has its port and its egress" fetches "http://$(address_of $host):8080/cgi-bin/fetch?far.example/large"
         eventually $host 'docker exec closed ping -c 1 127.0.0.1'
-        on $host <<<'nft list table inet plait-relay; ! docker exec closed ping -c 1 -W 2 198.51.100.10'
+        on $host <<<'nft list table bridge plait-relay | grep "arp saddr"; ! docker exec closed ping -c 1 -W 2 198.51.100.10'
     done
     on h4 <<<'docker rm -f closed red-web-4'
     on h1 <<<'plait why red-web 198.51.100.10; plait problem accept container-no-egress h2:closed; plait status --wait 60'
@@ -75,4 +90,69 @@ a_server_leaves() {
     walk $guide '^## Remove'
     on h4 <<<'! { ovs-vsctl list open_vswitch; ovs-vsctl show; nft list tables; ls /etc/openvswitch /etc/docker; } | grep -E "plait|br-int|ssl:"'
     on h1 <<<'plait status --wait 60'
+}
+
+# -- h4 founds a cluster with the defaults, which encrypts, and h2 moves there.
+
+add_h2=$(sed "$OWN_VALUES" <<<'plait host add h2 --underlay-address 192.0.2.12 --docker')
+
+add_h2_on_h4() { # Print the command's messages, and copy its script.
+    on h4 <<<"$add_h2 2>&1 >/dev/null" && cp "$place/h4/root/h2/join.sh" "$place/h2/root"
+}
+
+a_new_manager_follows_the_remedies() {
+    on h4 <<<'plait cluster init'
+    paste_remedy h4 "$add_h2" # It has no CA.
+    paste_quoted h4 "$(on h4 <<<"! $add_h2" 2>&1)" systemctl
+    add_h2_on_h4 | tee "$place/warning"
+}
+
+a_bare_server_follows_the_remedies() {
+    local leave='sh /etc/openvswitch/plait/leave.sh'
+    on h2 <<<'docker ps -aq | xargs docker rm -f; systemctl stop docker.socket docker'
+    paste_remedy h2 "$leave" # Docker is stopped.
+    paste_remedy h2 "$leave" # It has networks.
+    paste_quoted h1 "$(on h2 <<<"$leave")" plait
+    power_off h1
+
+    [ -z "$OWN_VALUES" ] || on h2 <<<'ifdown br-ex'
+    on h2 <<<'apt-get remove plait openvswitch-switch; rm -r /var/lib/apt/lists' # A provider's image has no lists.
+    paste_remedy h2 'sh join.sh' # Open vSwitch is missing.
+    on h2 <<<'systemctl stop openvswitch-switch ovs-vswitchd ovsdb-server'
+    paste_remedy h2 'sh join.sh' # It is stopped.
+    [ -z "$OWN_VALUES" ] || on h2 <<<'ifup br-ex'
+    paste_remedy h2 'sh join.sh' # Plait is missing.
+    on h2 <<<'systemctl stop docker.socket docker; sh join.sh; systemctl start docker'
+}
+
+an_encrypted_cluster_takes_the_server_with_an_agent() {
+    local said
+    eventually h4 'plait status | grep leave.sh'
+    said=$(on h4 <<<'! plait status')
+    echo "$said"
+    paste_quoted h2 "$said" 'sh '
+    paste_quoted h4 "$said" 'plait host delete'
+    paste_quoted h4 "$said" 'plait cluster token' | on h2
+    on_each 'h2 h4' 'plait status --wait 60'
+    containers_meet encrypted
+}
+
+a_cluster_without_encryption_takes_the_server() {
+    on h2 <<<'plait cluster leave'
+    on h4 <<<'plait cluster leave --force'
+    paste_quoted h4 "$(cat "$place/warning")" 'plait cluster init'
+    within 60 "the controller is in the new cluster" add_h2_on_h4
+    paste_quoted h2 "$(on h2 <<<'! sh join.sh' 2>&1)" ovs-vsctl # The agent has left its bridge.
+    on h2 <<<'sh join.sh'
+    on h4 <<<'plait status --wait 60'
+    containers_meet plain
+}
+
+containers_meet() { # $1: the name of a new network
+    local create="docker network create -d plait --ipam-driver plait -o plait.network=$1 --subnet 10.9.0.0/24 $1"
+    on h4 <<<"$create; docker run -d --name server --network $1 nginx"
+    on h2 <<<"$create"
+    eventually h2 "docker run --rm --network $1 alpine ping -c 1 server"
+    on h2 <<<"docker network rm $1"
+    on h4 <<<"docker rm -f server; docker network rm $1"
 }
