@@ -88,18 +88,25 @@ def test_a_start_without_the_driver_is_stopped_on_a_host_of_the_application(lab,
 
 
 @needs_store("the record of data")
-def test_a_superseded_copy_loses_its_name_and_its_open_connections(lab, engines, compose, place, tmp_path):
+def test_a_superseded_copy_loses_its_names_and_its_open_connections(lab, engines, compose, place, tmp_path):
     def in_app(script):
         return engines["h2"].docker("exec", "pad-app-1", "sh", "-c", script)
+
+    def resolved():
+        names = ("db", "sql", "pad-db-1")
+        return [name for name in names if "Name:" in in_app(f"busybox nslookup -type=a {name}. || :")]
 
     def recorded():
         return lab.frontend.run(lambda to: to.applications.get("pad")).data_copies
 
     place("db", "h2")
-    (with_data := tmp_path / "data.yaml").write_text("services: {db: {volumes: [/data]}}")
+    (with_data := tmp_path / "data.yaml").write_text(
+        "services: {db: {volumes: [/data], networks: {default: {aliases: [sql]}}}}"
+    )
     compose(f"--file={with_data}", "up", "--detach")
     wait_until(recorded, "the host records the data")
     assert [(copy.service, copy.paths) for copy in recorded()] == [("db", ("/data",))]
+    assert resolved() == ["db", "sql", "pad-db-1"]
     request = r"printf 'GET / HTTP/1.0\r\n\r\n'"
     in_app(f"busybox mkfifo /go; (cat /go; {request}) 2>&- | busybox nc db 80 >/answer 2>&1 &")
     wait_until(lambda: ":0050 01 " in in_app("cat /proc/net/tcp*"), "the client is connected")
@@ -113,6 +120,10 @@ def test_a_superseded_copy_loses_its_name_and_its_open_connections(lab, engines,
     devices = partial(engines["h2"].docker, "exec", "pad-db-1", "cat", "/proc/net/dev")
     wait_until(lambda: "eth0" not in devices(), "the container runs without its interface")
     assert in_app(": >/go; busybox timeout 2 wget -qO- http://db/ 2>&-; cat /answer") == ""
+    assert resolved() == []
     place("db", "h2")
     with pytest.raises(CommandError, match="the data of service pad/db is on h1"):
+        compose("restart", "db")
+    place("db", "h1", "h2")
+    with pytest.raises(CommandError, match="h2 would begin a separate copy"):
         compose("restart", "db")
