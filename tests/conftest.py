@@ -21,8 +21,9 @@ from plait.net.vswitch.types import USERSPACE
 
 # Examples have no deadline, because a busy machine can take longer for any of them. Every run draws the same
 # examples; `make check TESTS="tests/unit --hypothesis-profile=search"` draws others each time.
-hypothesis.settings.register_profile("search", deadline=None)
-hypothesis.settings.register_profile("plait", deadline=None, derandomize=True, max_examples=sized(100))
+UNTIMED = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
+hypothesis.settings.register_profile("search", UNTIMED)
+hypothesis.settings.register_profile("plait", UNTIMED, derandomize=True, max_examples=sized(100))
 hypothesis.settings.load_profile("plait")
 
 START_TIMEOUT_S = 20.0
