@@ -46,8 +46,15 @@ SETTLES_S = 3.0
 REST_S = 20.0
 STALLED_S = 180.0
 DOCKER_S = 3600
-DOCKERD = AS_INSTALLED, f"--shutdown-timeout={DOCKER_S}"
-"""By default dockerd ends after 15 s, and may leave more shims than its next containerd clears in time."""
+DOCKERD = AS_INSTALLED, f"--shutdown-timeout={DOCKER_S}", "--containerd=/run/containerd/containerd.sock"
+"""By default dockerd ends after 15 s, whether its containers have stopped or not."""
+START_CONTAINERD = """
+cd "$1"
+echo 'version = 2
+disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]' >containerd.toml
+containerd --config=containerd.toml --root="$1/images/containerd-service" >containerd.log 2>&1 &
+"""
+"""As on a server, containerd outlives dockerd. One that dockerd starts gets only 15 s to find its shims."""
 SHIM_GROUP = "io.containerd.runc.v2.group"
 """A project's containers share a shim, as a pod's do. About 850 idle shims would keep two cores busy."""
 AGENT = "the agent"
@@ -65,7 +72,10 @@ class CrowdedHost:
         else:
             self.host.switch.kill_vswitchd()
         self.engine = Engine(self.host)
-        self.engine.start(*DOCKERD)
+        self.engine.start(AS_INSTALLED)
+        self.engine.kill_dockerd(signal.SIGTERM)
+        self.engine.inside("sh", "-c", START_CONTAINERD, "sh", str(self.host.directory))
+        self.engine.start_dockerd(*DOCKERD)
         if who == PLAIT:
             create_network("web", SUBNET, self.engine)
         else:
