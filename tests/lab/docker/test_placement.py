@@ -1,8 +1,10 @@
 """The driver refuses a service that belongs to other hosts, whatever Compose was told."""
 
+import re
 from functools import partial
 
 import pytest
+from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import problems
 from tests.lab.docker.outage import needs_store
 
@@ -93,8 +95,8 @@ def test_a_superseded_copy_loses_its_names_and_its_open_connections(lab, engines
         return engines["h2"].docker("exec", "pad-app-1", "sh", "-c", script)
 
     def resolved():
-        names = ("db", "sql", "pad-db-1")
-        return [name for name in names if "Name:" in in_app(f"busybox nslookup -type=a {name}. || :")]
+        answers = (in_app(f"busybox nslookup -type=a {name}. || :") for name in ("db", "sql", "pad-db-1"))
+        return [re.findall(r"Address: ([\d.]+)$", answer, re.MULTILINE) for answer in answers]
 
     def recorded():
         return lab.frontend.run(lambda to: to.applications.get("pad")).data_copies
@@ -106,7 +108,9 @@ def test_a_superseded_copy_loses_its_names_and_its_open_connections(lab, engines
     compose(f"--file={with_data}", "up", "--detach")
     wait_until(recorded, "the host records the data")
     assert [(copy.service, copy.paths) for copy in recorded()] == [("db", ("/data",))]
-    assert resolved() == ["db", "sql", "pad-db-1"]
+    shown = engines["h2"].ask("GET", "/containers/pad-db-1/json")
+    ((network, former),) = shown["NetworkSettings"]["Networks"].items()
+    assert resolved() == [[former["IPAddress"]]] * 3
     request = r"printf 'GET / HTTP/1.0\r\n\r\n'"
     in_app(f"busybox mkfifo /go; (cat /go; {request}) 2>&- | busybox nc db 80 >/answer 2>&1 &")
     wait_until(lambda: ":0050 01 " in in_app("cat /proc/net/tcp*"), "the client is connected")
@@ -120,7 +124,11 @@ def test_a_superseded_copy_loses_its_names_and_its_open_connections(lab, engines
     devices = partial(engines["h2"].docker, "exec", "pad-db-1", "cat", "/proc/net/dev")
     wait_until(lambda: "eth0" not in devices(), "the container runs without its interface")
     assert in_app(": >/go; busybox timeout 2 wget -qO- http://db/ 2>&-; cat /answer") == ""
-    assert resolved() == []
+    create_network(network, engines["h1"])
+    names = "--name=pad-db-1", "--network-alias=db", "--network-alias=sql"
+    engines["h1"].docker("run", "--detach", f"--network={network}", *names, "lab", "httpd", "-f")
+    successor = engines["h1"].ask("GET", "/containers/pad-db-1/json")["NetworkSettings"]["Networks"][network]
+    wait_until(lambda: resolved() == [[successor["IPAddress"]]] * 3, "all names lead only to the new copy")
     place("db", "h2")
     with pytest.raises(CommandError, match="the data of service pad/db is on h1"):
         compose("restart", "db")

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import islice
 
+from msgspec.structs import replace
+
 from plait.agent.engine import Engine
 from plait.apps import balance
 from plait.apps.security_groups import logs
@@ -136,6 +138,19 @@ def source_of(key: EntryKey) -> Key:
 def sandboxes_in(view: View) -> set[str]:
     """Return the paths of the network namespaces of Docker's containers that have a port on this host."""
     return set(filter(is_sandbox, view.sets("ports of namespace")))
+
+
+def _container(lens: Lens, id: str) -> ContainerDns | None:
+    """A container that has lost a port has no names there, because they would hide a load balancer's."""
+    if (container := lens.get(ContainerDns, id)) is None:
+        return None
+    ports = lens.members("ports of namespace", container.namespace).values()
+    attached = {port.network for port in ports if isinstance(port, Port)}
+    networks = (
+        replace(joined, names=()) if joined.network and joined.network not in attached else joined
+        for joined in container.networks
+    )
+    return replace(container, networks=tuple(networks))
 
 
 def _sandbox(lens: Lens, path: str) -> Sandbox | None:
@@ -304,7 +319,7 @@ def _is_living(lens: Lens, service: Service, backend: Backend) -> bool:
 
 _MAKERS: Mapping[str, Callable[[Lens, str], Entry | None]] = {
     CLIENT: _client,
-    CONTAINER: lambda lens, id: lens.get(ContainerDns, id),
+    CONTAINER: _container,
     SANDBOX: _sandbox,
     NETWORK: _network,
     ENDPOINT: _endpoint,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from plait.agent.engine import Engine
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
-from plait.model.container_dns import ContainerDns
+from plait.model.container_dns import ContainerDns, JoinedNetwork
 from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
@@ -242,3 +242,19 @@ def test_docker_gets_outside_names_only_while_the_container_reaches_its_servers(
     fed.change(Group, "g", group)
     fed.change(Rule, "r", Rule(id="r", name="r", group="g", direction=Direction.EGRESS, action=Action.DENY))
     assert not prefers_docker()
+
+
+def test_a_container_that_has_lost_its_port_keeps_only_its_names_on_bridges(fed: Feed) -> None:
+    def names() -> list[tuple[str, ...]]:
+        return [joined.names for joined in fed.entries[EntryKey("container", "c")].networks]
+
+    port = replace(fed.engine.view.get(Port, "p"), namespace="/var/run/docker/netns/0123456789ab")
+    networks = (
+        JoinedNetwork("d1", "back", port.network, ("db",)),
+        JoinedNetwork("d2", "bridged", "", ("sql",)),
+    )
+    fed.change(Port, "p", port)
+    fed.change(ContainerDns, "c", ContainerDns("c", port.namespace, networks))
+    assert names() == [("db",), ("sql",)]
+    fed.change(Port, "p", None)
+    assert names() == [(), ("sql",)]
