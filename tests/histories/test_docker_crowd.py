@@ -5,7 +5,7 @@ import random
 import sys
 from collections import Counter
 from contextlib import contextmanager
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from tests.histories.test_docker import docker_host, history, restart
@@ -91,6 +91,17 @@ async def test_a_restart_waits_for_no_inspection_if_all_others_are_in_its_networ
     with patch.object(host.agent.plugin._starting, "_inspect") as inspect:
         await restart(docker, web)
     assert (inspect.call_count, web.endpoints["back"]["IPAddress"]) == (0, address)
+
+
+def test_a_starting_docker_is_left_with_few_abandoned_lists():
+    async def boot():
+        engine = Mock(containers=Mock(side_effect=asyncio.Event().wait))
+        containers = starting.StartingContainers(engine)
+        for _ in range(60):
+            assert await containers.candidates("n", "e", {}, None, sandbox="", by_networks=False) is None
+        assert engine.containers.call_count <= 7
+
+    rush(boot())
 
 
 @pytest.mark.slow

@@ -130,8 +130,11 @@ class StartingContainers:
         return set(remaining.values()) - {""}
 
     async def _list(self, *, only_stopped: bool) -> list[ListedContainer]:
-        """Docker may never answer, and later callers wait for this request."""
-        async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+        """Docker may never answer, and later callers wait for this request.
+
+        It outlasts its callers, because a dockerd that has started builds all abandoned lists at once.
+        """
+        async with asyncio.timeout(_BUSY_LISTS_WITHIN_S):
             return await (self._engine.stopped_containers() if only_stopped else self._engine.containers())
 
     async def _inspect(self, id: str) -> None:
