@@ -89,6 +89,7 @@ class Container:
     created: str = field(default_factory=lambda: datetime.now(UTC).isoformat())
     config: dict = field(default_factory=dict)
     mounts: tuple = ()
+    capabilities: tuple = ()
 
     def fixed_address(self, network):
         return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
@@ -375,6 +376,7 @@ class Dockerd:
                         "Created": container.created,
                         "HostConfig": {
                             "RestartPolicy": {"Name": "always"},
+                            "CapAdd": container.capabilities,
                             "NetworkMode": container.network_mode,
                             "PortBindings": _port_bindings(container),
                         },

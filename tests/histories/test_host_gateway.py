@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.histories.test_docker import Host, docker_host
 from tests.histories.test_stores import rush
 
+from plait.controller.docker.saved_containers import read_container
 from plait.frontends.engines.options import HOST_BINDING
 from plait.intent import egress
 from plait.intent.cluster.docker import docker_networks
@@ -127,6 +128,33 @@ async def test_a_restriction_in_any_network_withholds_the_gateway(host, options,
     await host.docker.create_network("second", "10.3.0.0/24", options)
     assert reason in (await start(host, "front", "second", **container)).error
     assert not host.given
+
+
+@pytest.mark.parametrize("settings", [{"CapAdd": ["cap_net_admin"]}, {"Privileged": True}])
+@in_virtual_time
+async def test_net_admin_withholds_the_gateway(host, settings, tmp_path):
+    async def saved_container(sandbox):
+        return read_container(tmp_path, sandbox)
+
+    host.bridge.saved_container, host.docker.root = saved_container, str(tmp_path)
+    vpn = host.docker.create("vpn", {}, ("front",), 8080)
+    (folder := tmp_path / "containers" / vpn.id).mkdir(parents=True)
+    saved = {"Name": "/vpn", "Config": {"Labels": {}}, "NetworkSettings": {}}
+    (folder / "config.v2.json").write_text(json.dumps(saved))
+    (folder / "hostconfig.json").write_text(json.dumps(settings))
+    await host.docker.start(vpn)
+    assert "with NET_ADMIN" in vpn.error
+    assert not host.given
+
+
+@in_virtual_time
+async def test_net_admin_that_only_the_inspection_shows_ends_the_link(host):
+    await asyncio.sleep(2)
+    vpn = host.docker.create("vpn", {}, ("front",))
+    vpn.capabilities = ("NET_ADMIN",)
+    await host.docker.start(vpn)
+    await asyncio.sleep(2)
+    assert (list(host.bridge.links.values()), faults(host)) == ([False], ["container-no-egress"])
 
 
 @in_virtual_time

@@ -16,6 +16,7 @@ from tests.lab.docker.containers import SERVE, page, says, start
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.errors import CommandError
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
@@ -179,6 +180,13 @@ def test_a_group_closes_a_running_container_and_no_other(lab: Lab, engine: Engin
         if port.workload == "open":
             lab.frontend.run(lambda intent, id=port.id: intent.ports.set(id, groups=()))
     wait_until(lambda: is_published(lab), "it is open again", timeout_s=60)
+
+
+def test_a_container_with_net_admin_needs_the_chosen_gateway(engine: Engine) -> None:
+    run = "run", "--rm", "--cap-add=NET_ADMIN", "-p8081:80"
+    with pytest.raises(CommandError, match=r"with NET_ADMIN .*plait\.gateway=docker"):
+        engine.docker(*run, "--network=web", IMAGE, "true")
+    assert "1 packets received" in engine.docker(*run, "--network=chosen", IMAGE, "ping", "-c1", FAR_V4)
 
 
 def test_the_other_users_of_the_bridge_are_not_guarded(lab: Lab, engine: Engine) -> None:

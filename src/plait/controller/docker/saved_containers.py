@@ -26,13 +26,15 @@ def read_container(root: Path, sandbox: str) -> ListedContainer | None:
     """As `saved_container`, from Docker's data in `root`. Source: moby, container/container.go (`toDisk`)."""
     if not (id := sandbox_owner(root, sandbox)):
         return None
+    folder = root / "containers" / id
     try:
-        saved = msgspec.json.decode((root / "containers" / id / "config.v2.json").read_bytes())
+        saved = msgspec.json.decode((folder / "config.v2.json").read_bytes())
         listed = {
             "Id": id,
             "State": "created",
             "Names": [saved["Name"]],
             "Labels": saved["Config"]["Labels"],
+            "HostConfig": msgspec.json.decode((folder / "hostconfig.json").read_bytes()),
             "NetworkSettings": saved["NetworkSettings"],
         }
         return msgspec.convert(listed, ListedContainer)

@@ -6,6 +6,7 @@ Rule 1: a container gets the bridge only if the host uplink would give it egress
 Rule 2: a container that Docker does not name at its start does not get it.
 Rule 3: when rule 1 ends for a running container, its link to the bridge is set down.
 Rule 4: no container gets the bridge before the relay guards its port, unless its owner has chosen the bridge.
+Rule 5: a container with NET_ADMIN does not get it: it could disguise its port before the relay has seen that.
 Source: moby, libnetwork/default_gateway.go.
 """
 
@@ -33,10 +34,11 @@ from plait.net.docker.containers import Container, ListedContainer
 from plait.store import keys
 
 _UNNAMED = Message("it did not get this host's gateway at its start", "restart it")
-_FILTERED = Message(
-    "the gateway of a host without an agent would bypass its security groups",
-    "run it on a host with an agent, or accept that by creating the network with '-o plait.gateway=docker'",
+_CHOICE = (
+    "run it on a host with an agent, or accept that by creating the network with '-o plait.gateway=docker'"
 )
+_FILTERED = Message("the gateway of a host without an agent would bypass its security groups", _CHOICE)
+_ADMIN = Message("with NET_ADMIN it could reach other networks by this host's gateway", _CHOICE)
 _PUBLISHED = Message(
     "the clients of its ports on other hosts need its default route", "publish with -p alone"
 )
@@ -76,10 +78,14 @@ def needs_gateway(memberships: Iterable[Membership]) -> bool:
     return {member.egress for member in memberships} - {Egress.NONE} == {Egress.HOST_UPLINK}
 
 
-def obstacle(memberships: Sequence[Membership], label_names: Collection[str]) -> Message | None:
+def obstacle(
+    memberships: Sequence[Membership], label_names: Collection[str], *, has_net_admin: bool
+) -> Message | None:
     """Return why a container that needs the gateway may not have it; None if it may."""
     if any(member.is_filtered for member in memberships):
         return _FILTERED
+    if has_net_admin:
+        return _ADMIN
     for member in memberships:
         if member.egress is Egress.NONE:
             continue
@@ -160,7 +166,8 @@ class HostGateway:
             label_names.update(candidate.labels or ())
         if joining.egress is not Egress.HOST_UPLINK or not needs_gateway(memberships):
             return False
-        reason = obstacle(memberships, label_names) if starting else _UNNAMED
+        has_net_admin = any(candidate.host_config.has_net_admin for candidate in starting or ())
+        reason = obstacle(memberships, label_names, has_net_admin=has_net_admin) if starting else _UNNAMED
         siblings = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
         if starting and any(isinstance(sibling, Port) and sibling.groups for sibling in siblings):
             reason = _FILTERED  # An operator may have given groups to a running container.
@@ -225,7 +232,8 @@ class HostGateway:
             self.forget(container.id)  # Its owner has chosen the bridge, whatever the rules are.
             return False
 
-        is_needed, reason = needs_gateway(memberships), obstacle(memberships, container.labels)
+        is_needed = needs_gateway(memberships)
+        reason = obstacle(memberships, container.labels, has_net_admin=container.has_net_admin)
         has_gateway = False
         if device is not None:
             self._devices[container.id] = device

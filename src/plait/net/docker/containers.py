@@ -163,6 +163,12 @@ class _HostConfig(EngineObject, frozen=True, kw_only=True):
     privileged: bool = False
     cap_add: list[str] | None = None
 
+    @property
+    def has_net_admin(self) -> bool:
+        """Docker's list of containers does not show this."""
+        added = {name.upper().removeprefix("CAP_") for name in self.cap_add or ()}
+        return self.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))
+
 
 class Container(EngineObject, frozen=True, kw_only=True):
     """A container as `docker inspect` shows it. `image`: an id. `path`, `args`: its command."""
@@ -262,8 +268,7 @@ class Container(EngineObject, frozen=True, kw_only=True):
 
     @property
     def has_net_admin(self) -> bool:
-        added = {name.upper().removeprefix("CAP_") for name in self.host_config.cap_add or ()}
-        return self.host_config.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))
+        return self.host_config.has_net_admin
 
     @property
     def publishes(self) -> bool:
