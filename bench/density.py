@@ -128,6 +128,10 @@ class CrowdedHost:
         """Return when all containers run, or no further one starts."""
         self.engine.start_dockerd(*DOCKERD, timeout_s=DOCKER_S)
         self._wait_for_all(self.running)
+        for listed in self.engine.ask("GET", "/containers/json?all=true"):
+            if listed["State"] != "running":
+                state = self.engine.ask("GET", f"/containers/{listed['Id']}/json")["State"]
+                print(f"{listed['Names'][0]} is left down: {state}", flush=True)
 
     def answering(self) -> int:
         """Return how many containers answer by name."""
