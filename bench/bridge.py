@@ -5,7 +5,7 @@
 One host has Plait as `plait cluster init` sets it up, and another has only Docker. They take turns in
 alternating order, and each ratio is that of one turn. The fast path is off, as with the kernel's datapath.
 `--docker` is the Debian release whose Docker both have, or `installed`. With `--earlier`, the agent of that
-commit takes turns, too, in a lab of its own.
+commit takes turns, too, in an equal lab of its own; six turns then have each order once.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import cycle, islice, permutations
 from statistics import median
 from unittest.mock import patch
 
@@ -62,8 +63,8 @@ class Comparison:
         self._daemons_ms: dict[str, list[float]] = defaultdict(list)
 
     def turns(self, count: int = 0) -> Iterator[tuple[str, Engine]]:
-        for turn in range(count or self.count):
-            yield from sorted(self.engines.items(), reverse=bool(turn % 2))
+        for order in islice(cycle(permutations(sorted(self.engines.items()))), count or self.count):
+            yield from order
 
     def measure(self, what: str, who: str, command: Callable[[], object]) -> None:
         before = cpu_with_children_s(self._agents.get(who, 0))
@@ -194,7 +195,7 @@ def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
     is_cluster = not subprocess.call(["git", "merge-base", "--is-ancestor", FIRST_CLUSTER, commit])
     with (
         Lab.up(
-            name, hosts=1, provider=True, store="etcd", encryption=True, cluster=is_cluster, fast_path=False
+            name, hosts=2, provider=True, store="etcd", encryption=True, cluster=is_cluster, fast_path=False
         ) as lab,
         dns_server(netns.RUN_NETNS / lab.provider.far),
     ):
@@ -202,7 +203,8 @@ def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
             lab.host("h1").start_agent(docker=True, dns_upstreams=FAR_V4)
             lab.host("h1").run(plait_command(), "host-uplink", "enable")
         lab.wait_ready("h1")
-        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+        lab.host("h2").switch.kill_vswitchd()
+        engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
         create_network("web", engine)
         yield lab, engine
 
