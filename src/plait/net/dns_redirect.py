@@ -248,6 +248,7 @@ def _chain(
         yield _request(_NEW_RULE, {1: table, 2: name, 4 | _NESTED: expressions})
 
 
+@lru_cache(maxsize=256)
 def _match(field: tuple[int, int], value: bytes, *, differs: bool = False) -> bytes:
     loaded = _expression(b"payload", {1: _REGISTER, 2: field[0], 3: field[1], 4: len(value)})
     return loaded + _expression(b"cmp", {1: _REGISTER, 2: int(differs), 3: {1: value}})
@@ -257,6 +258,7 @@ def _load(value: bytes) -> bytes:
     return _expression(b"immediate", {1: _REGISTER, 2: {1: value}})
 
 
+@lru_cache
 def _verdict(code: int) -> bytes:
     return _expression(b"immediate", {1: _VERDICT, 2: {2: {1: code}}})
 

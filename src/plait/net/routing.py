@@ -54,11 +54,13 @@ def addresses() -> Iterator[Address]:
             yield Address(device, str(address), bits, not scope and not is_temporary)
 
 
-def routes() -> Iterator[DeviceRoute]:
+def routes(*, only_default: bool = False) -> Iterator[DeviceRoute]:
     """Yield the unicast routes, once for each next hop."""
     for _, body in ask(socket.NETLINK_ROUTE, _GETROUTE, DUMP, bytes(_ROUTE.size)):
         family, bits, _, _, table, _, _, kind, flags = _ROUTE.unpack_from(body)
         if family not in _FAMILIES.values() or (table, kind) != (_MAIN, _UNICAST) or flags & _CLONED:
+            continue
+        if only_default and bits:
             continue
         fields = dict(attributes(body[_ROUTE.size :]))
         first = ip_address(fields.get(_RTA_DST, bytes(4 if family == socket.AF_INET else 16)))

@@ -104,6 +104,8 @@ class Catalogs:
 
     async def await_service(self, container: Labels) -> None:
         """Wait a moment for a starting task's service, because the swarm may be faster than the store."""
+        if SERVICE_ID not in container:
+            return
         with suppress(TimeoutError):
             async with asyncio.timeout(_ARRIVES_WITHIN_S):
                 has_changed = self._has_changed

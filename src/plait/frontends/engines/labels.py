@@ -155,6 +155,7 @@ def without_effect(labels: Mapping[str, str]) -> Iterator[str]:
             yield f"label {name!r} has no effect: write {meant}"
 
 
+@lru_cache(maxsize=256)
 def _normalised(name: str) -> str:
     return re.sub(r"[^a-z]", ".", name.lower())
 

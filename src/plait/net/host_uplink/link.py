@@ -145,9 +145,7 @@ def default_devices() -> set[str]:
 def internet_devices() -> dict[int, str]:
     """Return a device with a default route for each IP version that has one. Raises OSError."""
     names = {index: name for name, index in _default_devices().items()}
-    routes = sorted(
-        (each for each in routing.routes() if each.prefix.endswith("/0")), key=lambda each: -each.metric
-    )
+    routes = sorted(routing.routes(only_default=True), key=lambda each: -each.metric)
     return {span(each.prefix).version: names[each.device] for each in routes if each.device in names}
 
 
@@ -159,7 +157,7 @@ def prefixes() -> list[str]:
 
 
 def _default_devices() -> dict[str, int]:
-    indexes = {each.device for each in routing.routes() if each.prefix.endswith("/0")}
+    indexes = {each.device for each in routing.routes(only_default=True)}
     devices = {}
     # A list of all devices would cost time for each container of the host.
     for index in filter(None, indexes):
