@@ -242,11 +242,16 @@ class Engine:
         """Whether an owner is compiled, and the switch has all its flows."""
         return not self.is_behind(owner) and self.switch.in_step(self.compiler.made_by(owner))
 
-    def is_in_force(self, key: Key) -> bool:
-        """Whether the switch has the flows of `key`, and all that follow from it, in the present view."""
+    def is_in_force(self, key: Key, *, for_port: str = "") -> bool:
+        """Whether the switch has the flows of `key`, and all that follow from it, in the present view.
+
+        With `for_port` (an id), other endpoints don't count: while many start, one is always incomplete.
+        """
         if not self.gate.is_open or not self.has_flows_of(key):
             return False
         owners = self.compiler.readers(key)
+        if for_port:
+            owners = (owner for owner in owners if owner.kind != "station" or owner.id == for_port)
         if self.switch.pending:
             return all(map(self.has_flows_of, owners))
         return not self._behind or not any(map(self.is_behind, owners))

@@ -259,7 +259,7 @@ class Attachments(Part):
         if status.state is not PortState.UP:
             raise NotUp(f"port {port.name!r} can't be used", status.reason)
         if self._site.host_uplink is not None and network is not None and network.is_host_routed:
-            await self._site.host_uplink.routed(network.id)
+            await self._site.host_uplink.routed(network.id, port.id)
         return attached
 
     async def _in_force(self, port: Port) -> PortStatus:

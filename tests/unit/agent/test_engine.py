@@ -101,6 +101,19 @@ async def test_a_key_is_in_force_only_once_the_switch_has_its_own_flows() -> Non
     assert engine.is_in_force(Key("station", "p0"))
 
 
+async def test_a_port_waits_for_its_own_flows_and_not_for_those_of_a_new_neighbour() -> None:
+    engine, network = world(count=1), Key("network", "red")
+    engine.open_gate()
+    engine.switch.dumped([], [], [])
+    assert not engine.is_in_force(network, for_port="own")
+    while engine.switch.take(1000):
+        engine.switch.committed()
+    engine.change(endpoints(count=2))
+    assert engine.is_in_force(network, for_port="own")
+    assert not engine.is_in_force(network, for_port="p1")
+    assert not engine.is_in_force(network)
+
+
 async def test_a_large_compile_leaves_turns_to_others() -> None:
     engine = world()
     engine.open_gate()

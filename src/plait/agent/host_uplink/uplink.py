@@ -170,14 +170,15 @@ class HostUplink(DevicePart):
                 while not self._fault and any(port.publication in publications for port in self._ports.held):
                     await self._progress.wait()
 
-    async def routed(self, network: str) -> None:
-        """Return once the host sees a network's endpoints as it will, so no packet evades its firewall.
+    async def routed(self, network: str, port: str) -> None:
+        """Return once the host sees a network's port as it will, so no packet evades its firewall.
 
         Raises NotUp if that takes too long. A fault of the uplink ends the wait, and is in the status.
         """
 
         def is_settled(subnet: RoutedSubnet) -> bool:
-            return subnet in self._settled and self._engine.is_in_force(Key("routed subnet", subnet.id))
+            key = Key("routed subnet", subnet.id)
+            return subnet in self._settled and self._engine.is_in_force(key, for_port=port)
 
         try:
             async with asyncio.timeout(IN_FORCE_WITHIN_S):
