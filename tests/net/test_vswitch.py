@@ -465,7 +465,7 @@ async def test_the_underlay_is_a_bridge_of_the_userspace_datapath(switch: Any, v
         assert (v4.device, v4.mtu_bytes, v4.version) == ("br-ex", 1480, 4)
         assert (v6.device, v6.version) == ("br-ex", 6)
         for address, words in [
-            ("192.0.2.9", "it is on device 'plain'.*ovs-vsctl add-br br-ex"),
+            ("192.0.2.9", "it is on device 'plain'.*--may-exist add-br br-ex.*hwaddr=.*/plain/address"),
             ("192.0.2.77", "no device of this host has it"),
             ("elsewhere", "not an IP address"),
         ]:

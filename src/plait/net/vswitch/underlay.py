@@ -59,8 +59,9 @@ def _userspace_ports(index: SwitchIndex, address: str, device: str) -> list[Inte
             address,
             Message(
                 f"it is on device {device!r}, and the userspace datapath sends tunnels only from its bridges",
-                f"ovs-vsctl add-br br-ex -- set bridge br-ex datapath_type=netdev -- add-port br-ex "
-                f"{device}, then move the address to br-ex and set that up",
+                "on the console, run ovs-vsctl --may-exist add-br br-ex -- set bridge br-ex "
+                f"datapath_type=netdev other_config:hwaddr=$(cat /sys/class/net/{device}/address) -- "
+                f"add-port br-ex {device}, then set br-ex up, and move the address and its routes there",
             ),
         )
     info = index.bridge_info(interface.bridge)
