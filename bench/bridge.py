@@ -1,6 +1,6 @@
 """What a user of Docker feels: commands and DNS in a default cluster, beside Docker's bridge.
 
-    bench/run bridge [--turns 9] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT] [--brief]
+    bench/run bridge [--turns 12] [--parts run compose dns crowd] [--docker sid] [--earlier COMMIT] [--brief]
 
 One host has Plait as `plait cluster init` sets it up, and another has only Docker. They take turns in
 alternating order, and each ratio is that of one turn. The fast path is off, as with the kernel's datapath.
@@ -218,7 +218,7 @@ def use_docker_of(release: str) -> None:
 def main() -> None:
     parts = {"run": run, "compose": compose, "dns": names, "crowd": crowd}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--turns", type=int, default=9)
+    parser.add_argument("--turns", type=int, default=12)
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
     parser.add_argument("--docker", default="sid")
     parser.add_argument("--earlier")
