@@ -13,7 +13,7 @@ from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption
 from plait.docker.compose import obstacles, planner, steps
-from plait.docker.compose.client import Config, Network
+from plait.docker.compose.client import Config, Network, Service
 from plait.docker.compose.decision import Request, decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
 from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
@@ -27,7 +27,7 @@ from plait.model.docker import (
     plait_name,
 )
 from plait.model.messages import Message
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import Container, grants_net_admin
 
 _WITHOUT_GATEWAY = "# This host is not the gateway, because its firewall had rules for the project's bridges."
 
@@ -75,9 +75,26 @@ def plan_move(
 
     is_new_split = decision.here != cluster.stored.services_of(cluster.host)
     warnings = list(file_warnings(project.files, texts, is_new_split=is_new_split, needs_file=True))
+    warnings += (
+        Message(
+            f"service {name} gets no egress and no -p by this host's gateway, because it has NET_ADMIN",
+            "run it on a host with an agent, or give its network the option plait.gateway=docker",
+        )
+        for name in sorted(decision.here & config.services.keys())
+        if _is_denied_gateway(config, config.services[name])
+    )
     if stale:
         warnings.append("no agent adopts networks here, so the containers are recreated from the files")
     return planner.as_plan(decision, planned, texts, warnings)
+
+
+def _is_denied_gateway(config: Config, service: Service) -> bool:
+    """Whether rule 5 of `driver/host_gateway.py` applies."""
+    networks = [network for key, network in config.networks.items() if key in service.networks]
+    if any(network.driver_opts.get("plait.gateway") == "docker" for network in networks):
+        return False
+    has_net_admin = service.privileged or grants_net_admin(service.cap_add, service.cap_drop)
+    return has_net_admin and any(network.is_movable and not network.internal for network in networks)
 
 
 def _guarded_file(project: Project, kernel: Kernel) -> OverrideFile:

@@ -7,6 +7,7 @@ Rule 2: a container that Docker does not name at its start does not get it.
 Rule 3: when rule 1 ends for a running container, its link to the bridge is set down.
 Rule 4: no container gets the bridge before the relay guards its port, unless its owner has chosen the bridge.
 Rule 5: a container with NET_ADMIN does not get it: it could disguise its port before the relay has seen that.
+Only Docker's files show this at a start. Without them, its link is set down after its inspection.
 Source: moby, libnetwork/default_gateway.go.
 """
 

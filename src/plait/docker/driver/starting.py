@@ -132,7 +132,7 @@ class StartingContainers:
     async def _list(self, *, only_stopped: bool) -> list[ListedContainer]:
         """Docker may never answer, and later callers wait for this request.
 
-        It outlasts its callers, because a dockerd that has started builds all abandoned lists at once.
+        It outlasts their short waits, because dockerd builds all abandoned lists once it has started.
         """
         async with asyncio.timeout(_BUSY_LISTS_WITHIN_S):
             return await (self._engine.stopped_containers() if only_stopped else self._engine.containers())

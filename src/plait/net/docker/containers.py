@@ -7,7 +7,7 @@ waits for nothing. Source: Docker Engine API, 1.41; moby, daemon/list.go and dae
 
 import re
 import signal
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import NamedTuple
 
@@ -152,6 +152,13 @@ class _HostPort(EngineObject, frozen=True, kw_only=True):
     host_port: str = ""
 
 
+def grants_net_admin(cap_add: Iterable[str], cap_drop: Iterable[str]) -> bool:
+    """Source: moby, oci/caps/utils.go (`TweakCapabilities`)."""
+    added = {name.upper().removeprefix("CAP_") for name in cap_add}
+    dropped = {name.upper().removeprefix("CAP_") for name in cap_drop}
+    return "NET_ADMIN" not in dropped if "ALL" in added else "NET_ADMIN" in added
+
+
 class _HostConfig(EngineObject, frozen=True, kw_only=True):
     network_mode: str = ""
     restart_policy: _RestartPolicy = _RestartPolicy()
@@ -162,12 +169,12 @@ class _HostConfig(EngineObject, frozen=True, kw_only=True):
     publish_all_ports: bool = False
     privileged: bool = False
     cap_add: list[str] | None = None
+    cap_drop: list[str] | None = None
 
     @property
     def has_net_admin(self) -> bool:
         """Docker's list of containers does not show this."""
-        added = {name.upper().removeprefix("CAP_") for name in self.cap_add or ()}
-        return self.privileged or not added.isdisjoint(("NET_ADMIN", "ALL"))
+        return self.privileged or grants_net_admin(self.cap_add or (), self.cap_drop or ())
 
 
 class Container(EngineObject, frozen=True, kw_only=True):

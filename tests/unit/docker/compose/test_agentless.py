@@ -34,3 +34,21 @@ def test_a_project_with_rules_for_its_bridge_stays_without_the_gateway(firewall,
     h1.take(first.steps)
     for plan in (first, h1.plan()):
         assert ("plait.gateway: plait" in plan.override) == is_closed
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_warned"),
+    [
+        ({}, False),
+        ({"privileged": True}, True),
+        ({"cap_add": ("NET_ADMIN",), "cap_drop": ("ALL",)}, True),
+        ({"cap_add": ("all",)}, True),
+        ({"cap_add": ("ALL",), "cap_drop": ("CAP_NET_ADMIN",)}, False),
+    ],
+)
+def test_a_move_warns_of_a_service_that_net_admin_keeps_from_the_gateway(settings, is_warned):
+    h1, _ = shop(without_agent=["h1"])
+    project = h1.project()
+    services = {name: msgspec.structs.replace(s, **settings) for name, s in project.config.services.items()}
+    project = replace(project, config=msgspec.structs.replace(project.config, services=services))
+    assert any("NET_ADMIN" in warning for warning in h1.plan(project=project).warnings) == is_warned
