@@ -241,9 +241,13 @@ class Presence(Part):
             await wait_at_most(self._wake, self._lease.due_in_s if self._lease.is_held else None)
             if self._wake.is_set():
                 self._wake.clear()
-                if self._is_check_due:
-                    await self._verify_records()
-                await self._write_records(lease)
+                try:
+                    if self._is_check_due:
+                        await self._verify_records()
+                    await self._write_records(lease)
+                except _Displaced:
+                    await self._lease.renew()  # Raises LeaseLost if the records have only expired.
+                    raise
             await self._lease.renew_if_due()
 
     async def _verify_records(self) -> None:

@@ -4,6 +4,8 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 
+import pytest
+from structlog.testing import capture_logs
 from tests.support.stores import FaultyStore
 from tests.unit.agent.scene import running
 
@@ -137,6 +139,23 @@ async def test_a_record_that_somebody_removed_or_replaced_is_written_anew() -> N
             async with asyncio.timeout(10):
                 while await found(store, keys.inventory("h1")) is None:  # noqa: ASYNC110 - a store has no event
                     await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("has_expired", [True, False])
+async def test_another_agent_is_suspected_only_if_the_lease_still_lasts(has_expired):
+    store = Leases()
+    present = presence(store)
+    with capture_logs() as logs:
+        async with running(present.run()):
+            await until_stands(store, keys.host("h1"), LIVE)
+            if has_expired:
+                await store.revoke(store.granted[0][0])
+            else:
+                await store.commit([], [Delete(keys.host("h1"))])
+            present.check_again()
+            await until_stands(store, keys.host("h1"), LIVE)
+    (warning,) = (line["event"] for line in logs if line["log_level"] == "warning")
+    assert warning.startswith("lease of this host was lost" if has_expired else "somebody else wrote")
 
 
 async def test_doubt_without_reason_writes_nothing() -> None:
