@@ -93,6 +93,8 @@ def _is_denied_gateway(config: Config, service: Service) -> bool:
     networks = [network for key, network in config.networks.items() if key in service.networks]
     if any(network.driver_opts.get("plait.gateway") == "docker" for network in networks):
         return False
+    if any("plait.external" in network.driver_opts for network in networks):
+        return False
     has_net_admin = service.privileged or grants_net_admin(service.cap_add, service.cap_drop)
     return has_net_admin and any(network.is_movable and not network.internal for network in networks)
 

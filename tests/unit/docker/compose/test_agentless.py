@@ -47,8 +47,22 @@ def test_a_project_with_rules_for_its_bridge_stays_without_the_gateway(firewall,
     ],
 )
 def test_a_move_warns_of_a_service_that_net_admin_keeps_from_the_gateway(settings, is_warned):
+    assert warns_of_net_admin(settings, {}) == is_warned
+
+
+@pytest.mark.parametrize("options", [{"plait.gateway": "docker"}, {"plait.external": "office"}])
+def test_a_move_does_not_warn_of_net_admin_if_the_network_has_chosen_its_egress(options):
+    assert not warns_of_net_admin({"privileged": True}, options)
+
+
+def warns_of_net_admin(settings, options):
     h1, _ = shop(without_agent=["h1"])
     project = h1.project()
     services = {name: msgspec.structs.replace(s, **settings) for name, s in project.config.services.items()}
-    project = replace(project, config=msgspec.structs.replace(project.config, services=services))
-    assert any("NET_ADMIN" in warning for warning in h1.plan(project=project).warnings) == is_warned
+    networks = {
+        key: msgspec.structs.replace(n, driver_opts=options) for key, n in project.config.networks.items()
+    }
+    config = msgspec.structs.replace(project.config, services=services, networks=networks)
+    return any(
+        "NET_ADMIN" in warning for warning in h1.plan(project=replace(project, config=config)).warnings
+    )
