@@ -1,5 +1,7 @@
 """A default cluster and a rack whose bridge has no address, so that FRR announces only MACs."""
 
+import os
+import shutil
 import signal
 from functools import partial
 
@@ -91,6 +93,30 @@ def test_a_restarted_agent_sends_no_flow_and_loses_no_packet_at_the_border(site:
     assert pings.wait_answered(100)
     assert pings.stop(wait_s=10).lost == 0
     assert (host.ask("status")["sent"], [*site.lab.journal.speakers()]) == (0, daemons)
+
+
+@pytest.mark.slow
+def test_a_restarted_agent_replaces_a_gobgp_that_was_updated(site: Site, tmp_path, monkeypatch) -> None:
+    host, installed, program = site.one.host, shutil.which("gobgpd"), tmp_path / "gobgpd"
+
+    def restart_with_a_new_program() -> None:
+        program.unlink(missing_ok=True)
+        shutil.copy(installed, program)
+        host.start_agent()
+        site.lab.wait_ready("h1")
+        site.wait_for("status", "all is well")
+        (daemon,) = site.lab.journal.speakers("h1")
+        assert os.readlink(f"/proc/{daemon.pid}/exe") == str(program)
+
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    host.kill_agent(signal.SIGTERM)
+    (first,) = site.lab.journal.speakers("h1")
+    first.signal(signal.SIGTERM)
+    assert first.wait_gone(30)
+    restart_with_a_new_program()
+    host.kill_agent(signal.SIGTERM)
+    restart_with_a_new_program()
+    wait_reaches(site.machine, site.one)
 
 
 @pytest.mark.slow

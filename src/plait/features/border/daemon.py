@@ -18,7 +18,7 @@ from typing import Any
 from plait.features.border.model import BgpNeighbour
 from plait.model.border import BGP_PORT
 from plait.model.messages import PlaitError
-from plait.net import programs, sockets
+from plait.net import programs, reexec, sockets
 from plait.net.files import read_secret, write_secret
 from plait.net.process_id import ProcessId
 
@@ -71,6 +71,13 @@ class Daemon:
                 process.signal(number)
                 process.wait_gone(_STOP_S)
         shutil.rmtree(self.folder, ignore_errors=True)
+
+    def stop_if_outdated(self) -> None:
+        """End it if its program or a library was replaced, so that `ensure` starts the new one."""
+        with suppress(OSError):  # It is ending.
+            process = self.process
+            if process is not None and reexec.is_outdated(process.pid) and shutil.which("gobgpd"):
+                self.stop()
 
     def _start(self, address: str, config: dict[str, Any]) -> None:
         if (program := shutil.which("gobgpd")) is None:
