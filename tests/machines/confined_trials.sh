@@ -61,6 +61,7 @@ the_shop_is_served() {
     OWN_VALUES=$with_pebble follow docs/how-to/https.md '^## Set up the proxy' h1
     within 90 "the proxy on h1 serves the site of h2" ip netns exec "$far" curl -fsm 10 --noproxy '*' \
         --cacert "$place/pebble-root.crt" --resolve shop.example.com:443:192.0.2.11 https://shop.example.com/api/orders/1
+    on h1 <<<'plait connectivity-test >tested || { cat tested; exit 1; }; grep "h2 takes no part: it is confined" tested'
     nothing_is_refused
 }
 

@@ -24,6 +24,7 @@ from plait.model.connectivity import (
     project_of,
 )
 from plait.model.entities import Health, Host, LiveHost, TransportChoice
+from plait.model.grants import Confinement
 from plait.model.pool import AgentlessHost
 from plait.store import keys
 from plait.store.api import Delete, LeaseLost, Put
@@ -46,12 +47,15 @@ def test_each_host_without_a_result_is_named_and_nothing_is_left(plait: Cli, mon
     plait.put(*(Put(keys.inventory(name), encode(Host(name=name))) for name in ("dead", "bare")))
     plait.put(Put(keys.agentless("bare"), encode(bare)))
     alive(plait, "old")
+    alive(plait, "confined", TESTS_CONNECTIVITY)
+    plait.put(Put(keys.confined("confined"), encode(Confinement(host="confined"))))
     alive(plait, "stuck", TESTS_CONNECTIVITY)
     before = plait.stored().keys()
     answer = plait("connectivity-test", "-o", "json")
     assert (answer.code, answer.json["hosts"]) == (3, ["stuck"])
     assert answer.json["absent"] == {
         "bare": "it has no agent",
+        "confined": "it is confined, and may create no test ports: run 'plait doctor' there",
         "dead": "its agent is not running",
         "old": "its agent is too old: upgrade it",
     }

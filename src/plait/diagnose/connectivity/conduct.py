@@ -11,7 +11,7 @@ only an external network on which all its hosts have them already, unless the us
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from time import monotonic
@@ -209,7 +209,8 @@ async def _plan_run(store: Store, scope: Scope) -> ConnectivityRun:
     networks = await listing.networks(store, None)
     in_use = Counter(network.transport_choice for network in networks if network.physical is None)
     transport = scope.transport or max(TransportChoice, key=lambda choice: in_use[choice])
-    absent = {state.host.name: reason for state in states if (reason := _reason_for_absence(state))}
+    confined = {key.removeprefix(keys.CONFINED) for key in (await store.snapshot(keys.CONFINED)).items}
+    absent = {state.host.name: reason for state in states if (reason := _reason_for_absence(state, confined))}
     hosts = {state.host.name: state.live for state in states if state.live and state.host.name not in absent}
     outcome = ConnectivityRun(transport, hosts, absent)
     if scope.transport is None:
@@ -220,12 +221,14 @@ async def _plan_run(store: Store, scope: Scope) -> ConnectivityRun:
     return outcome
 
 
-def _reason_for_absence(host: HostState) -> str:
+def _reason_for_absence(host: HostState, confined: Collection[str]) -> str:
     """Return why a host can't take part; "" if it can."""
     if host.agentless is not None:
         return "it has no agent"
     if host.live is None or host.health is None:
         return "its agent is not running"
+    if host.host.name in confined:
+        return "it is confined, and may create no test ports: run 'plait doctor' there"
     return "" if TESTS_CONNECTIVITY in host.live.abilities else "its agent is too old: upgrade it"
 
 
