@@ -101,8 +101,8 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     "accepted_data",
     metavar="SERVICE",
     multiple=True,
-    help="Use this host's volumes for a service whose data was on another machine, even if they are empty or "
-    "older (repeatable).",
+    help="Use this host's volumes for a service whose data is or was on another machine, even if they are "
+    "empty or older (repeatable).",
 )
 @click.option("--no-start", is_flag=True, help="Start no container, because a script deploys them.")
 @click.option(

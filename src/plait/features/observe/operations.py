@@ -111,7 +111,7 @@ async def observe(
 ) -> Result[ObserveAnswer]:
     """Show connections that are allowed and packets that are dropped, on all hosts, with the reason.
 
-    An END is a port, a security group, a network, an address or a prefix; port:NAME, group:NAME and
+    An END is a container, port, security group, network, address or prefix; port:NAME, group:NAME and
     network:NAME tell equal names apart. Under heavy traffic the lines are samples, but the counts of drops
     are exact. Nothing is recorded before the command starts.
     """
