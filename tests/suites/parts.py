@@ -117,6 +117,7 @@ def machines() -> Iterator[Part]:
         (
             "manual",
             "server",
+            "confined",
             "moved",
             "upgraded",
             "notified",
