@@ -99,7 +99,8 @@ class Server:
         assert not self.networks()
         wait_until(lambda: not self.docker("network", "ls", "-qf", "label=former-id-of"), "no id is kept")
         if self.is_configured:
-            self.configure({})
+            # Docker would keep a test's `bip`, and give the other host's default subnet to a network.
+            self.configure({"bip": "172.17.0.1/16"})
 
     # -- observations
 
