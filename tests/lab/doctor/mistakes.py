@@ -239,7 +239,12 @@ def the_underlay_address_is_gone(lab: Lab) -> None:
     sh(lab, "ip address flush dev br-ex")
 
 
-@mistake("underlay", "it is on device 'underlay'", "move the address to br-ex", is_alone=False)
+@mistake(
+    "underlay",
+    "it is on device 'underlay'",
+    "hwaddr=$(cat /sys/class/net/underlay/address) -- add-port br-ex underlay",
+    is_alone=False,
+)
 def the_address_is_on_the_nic(lab: Lab) -> None:
     sh(lab, "ip address flush dev br-ex; ip address add 172.16.0.1/24 dev underlay")
 
