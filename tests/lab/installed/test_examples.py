@@ -103,6 +103,7 @@ chain create inspect --from web --to db --through fw
 application create shop
 application place shop mailer h1
 api token create ci --role reader --all-projects
+problem accept host-dead h2 --force
 bundle case.zip
 store dump plait.dump
 """
@@ -111,9 +112,13 @@ store dump plait.dump
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|confine|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
-    r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt)"
+    r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt|swarm)"
+    r"|^notify (set|test)|^problem accept firewall-"
 )
-"""Examples that need an agent, a cluster, Docker, a second store or an address. They run until refused."""
+"""Examples that need an agent, a cluster, Docker, a second store, an address or a receiver.
+
+They run until they are refused.
+"""
 ENDLESS = re.compile(
     r"^(agent|api|controller|observe|traffic|docker relay)( --|$)|^(events -f|forward|suggest --for)"
     r"|--(watch|follow|wait)"
