@@ -20,6 +20,7 @@ from plait.docker.compose.override import OverrideFile, Resolver, host_lines, ov
 from plait.docker.compose.project import ComposeNetwork, ComposeProject
 from plait.docker.compose.steps import Plan
 from plait.frontends.engines import options
+from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
@@ -93,7 +94,8 @@ def _is_denied_gateway(config: Config, service: Service) -> bool:
     networks = [network for key, network in config.networks.items() if key in service.networks]
     if any(network.driver_opts.get("plait.gateway") == "docker" for network in networks):
         return False
-    if any("plait.external" in network.driver_opts for network in networks):
+    externals = {network.driver_opts.get("plait.external") for network in networks}
+    if externals - {None, host_uplink.NAME, f"{host_uplink.PROJECT}/{host_uplink.NAME}"}:
         return False
     has_net_admin = service.privileged or grants_net_admin(service.cap_add, service.cap_drop)
     return has_net_admin and any(network.is_movable and not network.internal for network in networks)

@@ -55,6 +55,11 @@ def test_a_move_does_not_warn_of_net_admin_if_the_network_has_chosen_its_egress(
     assert not warns_of_net_admin({"privileged": True}, options)
 
 
+@pytest.mark.parametrize("name", ["host", "plait/host"])
+def test_a_move_warns_of_net_admin_if_the_external_network_is_the_host_uplink(name):
+    assert warns_of_net_admin({"privileged": True}, {"plait.external": name})
+
+
 def warns_of_net_admin(settings, options):
     h1, _ = shop(without_agent=["h1"])
     project = h1.project()
