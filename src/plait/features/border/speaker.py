@@ -79,7 +79,7 @@ class Speaker:
     # -- GoBGP
 
     async def _keep_daemon(self) -> None:
-        # Only at a start, because the host's sessions end with it, and the operator chooses that time.
+        # Only at a start, as with the resolver and `wireguard-go`, because the host's sessions end with it.
         await to_its_end(self._daemon.stop_if_outdated)
         async for retry in Retry(first_s=0.2, last_s=2.0):
             gobgp = Gobgp(self._daemon.api, timeout_s=HOLD_S)
