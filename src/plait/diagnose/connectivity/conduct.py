@@ -56,6 +56,7 @@ from plait.store.api import (
     WrittenSince,
 )
 from plait.store.lease import LeaseKeeper
+from plait.store.screened import confinements_in
 
 STAGE_TIMEOUT_S = 60.0
 """The time that a host has for a stage."""
@@ -209,7 +210,7 @@ async def _plan_run(store: Store, scope: Scope) -> ConnectivityRun:
     networks = await listing.networks(store, None)
     in_use = Counter(network.transport_choice for network in networks if network.physical is None)
     transport = scope.transport or max(TransportChoice, key=lambda choice: in_use[choice])
-    confined = {key.removeprefix(keys.CONFINED) for key in (await store.snapshot(keys.CONFINED)).items}
+    confined = confinements_in((await store.snapshot(keys.CONFINED)).items)
     absent = {state.host.name: reason for state in states if (reason := _reason_for_absence(state, confined))}
     hosts = {state.host.name: state.live for state in states if state.live and state.host.name not in absent}
     outcome = ConnectivityRun(transport, hosts, absent)
