@@ -61,7 +61,7 @@ the_upgrade_guards_the_data() {
     on_each 'h1 h2' 'apt-get install ./plait_*.deb >/dev/null'
     set_up h4 .
     on h4 <<<"plait cluster join $(token)"
-    refused h4 "plait cluster join $(token) --name web1 --dry-run" 'leave out --name web1'
+    on h4 <<<"plait cluster join $(token) --name web1 --dry-run" 2>&1 | grep 'warning: .*leave out --name web1'
     under_orders h2 a_placement_alone_moves_nothing
 }
 

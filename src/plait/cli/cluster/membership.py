@@ -190,9 +190,9 @@ def join(
             carry_out([_forget_original(files)], is_dry=is_dry)
         if files.is_member and not is_clone:
             if name not in (None, member_name(files)):
-                raise click.ClickException(
-                    f"this host is the member {member_name(files)!r}: leave out --name {name}, or rename the "
-                    "host by 'plait cluster leave' and a new join (docs/how-to/replace-server.md)"
+                session.warn(
+                    f"this host stays the member {member_name(files)!r}: leave out --name {name}, or rename "
+                    "the host by 'plait cluster leave' and a new join (docs/how-to/replace-server.md)"
                 )
             follow = returning.preview if is_dry else returning.return_to
             run(follow(files, read, Copies(options_with({}).state_dir), say, is_forced=force, trusts=trust))
