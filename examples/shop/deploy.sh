@@ -7,7 +7,20 @@ needed="db" # The services that the job uses. A new host starts those that it ha
 kept=shop-migrate # The job's container, which stays after a failure.
 rolling="api" # These have a health check, the label plait.service or plait.http, and no published port.
 
-as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n -E "$@"; fi; } # -E keeps the variables of the files.
+variables() { # The names of this job's variables, without those that would change which code root runs.
+    awk 'BEGIN { for (name in ENVIRON) print name }' | grep -xE '[A-Za-z_][A-Za-z0-9_]*' |
+        grep -vxE 'PATH|PYTHON(HOME|PATH|USERBASE)|(LD|SUDO)_.*' | paste -sd , -
+}
+
+as_root() { # Run a command with this job's variables, which the Compose files may use.
+    if [ "$(id -u)" = 0 ]; then
+        "$@"
+    elif sudo --version 2>&1 | grep -q sudo-rs; then
+        sudo -n --preserve-env="$(variables)" "$@" # sudo-rs ignores -E.
+    else
+        sudo -n -E "$@" # With their names, this sudo would write the values to its log.
+    fi
+}
 
 is_here() { echo "$services" | grep -qxF "$1"; }
 
