@@ -1,6 +1,7 @@
 """Commands and their groups: aliases, suggestions after a typo, imports on use, and checks of options."""
 
 import importlib
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any
@@ -52,6 +53,14 @@ class Group(click.Group):
             check_options(click.Context(command, ctx, command.name), rest)
         # The path of a command has its own name, whichever alias led to it.
         return None if command is None else command.name, command, rest
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List each command with its whole first sentence, which click would cut at the end of the line."""
+        listed = sorted(name for name, command in self.commands.items() if not command.hidden)
+        with formatter.section("Commands"):
+            formatter.write_dl(
+                [(name, self.commands[name].get_short_help_str(sys.maxsize)) for name in listed]
+            )
 
 
 class OperationCommand(click.Command):
@@ -114,7 +123,7 @@ class LazyGroup(Group):
 
     def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.format_usage(ctx, formatter)
-        formatter.write_text(self.get_short_help_str(formatter.width))
+        formatter.write_text(self.get_short_help_str(sys.maxsize))
         formatter.write_paragraph()
         with formatter.indentation():
             formatter.write_dl([(name, self.lazy[name][1]) for name in self.first])

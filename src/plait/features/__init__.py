@@ -165,7 +165,9 @@ FEATURES = (
         (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, GRANTS, REMOVAL),
         (
             Command("http", "Host names at which services are served by HTTPS.", _ACCESS, before="floating"),
-            Command("proxy", "Run Caddy on this host for these host names.", _ACCESS, before="floating"),
+            Command(
+                "proxy", "Run a reverse proxy with automatic HTTPS on this host.", _ACCESS, before="floating"
+            ),
         ),
         label="plait.http",
         label_options=("allow", "users", "redirects", "backend", "sticky", "strip"),

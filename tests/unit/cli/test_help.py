@@ -1,5 +1,6 @@
 """Finding commands: examples, other names, and suggestions after a slip."""
 
+import re
 import shlex
 from collections.abc import Iterator
 
@@ -149,6 +150,14 @@ def test_the_first_help_fits_one_screen_and_names_the_whole_one(plait) -> None:
     assert len(lines) < 24
     assert max(map(len, lines)) <= 80
     assert "--help-all" in lines[-1]
+
+
+@pytest.mark.parametrize("path", [path for path in ALL if path and isinstance(ALL[path], click.Group)])
+def test_a_group_lists_the_whole_first_sentence_of_each_command(plait, path) -> None:
+    shown = "".join(plait.ok(*path.split(), "--help").out.split())
+    for name, command in ALL[path].commands.items():
+        sentence = re.match(r".*?[.?](?=\s|$)", command.help, re.DOTALL)[0]
+        assert command.hidden or name + "".join(sentence.split()) in shown
 
 
 def test_help_and_version_are_also_commands(plait) -> None:
