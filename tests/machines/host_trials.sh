@@ -255,7 +255,7 @@ an_address_changes() {
 }
 
 three_managers() {
-    TOKEN_OPTIONS=--manager follow docs/how-to/cluster.md '^## Managers' 'h2 h3'
+    TOKEN_OPTIONS=--manager follow docs/how-to/cluster.md '^## High availability' 'h2 h3'
     on h1 <<<'plait cluster status; [ "$(plait cluster status | grep -c manager)" = 3 ]'
     all_recovers
 }
