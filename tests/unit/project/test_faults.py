@@ -13,6 +13,7 @@ from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
 from plait.diagnose.problems import explained, store_problem
 from plait.doctor.document import declared, document
+from plait.doctor.fault_topics import MEANINGS, REMEDIES, topic_of
 from plait.frontends.engines.containers import problem_of, read_member
 from plait.model import components, fault_kinds
 from plait.model.accepted_problems import identity_of
@@ -25,6 +26,24 @@ ROOT = Path(__file__).parents[3]
 
 def test_the_reference_page_is_up_to_date() -> None:
     assert (ROOT / "docs/reference/faults.md").read_text() == document(), "run 'make docs'"
+
+
+def test_each_code_has_a_heading_a_meaning_a_remedy_and_a_guide() -> None:
+    entries = dict(re.findall(r"^### (\S+)\n\n((?:- .*\n)+)", document(), re.MULTILINE))
+    assert set(entries) == {kind.code for kind in declared()} >= {*MEANINGS, *REMEDIES}
+    for code, entry in entries.items():
+        meaning, remedy, *_, guide = re.sub(r"\*+[^*]+\*+", "", entry).splitlines()
+        assert len(re.findall(r"\w+", meaning)) >= 2, f"add {code} to MEANINGS in doctor/fault_topics.py"
+        assert re.search(r"\w", remedy), f"add {code} to REMEDIES in doctor/fault_topics.py"
+        assert guide.endswith(".md)")
+
+
+@pytest.mark.parametrize(
+    ("code", "guide"),
+    [("host-new", "failures"), ("host-uplink-new", "host-uplink"), ("hostile", "troubleshooting")],
+)
+def test_a_new_code_gets_a_guide_by_its_first_words(code: str, guide: str) -> None:
+    assert Path(topic_of(code).guide).stem == guide
 
 
 def test_codes_are_unique_and_causes_are_declared() -> None:
