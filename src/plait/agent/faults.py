@@ -47,7 +47,8 @@ class Faults:
             host=self._host,
             components=tuple((name, str(state)) for name, state in states.items()),
             remedies=tuple((name, state.remedy) for name, state in states.items() if state.remedy),
-            problems=self.reported,
+            problems=tuple(problem for problem in self.reported if not problem.is_notice),
+            notices=tuple(problem for problem in self.reported if problem.is_notice),
             deploying=self._deploying,
             details=tuple(
                 fault.of("host", self._host)
@@ -124,11 +125,14 @@ class Faults:
         self._by_source[source] = problems
         if not problems:
             del self._by_source[source]
-        present = (problem for of_source in self._by_source.values() for problem in of_source)
-        reported = sorted(present, key=lambda fault: fault.is_warning)
+        present = [problem for of_source in self._by_source.values() for problem in of_source]
+        notices = [problem for problem in present if problem.is_notice]
+        reported = sorted(
+            (fault for fault in present if not fault.is_notice), key=lambda fault: fault.is_warning
+        )
         if len(reported) > MAX_REPORTED:
             # Otherwise accepted problems could hide the others, and the verdict would be well.
             kept = MAX_REPORTED - 1
             reported[kept:] = [self.problem(fault_kinds.MORE_FAULTS(count=len(reported) - kept))]
-        self.reported = tuple(reported)
+        self.reported = (*reported, *notices)[:MAX_REPORTED]
         self.on_change(self.reported)

@@ -4,6 +4,7 @@ Rule 1: `Overview.verdict` is the only list of problems, and all is well when it
 Rule 2: it is a function of the store. Agents write there what only they can see (`agent/faults.py`).
 Rule 3: a port, service or published port has `SETTLE_S` to come up or to go, before it counts as a problem.
 Rule 4: a problem that the operator has accepted is in `Overview.accepted` instead.
+Rule 5: a state that its owner chose, or a limit of Plait's, is at most in `Overview.notices`.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ from plait.diagnose.problems import (
     bound_ports,
     explained,
     group_problems,
+    line_of,
     pairs_of,
     publication_problems,
     reported_problems,
@@ -122,13 +124,21 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def own_problems(self) -> tuple[Problem, ...]:
         """The host's problems, without those of its ports and of its paths to other hosts."""
+        faults = (fault.of("host", self.state.host.name) for fault in self._faults())
+        return (*faults, *(problem for problem in self._reported() if not problem.is_notice))
+
+    @property
+    def notices(self) -> list[Problem]:
+        return [problem for problem in self._reported() if problem.is_notice]
+
+    def _reported(self) -> Iterator[Problem]:
         name, health = self.state.host.name, self.state.health
-        reported = () if health is None or self.state.lost_by else health.problems
-        of_host = (problem for problem in reported if not problem.peer and problem.kind not in _OF_PROJECTS)
-        return (
-            *(fault.of("host", name) for fault in self._faults()),
-            *(replace(problem, kind="host", name=name, project=None) for problem in of_host),
-        )
+        if health is None or self.state.lost_by:
+            return
+        for problem in (*health.problems, *health.notices):
+            if not problem.peer and problem.kind not in _OF_PROJECTS:
+                is_notice = problem.is_notice or problem.code in fault_kinds.NOTICES
+                yield replace(problem, kind="host", name=name, project=None, is_notice=is_notice)
 
     @property
     def port_counts(self) -> tuple[str, ...]:
@@ -223,10 +233,18 @@ class Overview(msgspec.Struct, frozen=True):
     @property
     def present(self) -> tuple[Problem, ...]:
         """All problems, causes before their effects."""
-        problems = (
+        return tuple(explained([problem for problem in self._findings() if not problem.is_notice]))
+
+    @property
+    def coded_notices(self) -> list[Problem]:
+        """The notices that have a code, including the accepted ones."""
+        return [problem for problem in self._findings() if problem.is_notice]
+
+    def _findings(self) -> tuple[Problem, ...]:
+        return (
             *map(store_problem, self.problems),
             *(() if self.hosts else (NO_HOST,)),
-            *(problem for host in self.hosts for problem in host.own_problems),
+            *(problem for host in self.hosts for problem in (*host.own_problems, *host.notices)),
             *self._path_problems(),
             *(port.problem for host in self.hosts for port in host.faulty),
             *(
@@ -236,12 +254,15 @@ class Overview(msgspec.Struct, frozen=True):
             ),
             *self.others,
         )
-        return tuple(explained(problems))
 
     @property
     def notices(self) -> list[str]:
         """Lines about objects that work as they were declared, but perhaps not as they were meant."""
-        return [notice for feature_object in self.of_features for notice in feature_object.notices]
+        unaccepted = (notice for notice in self.coded_notices if not acceptance_of(notice, self.acceptances))
+        return [
+            *(notice for feature_object in self.of_features for notice in feature_object.notices),
+            *(f"notice: {line_of(notice)}" for notice in unaccepted),
+        ]
 
     @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
@@ -367,7 +388,7 @@ def _keep_lasting(current: Overview, lasting: Set[_Subject]) -> Overview:
     """Return an overview without the problems of settling objects, but for the `lasting` ones."""
 
     def counts(problem: Problem) -> bool:
-        if acceptance_of(problem, current.acceptances):
+        if problem.is_notice or acceptance_of(problem, current.acceptances):
             return True  # It stays listed.
         return problem.kind not in _SETTLING or (problem.kind, problem.project, problem.name) in lasting
 

@@ -23,6 +23,7 @@ problems by code. `explained_by` lists the codes of present problems that are li
 `plait doctor -o json` has the same codes. Some faults are found only by the doctor, because it sends probes.
 
 With a warning the object still works, at least in part. The code `other` can have either severity.
+A notice is no problem: it changes no exit code, and sends no notification.
 Many problems quote an error, and then have its more exact text and remedy. The two codes
 `container-no-route` and `container-no-names` serve `plait why`; the status shows them as part of
 `containers` and `container-names`.
@@ -50,10 +51,9 @@ def document() -> str:
 
 
 def _entry(kind: FaultKind) -> str:
-    severity = "warning" if kind.is_warning else "error"
     guide = topic_of(kind.code).guide
     lines = {
-        severity.capitalize(): _markdown(MEANINGS.get(kind.code, kind.text)),
+        kind.severity.capitalize(): _markdown(MEANINGS.get(kind.code, kind.text)),
         "Remedy": _markdown(REMEDIES.get(kind.code, kind.remedy)),
         "Likely causes": ", ".join(f"[`{code}`](#{code})" for code in kind.explained_by),
         "Guide": f"[{guide.removesuffix('.md')}](../{guide})",

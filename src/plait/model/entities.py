@@ -814,6 +814,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     fault and its remedy. `is_warning`: the object still works, at least in part. `peer`: the other host, for
     a path between two. The other fields are as in `faults.py`; an older agent's report has no `code`.
     `seen_by`: for an object of a project, the host whose agent has to run for the problem to show.
+    `is_notice`: nobody has to fix it, so it changes no exit code and sends nothing.
     """
 
     kind: str
@@ -828,6 +829,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     subject: str = ""
     explained_by: tuple[str, ...] = ()
     seen_by: str = ""
+    is_notice: bool = False
 
 
 Barriers = tuple[tuple[str, int], ...]
@@ -841,6 +843,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     others that the agent has found; they don't keep it from being `ready`. `details`: the faults that
     have a subject among the components' states. `remedies`: by component, the one that ends its state.
     `deploying`: the services whose new container waits for its start, as APPLICATION/SERVICE.
+    `notices` are apart from the `problems`, because an older reader would count them.
     """
 
     kind: ClassVar[str] = "health"
@@ -853,6 +856,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     details: tuple[Problem, ...] = ()
     remedies: tuple[tuple[str, str], ...] = ()
     deploying: tuple[str, ...] = ()
+    notices: tuple[Problem, ...] = ()
 
     @property
     def ready(self) -> bool:

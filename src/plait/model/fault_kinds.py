@@ -5,6 +5,7 @@ from functools import partial
 from plait.model.faults import FaultKind
 
 _warning = partial(FaultKind, is_warning=True)
+_notice = partial(FaultKind, is_warning=True, is_notice=True)
 IN_BRACKETS, WITHOUT_REMEDY = "{text} ({remedy})", "{text}"
 HOST_FAILURES = ("host-unreachable", "host-dead", "agent-down")
 
@@ -248,7 +249,7 @@ ADOPTED_NETWORK_OUTDATED = FaultKind(
     "run 'plait docker adopt --update {network}' on its host",
     subject="{network}",
 )
-ADOPTED_FILES_UNREAD = _warning(
+ADOPTED_FILES_UNREAD = _notice(
     "adopted-files-unread",
     "a change of the adopted network {network!r} in its Compose files would go unnoticed ({reason})",
     "keep the files and their variables on its host, or deploy by 'plait docker move'",
@@ -260,7 +261,7 @@ ADOPTED_NETWORK_RESTORED = _warning(
     "start its containers, or run 'plait docker adopt --delete {network}' on its host",
     subject="{network}",
 )
-ADOPTED_NETWORK_EMPTY = _warning(
+ADOPTED_NETWORK_EMPTY = _notice(
     "adopted-network-empty",
     "the adopted network {network!r} has no containers, but keeps {subnets}, because Compose leaves it",
     "start its project, or run 'plait docker adopt --delete {network}' on its host",
@@ -664,3 +665,8 @@ GROUP_IGNORED = FaultKind(
     "the containers that it names start unfiltered on {hosts} with an older agent",
     "upgrade it, and then restart podman's containers there",
 )
+
+NOTICES = frozenset(
+    kind.code for kind in globals().values() if isinstance(kind, FaultKind) and kind.is_notice
+)
+"""An older agent reports these codes among its problems."""

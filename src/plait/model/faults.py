@@ -43,6 +43,7 @@ class Fault:
             subject=self.subject,
             explained_by=self.kind.explained_by,
             seen_by=seen_by,
+            is_notice=self.kind.is_notice,
         )
 
 
@@ -53,6 +54,7 @@ class FaultKind:
     `explained_by`: the codes of the faults that can cause it. `check`: the doctor's check that examines it.
     `subject`: a template for the part of the object that has the fault. It distinguishes faults of one
     kind on one object, for `plait why`, for acceptances and for notifications.
+    `is_notice`: it is a state that its owner chose, or a limit of Plait's, and no part of the verdict.
     """
 
     code: str
@@ -60,10 +62,15 @@ class FaultKind:
     remedy: str
     _: KW_ONLY
     is_warning: bool = False
+    is_notice: bool = False
     explained_by: tuple[str, ...] = ()
     check: str = ""
     subject: str = ""
     layout: str = "{text}: {remedy}"
+
+    @property
+    def severity(self) -> str:
+        return "notice" if self.is_notice else "warning" if self.is_warning else "error"
 
     def __call__(self, **values: object) -> Fault:
         text, remedy = self.text.format(**values), self.remedy.format(**values)

@@ -41,7 +41,8 @@ def _health(health: Health, confinement: Confinement) -> Health | None:
 
     if health.host != confinement.host:
         return None
-    return replace(health, problems=tuple(map(attributed, health.problems)))
+    problems, notices = (tuple(map(attributed, reports)) for reports in (health.problems, health.notices))
+    return replace(health, problems=problems, notices=notices)
 
 
 def _held(held: HeldHost, confinement: Confinement) -> HeldHost | None:

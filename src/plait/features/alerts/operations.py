@@ -38,7 +38,7 @@ class ListedProblem(TypedDict):
 
     code: str
     object: str
-    state: Literal["error", "warning", "accepted", "absent"]
+    state: Literal["error", "warning", "notice", "accepted", "absent"]
     until: str | None
     reason: str | None
     text: str | None
@@ -52,7 +52,7 @@ notify = commands.notify
 async def list_(context: Context) -> Result[list[ListedProblem]]:
     """List the present problems with their codes and objects, and all acceptances."""
     seen = await settled_overview(context.store)
-    present = seen.present
+    present = (*seen.present, *seen.coded_notices)
     rows = [_problem_row(found, acceptance_of(found, seen.acceptances)) for found in present]
     rows += [_acceptance_row(entry) for entry in seen.acceptances if not any(map(entry.covers, present))]
     columns = Columns(("code", "object", "state"), if_any=("until", "reason"), wide=("text",))
@@ -84,7 +84,8 @@ async def accept(
                 f"{text[:40]!r} can't be stored", f"write one line of 1 to {MAX_TEXT} characters"
             )
     new = Acceptance(code=code, object=object, until=for_s and time.time() + for_s, reason=reason)
-    covered = list(filter(new.covers, (await overview(context.store)).present))
+    seen = await overview(context.store)
+    covered = list(filter(new.covers, (*seen.present, *seen.coded_notices)))
     if not covered and not force:
         raise NotFound(
             f"{object!r} has no problem {code!r}", f"{_SEE_LIST}, and --force accepts a future one"
@@ -159,7 +160,7 @@ def _problem_row(present: Problem, acceptance: Acceptance | None) -> ListedProbl
     return {
         "code": present.code,
         "object": object_of(present),
-        "state": "warning" if present.is_warning else "error",
+        "state": "notice" if present.is_notice else "warning" if present.is_warning else "error",
         "until": None,
         "reason": None,
         "text": line_of(present),
