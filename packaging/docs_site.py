@@ -1,7 +1,8 @@
-"""Builds the manual as a web site with search, in build/docs/site. `make site` runs this.
+"""Builds the manual as a web site with search, in build/docs/site or FOLDER/site. `make site` runs this.
 
 The pages are the Markdown of docs/, and the menu follows their index. A file outside docs/ that a page links
 to becomes a page, too, so that the site needs no repository beside it. A broken link fails the build.
+The search covers only the pages of the menu.
 """
 
 import os
@@ -9,22 +10,37 @@ import re
 import shutil
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 import yaml
 
 ROOT = Path(__file__).resolve().parents[1]
-DOCS, BUILD = ROOT / "docs", ROOT / "build/docs"
+DOCS = ROOT / "docs"
+BUILD = Path(sys.argv[1]).resolve() if sys.argv[1:] else ROOT / "build/docs"
 INDEX, PAGES = DOCS / "README.md", BUILD / "pages"
 
 _LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+_ENTRY = re.compile(r"^(?:-|\d+\.) \[(.+?)\]\((.+?)\)", re.MULTILINE)
+_UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 _IMAGES = (".png", ".svg")
+_STYLE = """
+@media (min-width: 76.25em) { .md-nav--primary .md-nav__link { margin-block: 0; padding-block: 0.2rem } }
+"""
+"""Closer lines, so that the Guide's menu fits one screen."""
 _SETTINGS = {
     "site_name": "Plait",
     "docs_dir": PAGES.name,
+    "extra_css": ["style.css"],
     "theme": {
         "font": False,  # It would come from another server.
-        "features": ["content.code.copy", "navigation.footer", "navigation.sections", "search.highlight"],
+        "features": [
+            "content.code.copy",
+            "navigation.footer",
+            "navigation.sections",
+            "navigation.tabs",
+            "search.highlight",
+        ],
         "palette": [
             {"media": "(prefers-color-scheme: light)", "scheme": "default"},
             {"media": "(prefers-color-scheme: dark)", "scheme": "slate"},
@@ -38,7 +54,7 @@ _SETTINGS = {
     ],
 }
 
-Menu = list["str | dict[str, Menu]"]
+Menu = list[dict[str, "str | Menu"]]
 
 
 def page_of(file: Path) -> Path:
@@ -64,10 +80,11 @@ def copy(file: Path) -> None:
     if file.suffix in _IMAGES:
         shutil.copyfile(file, page)
     elif file.suffix == ".md":
-        page.write_text(_for_python_markdown(_LINK.sub(relink, file.read_text())))
+        head = "" if file in _listed() else _UNSEARCHED
+        page.write_text(head + _for_python_markdown(_LINK.sub(relink, file.read_text())))
     else:
         text = "\n".join(sorted(os.listdir(file))) if file.is_dir() else file.read_text()
-        head = f"---\nsearch:\n  exclude: true\n---\n# `{file.relative_to(ROOT)}`"
+        head = f"{_UNSEARCHED}# `{file.relative_to(ROOT)}`"
         page.write_text(f"{head}\n\n`````{file.suffix[1:]}\n{text}\n`````\n")
 
 
@@ -85,23 +102,34 @@ def _for_python_markdown(text: str) -> str:
 
 
 def menu() -> Menu:
-    """Return the index's pages below its headings, and below the heads of its tables."""
-    sections: Menu = [INDEX.name]
+    """Return a tab for each section of the index, with an entry for the first link of each list item."""
+    tabs: Menu = []
     for section in INDEX.read_text().split("\n## ")[1:]:
-        loose, *tables = re.split(r"\n\| (?=.* \| \|\n\|---)", section)
-        groups: Menu = [{table.partition(" |")[0].capitalize(): _linked(table)} for table in tables]
-        sections.append({section.partition("\n")[0]: _linked(loose) + groups})
-    return sections
+        loose, *groups = section.split("\n### ")
+        entries: Menu = [] if tabs else [{"Overview": INDEX.name}]
+        entries += _entries(loose)
+        entries += ({group.partition("\n")[0]: _entries(group)} for group in groups)
+        tabs.append({section.partition("\n")[0]: entries})
+    return tabs
 
 
-def _linked(text: str) -> Menu:
-    pages = (page_of((DOCS / link).resolve()) for link in dict.fromkeys(_LINK.findall(text)))
-    return [str(page.relative_to(PAGES)) for page in pages]
+def _entries(text: str) -> Menu:
+    return [
+        {label: str(page_of((DOCS / link).resolve()).relative_to(PAGES))}
+        for label, link in _ENTRY.findall(text)
+    ]
+
+
+@cache
+def _listed() -> set[Path]:
+    return {(DOCS / link).resolve() for _, link in _ENTRY.findall(INDEX.read_text())}
 
 
 def main() -> int:
-    shutil.rmtree(BUILD, ignore_errors=True)
+    for made in (PAGES, BUILD / "site", BUILD / ".cache"):
+        shutil.rmtree(made, ignore_errors=True)
     copy(INDEX)
+    (PAGES / "style.css").write_text(_STYLE)
     (BUILD / "mkdocs.yml").write_text(yaml.safe_dump({**_SETTINGS, "nav": menu()}))
     return subprocess.call([sys.executable, "-m", "zensical", "build", "--strict"], cwd=BUILD)
 

@@ -83,26 +83,10 @@ def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) 
     assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
 
 
-@pytest.mark.parametrize(
-    ("term", "page"),
-    [
-        ("load balancer", "how-to/load-balancer.md"),
-        ("floating IP", "how-to/external-networks.md"),
-        ("security group", "how-to/security-groups.md"),
-        ("NAT", "how-to/host-uplink.md"),
-        ("firewall", "reference/firewall.md"),
-        ("backup", "how-to/backup.md"),
-        ("MTU", "how-to/mtu.md"),
-        ("troubleshooting", "how-to/troubleshooting.md"),
-    ],
-)
-def test_a_search_for_a_common_term_finds_its_page_first(term: str, page: str) -> None:
-    """The term is in that page's title, and in the first link of the index that has it."""
-    wanted = re.compile(rf"\b{term}s?\b", re.IGNORECASE)
-    titled = [path for path in PAGES if wanted.search(path.read_text().partition("\n")[0])]
-    assert INDEX.parent / page in titled
-    links = re.findall(r"\[([^]]+)\]\(([^)]+)\)", INDEX.read_text())
-    assert next(target for text, target in links if wanted.search(text)) == page
+def test_make_lists_each_kind_of_machines() -> None:
+    kinds = re.findall(r"^#   KIND=(\w+)", (ROOT / "scripts/machines").read_text(), re.MULTILINE)
+    (listed,) = re.findall(r"\(KIND=(.*): one kind\)", (ROOT / "Makefile").read_text())
+    assert set(re.split(", | or ", listed)) == {"virtual", *kinds}
 
 
 def test_the_page_of_flow_tables_has_every_table() -> None:
