@@ -34,6 +34,18 @@ def test_adoption_and_its_undo_keep_processes_addresses_names_and_ports(h1: Serv
     h1.docker("start", "stopped")
 
 
+def test_a_fixed_mac_survives_an_adoption_and_its_undo_or_gets_a_warning(h1: Server):
+    mac, is_lost = "02:00:00:00:00:77", 25 <= h1.version <= 28
+    h1.network("web")
+    h1.run("licensed", "web", f"--mac-address={mac}")
+    assert ("loses its fixed MAC" in h1.adopt("web", "--dry-run")) == is_lost
+    for command in (("web",), ("--undo", "web")) if not is_lost else ():
+        h1.adopt(*command)
+        assert mac in h1.docker("exec", "licensed", "ip", "link")
+        h1.docker("restart", "licensed")
+        assert mac in h1.docker("exec", "licensed", "ip", "link")
+
+
 @pytest.mark.slow
 def test_a_network_stays_adopted_over_a_prune_and_a_reboot(h1: Server, tmp_path):
     file = h1.project(tmp_path / "blog", {"app": {"restart": "always"}, "db": {"restart": "always"}})

@@ -1,6 +1,7 @@
 """The one client of the Docker Engine API, for the agent and for commands.
 
 engine      the requests
+api_version the version that they name
 containers  a container, as it is inspected and as it is listed
 networks    a network
 swarm       a swarm's nodes, services and tasks; plugins

@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, suppress
 from pathlib import Path
 
+from plait.net.docker.api_version import VersionedApi
 from plait.net.unix_http import listen
 
 _PROC = Path("/proc")
@@ -24,9 +25,13 @@ class EngineSocket:
         self._path = path
         self._held: tuple[Path, str] | None = None
         """dockerd's descriptor of the listener, and the target of that link."""
+        self._api = VersionedApi(self._send)
 
-    async def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
-        """As `http.listen`. Raises ConnectionRefusedError instead of starting a stopped Docker."""
+    def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
+        """As `VersionedApi.listen`. Raises ConnectionRefusedError instead of starting a stopped Docker."""
+        return self._api.listen(method, target, body)
+
+    async def _send(self, method: str, target: str, body: bytes) -> AsyncGenerator[bytes, None]:
         if self.would_start():
             raise ConnectionRefusedError(
                 f"Docker is stopped, and a connection to {self._path} would start it"

@@ -15,6 +15,7 @@ from contextlib import aclosing
 
 from plait.model.checks import Invalid
 from plait.net import programs
+from plait.net.docker.api_version import VersionedApi
 from plait.net.docker.engine import TIMEOUT_S, TROUBLE, DockerEngine
 from plait.net.unix_http import listen
 
@@ -41,7 +42,7 @@ class _UsersClient:
 
 def users_engine() -> DockerEngine:
     """Return the engine of rule 3."""
-    client = _UsersClient()
+    client = VersionedApi(_UsersClient().listen)
     return DockerEngine(client.listen, client, timeout_s=TIMEOUT_S)
 
 

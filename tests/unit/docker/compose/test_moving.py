@@ -44,7 +44,9 @@ async def read(tmp_path, monkeypatch):
     Path("compose.yaml").write_text("services: {}")
 
     async def dockerd(target, _):
-        listed = [{"Id": "ours", "Name": "bridge"}] if target == "/networks" else []
+        if target == "/version":
+            return HttpResponse(200, b'{"ApiVersion": "1.41"}')
+        listed = [{"Id": "ours", "Name": "bridge"}] if target == "/v1.41/networks" else []
         return HttpResponse(200, json.dumps(listed).encode(), "application/json")
 
     async def host_state(_):
