@@ -7,7 +7,7 @@ up, every flow as a fresh compile has it, and every pair of a network has to ans
 All kinds come once before one comes again; after them come rounds with several faults at once. The same seed
 brings the same faults to the same hosts. The report lists each outage and its length.
 
-Status 1: an endpoint had an unexpected outage, or an audit failed; then the lab is left running.
+Status 1: an endpoint had an unexpected outage, a thread died, or an audit failed, which leaves the lab up.
 """
 
 import argparse
@@ -22,6 +22,7 @@ from itertools import islice
 from tests.soak.faults import FAULTS
 from tests.soak.report import Report
 from tests.soak.stage import HOSTS, MEMBERS, Stage
+from tests.soak.threads import exit_code_of
 from tests.soak.users import Users
 from tests.soak.verdict import SETTLE_S, judge
 from tests.soak.witnesses import NETWORK, Witnesses
@@ -144,4 +145,4 @@ def _say(what: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(exit_code_of(main))

@@ -10,12 +10,13 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
-from socket import AF_PACKET, PACKET_OUTGOING, SOCK_RAW, htons, socket
+from socket import AF_PACKET, PACKET_OUTGOING, SOCK_RAW, socket
 
 from plait.lab import netns
 from plait.lab.fabric import BRIDGE
-from plait.lab.host import LabHost
+from plait.lab.host import UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab
+from plait.net.offloads import checksum_offload_on
 
 _ETH_P_ALL = 3
 _LONGEST_WAIT_S = 0.05
@@ -27,16 +28,19 @@ def bad_line(
 ) -> Iterator[None]:
     """Delay frames in both directions during the block; `lost` and `doubled` are fractions of them."""
     fabric, near, far = lab.settings.fabric, f"{host.name}-near", f"{host.name}-far"
+    mtu = f"mtu {lab.settings.underlay_mtu_bytes}"
+    netns.ip_batch([f"link add {near} {mtu} arp off up type veth peer name {far} {mtu}"], namespace=fabric)
+    # With offloads, as on the kernel's datapath, frames lack their checksums and exceed the MTU.
+    netns.configure(fabric, {}, checksums_off=(near, far))
+    netns.configure(host.namespace, {}, checksums_off=(UNDERLAY_LINK,))
     netns.ip_batch(
         [
-            f"link add {near} arp off up type veth peer name {far}",
             f"link set {far} master {BRIDGE} up",
             # The fabric's kernel would answer there for the store's address.
             f"link set {host.name} arp off nomaster",
         ],
         namespace=fabric,
     )
-    netns.configure(fabric, {}, checksums_off=(near, far))
     one, two = (netns.inside(fabric, lambda device=device: _open(device)) for device in (host.name, near))
     other_end, is_over, choose = {one: two, two: one}, threading.Event(), random.Random(host.index)
 
@@ -65,9 +69,12 @@ def bad_line(
         one.close()
         two.close()
         netns.ip_batch([f"link set {host.name} master {BRIDGE}", f"link del {near}"], namespace=fabric)
+        if not lab.settings.without_offload(UNDERLAY_LINK):
+            netns.inside(host.namespace, lambda: checksum_offload_on(UNDERLAY_LINK))
 
 
 def _open(device: str) -> socket:
-    raw = socket(AF_PACKET, SOCK_RAW, htons(_ETH_P_ALL))
+    # With a protocol, it would receive the frames of all devices until it is bound.
+    raw = socket(AF_PACKET, SOCK_RAW, 0)
     raw.bind((device, _ETH_P_ALL))
     return raw

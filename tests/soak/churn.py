@@ -17,6 +17,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from itertools import cycle
 
+from tests.soak.threads import exit_code_of
+
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import settled_overview
 from plait.intent import Intent
@@ -147,4 +149,4 @@ def _read(store_url: str, counts: Counter[str], stop: threading.Event) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(exit_code_of(main))

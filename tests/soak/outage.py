@@ -16,6 +16,7 @@ import sys
 import time
 
 from tests.lab.failures.outage import come, go, managers_lost, restart_agent, three_hosts
+from tests.soak.threads import exit_code_of
 
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
@@ -77,4 +78,4 @@ def _roam(lab: Lab, minutes: float) -> list[float]:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(exit_code_of(main))

@@ -13,6 +13,7 @@ import sys
 import time
 
 from tests.lab.failures.parting import five_hosts, go_on, have_met, have_parted, join, misled, part
+from tests.soak.threads import exit_code_of
 
 from plait.lab.errors import LabError
 from plait.lab.lab import Lab
@@ -62,4 +63,4 @@ def _part_and_join(lab: Lab, reach: str, apart_s: float) -> tuple[float, float, 
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(exit_code_of(main))

@@ -67,7 +67,13 @@ GATE = {
         "test_no_process_keeps_a_deleted_library_after_the_agent_has_restarted",
     ),
     # The kernel can't write ARP, ND or ICMP. The first file checks what the hosts report.
-    "essentials": ("test_kernel_datapath.py", "test_essentials.py", "test_path_mtu.py", "names"),
+    "essentials": (
+        "test_kernel_datapath.py",
+        "test_essentials.py",
+        "test_loss_evidence.py",
+        "test_path_mtu.py",
+        "names",
+    ),
 }
 
 _WITHOUT_DATAPATH = (

@@ -4,19 +4,25 @@ Source: RFC 792 (echo), RFC 4443 section 4.1 (ICMPv6 echo), raw(7). Times are of
 """
 
 import ipaddress
+import logging
 import os
 import select
 import socket
 import struct
 import threading
 import time
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from math import inf
 
 from plait.lab import netns
+from plait.lab.loss_evidence import SwitchWatcher
 from plait.wire import internet
+
+log = logging.getLogger("plait.lab")
+log.setLevel(logging.INFO)  # pytest shows these lines with a failure, and commands don't print them.
 
 _HEADER = struct.Struct("!BBHHH")
 _BODY = struct.Struct("!QQ")
@@ -28,7 +34,8 @@ _RECEIVE_BUFFER_BYTES = 8 << 20
 class PingReport:
     """The result of a run. `worst_gap_s` is the longest time without any reply, from the first request on.
 
-    `lost_at_s` are the times, from the first request, of the requests that got no reply.
+    `lost_at_s` are the times, from the first request, of the requests that got no reply. `evidence` has
+    the errors in sending them, and the events at the switches at those times.
     """
 
     sent: int
@@ -37,12 +44,17 @@ class PingReport:
     worst_gap_s: float
     rtts_s: tuple[float, ...]
     lost_at_s: tuple[float, ...]
+    evidence: tuple[str, ...] = ()
 
     @property
     def lost(self) -> int:
         return self.sent - self.received
 
     def __str__(self) -> str:
+        return "\n  ".join((self.summary, *self.evidence))
+
+    @property
+    def summary(self) -> str:
         if not self.rtts_s:
             return f"{self.sent} sent, none answered"
         median_ms = 1000 * sorted(self.rtts_s)[len(self.rtts_s) // 2]
@@ -67,12 +79,15 @@ class Pinger:
         self._sent_at: list[float] = []
         self._got_at: dict[int, float] = {}
         self._duplicates = 0
+        self._send_errors: Counter[str | None] = Counter()
+        self._watcher = SwitchWatcher(namespace)
         self._stopping = threading.Event()
         self._answered = threading.Condition()
         self._thread = threading.Thread(target=self._go, name="pinger", daemon=True)
         self._limit: int | None = None
 
     def start(self) -> "Pinger":
+        self._watcher.start()
         self._thread.start()
         return self
 
@@ -106,7 +121,10 @@ class Pinger:
         self._drain(wait_s)
         for each in self._sockets.values():
             each.close()
-        return self._report()
+        report = self._report()
+        if report.lost:
+            log.info("%s", report)
+        return report
 
     def run(self, *, count: int, wait_s: float = 1) -> PingReport:
         """Send `count` requests, wait up to `wait_s` for the last replies, and report."""
@@ -154,9 +172,9 @@ class Pinger:
         self._sent_at.append(time.monotonic())
         try:
             self._sockets[version].sendto(packet, target)
-        except OSError:
+        except OSError as error:
             # No route, no neighbour, no buffer: a request without a reply.
-            return
+            self._send_errors[error.strerror] += 1
 
     def _receive(self, timeout_s: float) -> None:
         readable, _, _ = select.select(list(self._sockets.values()), [], [], timeout_s)
@@ -197,15 +215,21 @@ class Pinger:
         times = sorted(self._got_at.values())
         started = self._sent_at[0] if self._sent_at else 0.0
         gaps = [later - earlier for earlier, later in zip([started, *times], times, strict=False)]
+        lost_at_s = [at - started for number, at in enumerate(self._sent_at) if number not in self._got_at]
+        evidence = []
+        if lost_at_s:
+            targets = ", ".join(address for _, (address, _) in self._targets[:4])
+            evidence.append(f"pings to {targets} were lost from {lost_at_s[0]:.2f} to {lost_at_s[-1]:.2f} s")
+        evidence += (f"{count} could not be sent: {error}" for error, count in self._send_errors.items())
+        evidence += self._watcher.stop(started, lost_at_s)
         return PingReport(
             sent=len(self._sent_at),
             received=len(times),
             duplicates=self._duplicates,
             worst_gap_s=max(gaps, default=0.0),
             rtts_s=tuple(at - self._sent_at[number] for number, at in sorted(self._got_at.items())),
-            lost_at_s=tuple(
-                at - started for number, at in enumerate(self._sent_at) if number not in self._got_at
-            ),
+            lost_at_s=tuple(lost_at_s),
+            evidence=tuple(evidence),
         )
 
 

@@ -9,11 +9,15 @@ import os
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from plait.lab.errors import LabError
 from plait.net.process_id import ProcessId
+
+_PREFERRED = -10
+"""The nice value that ovs-ctl(8) gives the daemons of Open vSwitch."""
 
 # Runs in /bin/sh, keeps its pid through every exec: $1 is the journal, $2 the name, the rest the command.
 _RECORD_THEN_EXEC = """
@@ -39,6 +43,14 @@ class Process:
         if self._child is not None and self._child.poll() is not None:
             return False
         return self.id.alive
+
+    def prefer(self) -> None:
+        """Give this process and its threads the processor before others, if root may do that here."""
+        with suppress(PermissionError, ProcessLookupError):
+            os.setpriority(os.PRIO_PGRP, self.id.pid, _PREFERRED)
+        # With autogroups, that counts only within its session, and each process of a lab has one (sched(7)).
+        with suppress(OSError):
+            Path(f"/proc/{self.id.pid}/autogroup").write_text(str(_PREFERRED))
 
     def kill(self, number: signal.Signals = signal.SIGKILL, *, timeout_s: float = 20) -> None:
         """Send `number` and wait until it has ended. Raises LabError if it has not after `timeout_s`."""

@@ -17,15 +17,15 @@ from plait.net import programs
 
 SCHEMA = Path(os.environ.get("OVS_PKGDATADIR", "/usr/share/openvswitch"), "vswitch.ovsschema")
 _QUIET = ("-vconsole:off", "-vsyslog:off")
-_PREFERRED = ("nice", "-n", "-10", "prlimit", f"--stack={2 << 20}")
-"""As Open vSwitch's own service starts its daemons (ovs-ctl(8)), with the package's limit of the stack."""
+_LIMITED = ("prlimit", f"--stack={2 << 20}")
+"""The package's limit of the stack."""
 _AS_CONFIGURED = (
     "--remote=db:Open_vSwitch,Open_vSwitch,manager_options",
     "--private-key=db:Open_vSwitch,SSL,private_key",
     "--certificate=db:Open_vSwitch,SSL,certificate",
     "--bootstrap-ca-cert=db:Open_vSwitch,SSL,ca_cert",
 )
-"""The same service has ovsdb-server obey `set-manager` and `set-ssl`."""
+"""Open vSwitch's own service has ovsdb-server obey `set-manager` and `set-ssl`."""
 
 
 class Switch:
@@ -118,13 +118,14 @@ class Switch:
         log = self.rundir / f"{daemon}.log"
         options = (f"--unixctl={control}", "--pidfile", f"--log-file={log}")
         process = spawn(
-            [*_PREFERRED, daemon, *arguments, *options, *_QUIET],
+            [*_LIMITED, daemon, *arguments, *options, *_QUIET],
             name=self._label(daemon),
             journal=self._journal.path,
             log=log.with_suffix(".out"),
             namespace=self.namespace,
             env=self.env,
         )
+        process.prefer()
         # ovs-appctl(8) looks there for the daemon's socket, by its pid, if it gets no path.
         for former in self.rundir.glob(f"{daemon}.*.ctl"):
             former.unlink()

@@ -43,24 +43,32 @@ def wait_until(
         if (current := state()) not in states:
             states.add(current)
             deadline, queued_before = now + timeout_s, _queued_s(sessions)
-        if now > deadline and now > deadline + _longest_increase(queued_before, _queued_s(sessions)):
+        if now > deadline and now > deadline + longest_increase(queued_before, _queued_s(sessions)):
             raise WaitedInVain(f"waited {timeout_s:g} s in vain: {what}")
         time.sleep(max(0.005, (now - began) / 20) if every_s is None else every_s)
     return value
 
 
 def _queued_s(sessions: set[int]) -> dict[Path, float]:
-    """Return how long each thread in these sessions has waited for a processor.
+    queued = {}
+    for process in Path("/proc").glob("[0-9]*") if sessions else ():
+        with suppress(OSError):  # The process may end at any time.
+            if os.getsid(int(process.name)) in sessions:
+                queued.update(queued_s_by_thread(int(process.name)))
+    return queued
+
+
+def queued_s_by_thread(pid: int) -> dict[Path, float]:
+    """Return how long each thread of a process has waited for a processor.
 
     Source: Linux's Documentation/scheduler/sched-stats.rst.
     """
     queued = {}
-    for process in Path("/proc").glob("[0-9]*") if sessions else ():
-        with suppress(OSError):  # The process may end at any time, and a kernel may lack the file.
-            for thread in (process / "task").iterdir() if os.getsid(int(process.name)) in sessions else ():
-                queued[thread] = int((thread / "schedstat").read_text().split()[1]) / 1e9
+    with suppress(OSError):  # The process may end at any time, and a kernel may lack the file.
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            queued[thread] = int((thread / "schedstat").read_text().split()[1]) / 1e9
     return queued
 
 
-def _longest_increase(before: dict[Path, float], after: dict[Path, float]) -> float:
+def longest_increase(before: dict[Path, float], after: dict[Path, float]) -> float:
     return max((queued_s - before.get(thread, 0) for thread, queued_s in after.items()), default=0)

@@ -39,7 +39,7 @@ def outlived(
     assert pings.wait_answered(1000)
     assert all(stream.wait_received(received_bytes) for stream in streams)
     report = pings.stop(wait_s=10)
-    assert report.lost == 0, f"{report}; the first at {report.lost_at_s[:5]} s"
+    assert report.lost == 0, str(report)
     assert all(stream.stop().whole for stream in streams)
 
 

@@ -3,7 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import combinations
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed").split(",")
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a").split(",")
 WITH_DOCKER = [commit for commit in RELEASED if commit != "0c95a5a4"]
 """The releases that have the host uplink, sites and devices."""
 WITH_REPLICA = [commit for commit in WITH_DOCKER if commit != "d4fc2bff"]
@@ -46,14 +46,6 @@ INTENT = (
     "rule add servers --protocol tcp --port 5001",
     f"service create sql --network db --address {SERVICE} --port 5001",
 )
-
-
-def prefer(pid: int) -> None:
-    """Give a process the processor before those of other labs."""
-    os.setpriority(os.PRIO_PROCESS, pid, -10)
-    # With autogroups, that counts only within the process's session (sched(7)).
-    with suppress(FileNotFoundError):
-        Path(f"/proc/{pid}/autogroup").write_text("-10")
 
 
 class Cluster:
@@ -79,7 +71,7 @@ class Cluster:
             patched.setenv("PYTHONPATH", str(version))
             agent = host.start_agent(reach=self._reach, lease_ttl_s=60, self_checks=None, **AS_INSTALLED)
         # An agent of 0c95a5a4 withdraws its endpoints if it has no answer by gossip within 0.5 s of joining.
-        prefer(agent.id.pid)
+        agent.prefer()
 
     def command(self, version: Path, *lines: str) -> None:
         for line in lines:
