@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable
 
-_UNUSED = (
+UNUSED = (
     r"features\.\w+\.(intent|states|operations|diagnose|manifest)",
     r"features\.(metrics|traffic)",
     r"features\.alerts\.(watcher|delivery|messages|webhook)",
@@ -18,9 +18,13 @@ _UNUSED = (
     r"cluster\.(starting|etcd\.managing|admission\.(admission|joining))",
     r"diagnose\.(status|problems|connection)",
     r"flows\.trace",
-    r"api|compose|controller|lab|manifest",
+    r"docker\.compose\.(?!client|files|project)\w+",
+    "api",
+    "controller",
+    "lab",
+    "manifest",
 )
 
 
 def unused_among(modules: Iterable[str]) -> list[str]:
-    return [name for name in modules if re.match(rf"plait\.({'|'.join(_UNUSED)})\b", name)]
+    return [name for name in modules if re.match(rf"plait\.({'|'.join(UNUSED)})\b", name)]

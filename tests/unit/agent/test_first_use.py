@@ -1,13 +1,14 @@
 """The agent imports a feature's code at its first use, and never that of another version."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from tests.support.unused import unused_among
+from tests.support.unused import UNUSED, unused_among
 
 from plait import own_modules
 from plait.agent.first_use import OnFirstCall
@@ -46,6 +47,15 @@ def test_a_default_agent_imports_no_unused_feature(tmp_path: Path) -> None:
     modules = subprocess.check_output([sys.executable, "-c", DEFAULT_AGENT, tmp_path], text=True).split()
     assert "plait.docker.driver.plugin" in modules
     assert unused_among(modules) == []
+
+
+def test_each_name_in_the_list_of_unused_modules_exists() -> None:
+    root = Path(own_modules.__file__).parent
+    modules = "\n".join(".".join(file.relative_to(root).parts) for file in root.rglob("*.py"))
+    for pattern in UNUSED:
+        matched = {match[0] for match in re.finditer(rf"(?m)^({pattern})\b", modules)}
+        names = re.findall(r"\w{2,}", re.sub(r"\(\?!.*?\)", "", pattern))
+        assert set(names) <= set(".".join(matched).split(".")), pattern
 
 
 def install(root: Path, version: int) -> None:

@@ -42,3 +42,15 @@ def test_a_port_is_not_bound_to_the_address_of_another(claimed: Addresses) -> No
 def test_the_tunnel_ports_are_read_back_from_the_rules() -> None:
     chains = rules.tables(Plan({}, {}, True), (4789, 7777))[rules.IP_TABLE]
     assert rules.udp_ports_in("\n".join(chains)) == (4789, 7777)
+
+
+def test_a_guarded_container_reaches_the_range_of_metadata_services_only_for_dns() -> None:
+    chains = rules.tables(Plan({2: ONE}, {3: TWO}, False), ())[rules.IP_TABLE]
+    (routed,) = (chain for chain in chains if "hook forward" in chain)
+    before, drop, _ = routed.partition(f"ip saddr {{ {ONE.ip} }} ip daddr 169.254.0.0/16 drop")
+    assert drop
+    assert [rule.strip() for rule in before.rpartition(";")[2].splitlines() if "accept" in rule] == [
+        'iifname != "docker_gwbridge" accept',
+        "ct status dnat accept",
+        "meta l4proto { tcp, udp } th dport 53 accept",
+    ]

@@ -37,6 +37,7 @@ from plait.model.reachability import PROBES_HOSTS
 from plait.model.traefik import TraefikReport
 from plait.model.view.screening import believed
 from plait.store import keys, screened
+from plait.store.api import Put
 from plait.store.identity import HeldHost
 from plait.store.kinds import all_kinds
 from plait.store.reads import read_below
@@ -178,3 +179,10 @@ async def test_it_asks_for_traefiks_labels_only_in_its_networks():
     assert decode(TraefikReport, (await screened.read(store, [key]))[key].value) == TraefikReport(
         networks=(WEB.id,)
     )
+
+
+async def test_an_unreadable_confinement_grants_nothing():
+    key = keys.traefik("h2")
+    store = await store_with({key: encode(TraefikReport(networks=(WEB.id, BANK.id)))})
+    await store.commit([], [Put(keys.confined("h2"), b"{")])
+    assert decode(TraefikReport, (await screened.read(store, [key]))[key].value).networks == ()

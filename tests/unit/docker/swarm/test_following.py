@@ -1,9 +1,10 @@
 """Networks, services and labels follow the swarm, and its waits end."""
 
 import pytest
+from msgspec.structs import replace
 from tests.unit.docker.swarm.swarms import NETWORK, Node, Swarm
 
-from plait.docker.swarm.catalog import SERVICE_ID
+from plait.docker.swarm.catalog import SERVICE_ID, decode_catalogs
 from plait.frontends.engines.serving import virtual_name
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.services.service_spec import ServiceSpec, parse_port
@@ -191,3 +192,16 @@ def test_services_of_any_names_have_names_of_their_own() -> None:
     long = [virtual_name("s" * length, "n" * 63) for length in range(1, 64)]
     assert [checks.domain(checks.name(name, "service")) for name in long] == long
     assert len(set(long)) == 63
+
+
+async def test_a_slow_manager_does_not_replace_a_newer_catalog(leader: Node, swarm: Swarm) -> None:
+    key, manager = keys.swarm_catalog("s1"), leader.plugin.swarm._manager
+    await leader.follow()
+    read = (await swarm.store.get([key])).items
+    outdated = replace(decode_catalogs([read[key].value])["s1"], managers=("h1", "h3"))
+    swarm.serve("api", "10.0.0.2", labels={"plait.groups": "closed"})
+    await leader.follow()
+    newer = (await swarm.store.get([key])).items
+    assert not await manager._replace_catalog(read, outdated)
+    assert (await swarm.store.get([key])).items == newer
+    assert await manager._replace_catalog(newer, outdated)

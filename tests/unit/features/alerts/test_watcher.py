@@ -171,7 +171,7 @@ async def test_a_full_store_stops_no_message_and_repeats_none(cluster: Cluster) 
 
 
 @scenario()
-async def test_a_failing_receiver_is_a_fault_delays_nothing_and_gets_the_message_later(
+async def test_a_failing_receiver_is_a_fault_delays_nothing_and_learns_of_an_ended_problem(
     cluster: Cluster,
 ) -> None:
     cluster.failure = Undelivered("HTTP status 429", retry_after_s=200)
@@ -185,6 +185,16 @@ async def test_a_failing_receiver_is_a_fault_delays_nothing_and_gets_the_message
     cluster.failure = None
     assert await cluster.within() == [END]
     assert not cluster.faults["h1"].reported
+
+
+@scenario()
+async def test_the_undelivered_start_of_a_lasting_problem_is_sent_later(cluster: Cluster) -> None:
+    cluster.failure = Undelivered("HTTP status 429", retry_after_s=200)
+    await cluster.fail()
+    assert await cluster.within(200) == []
+    assert cluster.attempts == 1
+    cluster.failure = None
+    assert await cluster.within(200) == [START]
 
 
 @scenario()
