@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from plait.lab import netns
-from plait.lab.errors import LabError
+from plait.lab.errors import LabError, require
 from plait.lab.host import LabHost
 from plait.lab.image import IMAGE, write_image
 from plait.lab.processes import Process, spawn
@@ -37,6 +37,8 @@ _SETTINGS = ("--change", 'CMD ["/bin/sh"]', "--change", "EXPOSE 80")
 _BESIDE = Path(shutil.which("dockerd") or "dockerd").parent.parent / "bin"
 _CLIENT = shutil.which("docker", path=f"{_BESIDE}:{os.environ.get('PATH', '')}") or "docker"
 """The client that came with dockerd: a much newer one refuses answers that it can't translate."""
+_INIT = shutil.which("docker-init") or "/usr/libexec/docker/docker-init"
+"""The package docker-ce has this program outside of PATH."""
 COMPOSE = Path(sys.prefix) / "bin" / "docker-compose"
 """Compose 2, which `make setup` puts beside this Python. The one in Debian 12's PATH is Compose 1."""
 
@@ -48,7 +50,8 @@ touch "$1/disk.made"
 exec sleep infinity
 """
 
-# /run hides the host's folder if that is below it: mount it there again.
+# /run hides the host's folder if that is below it: mount it there again. It also hides the target of
+# /etc/resolv.conf on a machine with systemd-resolved. $2 is the host's name, and $3 the first process.
 _MAKE_BOX = """
 set -e
 mount --rbind "$1" /mnt
@@ -57,11 +60,26 @@ mkdir -p "$1" /run/docker/plugins
 mount --move /mnt "$1"
 mount -t tmpfs tmpfs /etc/docker
 mount --bind "$1/plugins" /run/docker/plugins
+if [ ! -e /etc/resolv.conf ]; then
+    hidden=$(realpath -m /etc/resolv.conf)
+    case $hidden in /run/*) mkdir -p "${hidden%/*}" && touch "$hidden" ;; esac
+fi
 if [ -e "$1/resolv.conf" ]; then mount --bind "$1/resolv.conf" /etc/resolv.conf; fi
 hostname "$2"
 touch "$1/box.made"
-exec docker-init -s -- sleep infinity
+exec "$3" -s -- sleep infinity
 """
+
+
+def require_docker() -> None:
+    """Raise LabError unless this machine has the programs of an engine, and of its image."""
+    require("dockerd", "busybox", "iptables")
+    if not shutil.which(_CLIENT):
+        raise LabError(
+            "docker not found: install Docker's client, in Debian 13 by apt-get install docker-cli"
+        )
+    if not shutil.which(_INIT):
+        raise LabError("docker-init not found: install Docker's whole package, or add its folder to PATH")
 
 
 def start_engines(hosts: Iterable[LabHost], option: str = WITHOUT_BRIDGE) -> dict[str, "Engine"]:
@@ -229,9 +247,7 @@ class Engine:
         return self._files / "dockerd.pid"
 
     def _make_box(self) -> None:
-        for program in ("dockerd", "docker", "docker-init"):
-            if shutil.which(program) is None:
-                raise LabError(f"{program} not found: apt-get install docker.io")
+        require_docker()
         for folder in ("plugins", "images"):
             (self._files / folder).mkdir(exist_ok=True)
         self.host.journal.cgroup(self._cgroup)
@@ -259,7 +275,7 @@ class Engine:
                 "-c",
                 script,
                 "sh",
-                *map(str, (self._files, self.host.name)),
+                *map(str, (self._files, self.host.name, _INIT)),
             ],
             name=self._name(name),
             journal=self.host.journal.path,

@@ -10,7 +10,8 @@ def test_every_claim_of_the_demo_holds(machine: Machine) -> None:
     assert done.returncode == 0, f"{done.stdout}{done.stderr}"
     assert "All of it held: " in done.stdout
     assert done.stderr == ""
-    assert done.stdout.count("\n") <= 48, done.stdout
+    # A terminal erases the lines of progress.
+    assert done.stdout.count("\n") - done.stdout.count("\n  waiting .") <= 48, done.stdout
 
 
 @pytest.mark.slow

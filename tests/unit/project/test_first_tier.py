@@ -77,6 +77,35 @@ def test_the_setup_of_labs_refuses_in_one_line_before_it_installs(tmp_path, monk
     assert (done.returncode, remedy in line) == (1, True), line
 
 
+@pytest.mark.parametrize(
+    ("demo", "system", "compose", "docker_ce", "ending"),
+    [
+        ("swarm", "ID=ubuntu", "", "", " absent"),
+        ("compose", "ID=ubuntu", "5.5.1", "", " absent"),
+        ("compose", "ID=kali", "v2.24.4", "", " absent"),
+        ("compose", "ID=debian", "", "", " absent"),
+        ("compose", "ID=ubuntu", "2.9.0", "", " absent docker-compose-v2"),
+        ("compose", 'ID=linuxmint\nID_LIKE="ubuntu debian"', "", "", " absent docker-compose-v2"),
+        ("compose", "ID=ubuntu", "", "installed", " absent docker-compose-plugin"),
+        ("compose", "ID=kali", "", "", "as a plugin of Docker for all users, then run this again"),
+    ],
+)
+def test_the_setup_of_a_demo_keeps_an_installed_docker_and_first_says_what_is_missing(
+    tmp_path, monkeypatch, demo, system, compose, docker_ce, ending
+):
+    programs = {"docker-compose": "echo 1.29.2", "dpkg-query": f"echo {docker_ce}", "apt-get": "exit 1"}
+    # This sudo lets the script change nothing.
+    programs |= {"id": "echo 1000", "sudo": 'case $1 in docker*) "$@" ;; esac'}
+    pretend(tmp_path, monkeypatch, docker=f"echo {compose}", dockerd="", busybox="", **programs)
+    (tmp_path / "os-release").write_text(f"{system}\n")
+    monkeypatch.setenv("OS_RELEASE", str(tmp_path / "os-release"))
+    (tmp_path / "scripts").symlink_to(ROOT / "scripts")
+    (sets,) = re.findall(rf"(?m)^{demo} +\|(.*)\|", (ROOT / "scripts/demo").read_text())
+    command = [tmp_path / "scripts/setup", *sets.split(), "absent:absent"]
+    first, *_ = subprocess.run(command, capture_output=True, text=True, check=False).stderr.splitlines()
+    assert first.endswith(ending)
+
+
 @pytest.mark.parametrize(("status", "is_refused"), [(0, False), (1, True)])
 def test_a_lab_asks_root_for_a_namespace(tmp_path, monkeypatch, status, is_refused):
     pretend(tmp_path, monkeypatch, unshare=f"exit {status}")

@@ -14,6 +14,7 @@ from time import monotonic
 
 from plait.lab.demo import demo_outside, demo_project
 from plait.lab.demo.demo_stage import Check, Stage
+from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import LabError, require
 from plait.lab.host import AS_INSTALLED
@@ -122,6 +123,7 @@ def _has_programs_of_cluster() -> bool:
     return True
 
 
+@showing_progress()
 def main(name: str | None = None, controllers: int | None = None) -> int:
     """Play the demo in a lab of its own, which is gone afterwards; return the exit code. Raises LabError."""
     began = monotonic()

@@ -1,21 +1,25 @@
 """`plait lab demo compose`: a running Compose project is adopted, split over two hosts, and closed."""
 
 import os
+import shutil
 import signal
 import socket
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from time import monotonic
 
+from plait.docker.compose.client import find_compose
 from plait.lab import netns
 from plait.lab.demo.demo_stage import Check, Stage, soon
-from plait.lab.engine import AS_INSTALLED, COMPOSE, Engine, start_engines
+from plait.lab.demo.progress import showing_progress
+from plait.lab.engine import AS_INSTALLED, COMPOSE, Engine, require_docker, start_engines
 from plait.lab.errors import CommandError, LabError
 from plait.lab.host import plait_command
 from plait.lab.image import PAGE
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
+from plait.model.checks import Invalid
 from plait.net import programs
 
 _PUBLISHED_PORT = 8080
@@ -39,16 +43,16 @@ services:
 class _Server:
     """A host with the project's folder."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, compose: Path | None) -> None:
         self.engine, self.host = engine, engine.host
         self.folder = self.host.directory / "shop"
         self.folder.mkdir()
         (self.folder / "compose.yaml").write_text(_PROJECT)
         path = f"{Path(plait_command()).parent}:{os.environ['PATH']}"
         self._environment = {**os.environ, **self.host.env, "PATH": path}
-        if COMPOSE.exists():
+        if compose is not None:
             (plugins := self.host.directory / "cli-plugins").mkdir()
-            (plugins / COMPOSE.name).symlink_to(COMPOSE)
+            (plugins / COMPOSE.name).symlink_to(compose)
             self._environment["DOCKER_CONFIG"] = str(self.host.directory)
 
     def run(self, line: str, *, status: int = 0) -> list[str]:
@@ -76,21 +80,37 @@ class _Server:
 
 def main(name: str | None = None, *, stays: bool = False) -> int:
     """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
-    began = monotonic()
-    print("Two hosts of an encrypted cluster, each with its own Docker: ", end="", flush=True)
-    with Lab.up(name, hosts=2, provider=True, cluster=True) as lab:
+    require_docker()
+    compose, began = _compose_to_plug_in(), monotonic()
+    with showing_progress() as is_done, ExitStack() as stack:
+        print("Two hosts of an encrypted cluster, each with its own Docker: ", end="", flush=True)
+        lab = stack.enter_context(Lab.up(name, hosts=2, provider=True, cluster=True))
         lab.start_agents(docker=True)
         for host in lab.hosts.values():
             Engine(host).configuration.write_text("{}")
-        h1, h2 = map(_Server, start_engines(lab.hosts.values(), AS_INSTALLED).values())
+        h1, h2 = (
+            _Server(engine, compose) for engine in start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        )
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
         _adopt(stage, h1)
         _split(stage, h1, h2)
         _close(stage, h1, h2)
         if stays:
+            is_done.set()
             _serve_web_ui(stage)
     return stage.summary(began, "docs/tutorial/shop.md")
+
+
+def _compose_to_plug_in() -> Path | None:
+    """Return the program for `docker compose`; None if Docker's client has its own. Raises LabError."""
+    try:
+        program, *subcommand = find_compose(Path.cwd()).command
+    except Invalid as error:
+        if COMPOSE.exists():
+            return COMPOSE
+        raise LabError(f"{error}, as docs/reference/installation.md describes") from None
+    return None if subcommand else Path(shutil.which(program) or program).absolute()
 
 
 def _adopt(stage: Stage, h1: _Server) -> None:

@@ -10,6 +10,7 @@ from plait.controller.enrolment import SCRIPT
 from plait.flows.pipeline import Table
 from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.demo.demo_stage import Check, Stage
+from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
 from plait.lab.errors import require
 from plait.lab.host import BRIDGE, UNDERLAY_LINK, LabHost
@@ -25,6 +26,7 @@ _HEADERS_BYTES = 14 + 20 + 8
 """Ethernet, IPv4 and ICMP. VXLAN would add 50."""
 
 
+@showing_progress()
 def main(name: str | None = None) -> int:
     """Play the demo in a lab of its own, and return the exit code. Raises LabError."""
     require("tcpdump")

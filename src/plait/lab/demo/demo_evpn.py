@@ -3,12 +3,14 @@
 from time import monotonic
 
 from plait.lab.demo.demo_stage import Check, Stage, soon
+from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.rack import ASN, MACHINE, VNI, Rack, start_rack
 
 
+@showing_progress()
 def main(name: str | None = None) -> int:
     """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
     began = monotonic()

@@ -6,7 +6,9 @@ from time import monotonic
 
 from plait.lab import netns
 from plait.lab.demo.demo_stage import Check, Stage, soon
-from plait.lab.errors import CommandError, require
+from plait.lab.demo.progress import showing_progress
+from plait.lab.engine import require_docker
+from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.swarm import Swarm, Task, answering_host, of_service
@@ -25,9 +27,10 @@ networks:
 PORT, REQUESTS = 8000, 30
 
 
+@showing_progress()
 def main(name: str | None = None) -> int:
     """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
-    require("dockerd", "docker")
+    require_docker()
     began = monotonic()
     print("Three hosts of an encrypted cluster, whose Docker engines are a swarm: ", end="", flush=True)
     with Lab.up(name, hosts=3, provider=True, cluster=True) as lab:
