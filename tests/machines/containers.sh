@@ -6,6 +6,7 @@ hosts="h1 h2 h3 h4"
 needs="systemd-nspawn:systemd-container"
 slower=1
 newer_host=h4
+ubuntu_host=none
 
 cgroup_of() { echo "$(findmnt --noheadings --first-only --types cgroup2 --output TARGET)/$run-$1"; }
 
@@ -19,11 +20,16 @@ init_of() { # $1: host; its process 1, whose new children share its cgroup for a
 create() { # $1: host
     local release=bookworm address=("$(address_of "$1")" 192.0.2.1)
     [ "$1" != $newer_host ] || release=${NEWER:-trixie}
+    [ "$1" != $ubuntu_host ] || release=sid
     [ "$1" != h3 ] || address=(10.77.0.2 10.77.0.1)
     in_turn build_base $release
     cp -a "$cache/$release" "$place/$1"
     prepare "$1" "$place/$1"
-    static_address eth1 "${address[@]}" >"$place/$1/etc/network/interfaces.d/eth1"
+    if [ "$1" = $ubuntu_host ]; then
+        resemble_ubuntu "$place/$1" "${address[@]}"
+    else
+        static_address eth1 "${address[@]}" >"$place/$1/etc/network/interfaces.d/eth1"
+    fi
     connect "$1"
 }
 

@@ -27,10 +27,11 @@ END
     echo PAYMENT_URL=http://far.example/large >"$place/shop/.env"
 }
 
-pull_shop() { # $1: containers, which get Compose and the images of pack_shop
+pull_shop() { # $1: containers, which get the images of pack_shop, and Compose if they lack it
     local host
     for host in $1; do
-        install -D -t "$place/$host/usr/local/lib/docker/cli-plugins" "$place/shop/docker-compose"
+        quietly on "$host" <<<'docker compose version' ||
+            install -D -t "$place/$host/usr/local/lib/docker/cli-plugins" "$place/shop/docker-compose"
         cp -lf "$place"/shop/{imports,*.tar} "$place/$host/root"
     done
     on_each "$1" 'sh -e imports; docker tag shop-api shop-worker' >/dev/null

@@ -14,6 +14,7 @@ all_trials() {
     plait_is_upgraded
     the_shop_is_prepared_for_deployments
     the_shop_is_deployed_ten_times
+    a_ci_user_deploys_with_variables
     plait_is_removed
     the_first_tutorial_is_followed
     a_running_bridge_is_adopted
@@ -64,6 +65,7 @@ plait_is_installed() {
     for host in $hosts; do cp packaging/install.sh "$place/$host/root"; done
     walk docs/how-to/install.md '^## Install from a checkout|^## Verify it'
     routes_for_no_neighbour h1
+    has_ubuntus_programs h2
     pull_images h2
     pack_shop
     pull_shop "$hosts"
@@ -219,6 +221,33 @@ the_shop_is_deployed_ten_times() {
     walk docs/how-to/deploy.md '^## Verify it|^## Run a job|^## Undo it'
     on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start'
     on h2 <<<'docker rm -f shop-mailer-1; plait application forget shop mailer'
+}
+
+a_ci_user_deploys_with_variables() {
+    say "on h2, a user with sudo-rs deploys the project 'staging' from a folder that is named like the shop"
+    local before
+    before=$(on h2 <<<'plait application show shop')
+    grep '^ci ALL=' docs/how-to/deploy.md >"$place/h2/root/sudoers"
+    on h2 <<'END'
+useradd --create-home --groups docker ci
+install -D -t ~ci/shop /usr/share/doc/plait/examples/shop/deploy.sh
+cd ~ci/shop
+echo 'services:
+  api: {image: nginx, stop_signal: SIGKILL, environment: {PASSWORD: "${PASSWORD:?}"}, healthcheck: {test: echo, interval: 1s}}
+  migrate: {image: nginx, command: echo, profiles: [jobs]}' >compose.yaml
+chown -R ci .
+export COMPOSE_PROJECT_NAME=staging PASSWORD=$'a $ecret, with\nTWO=lines'
+runuser -u ci sh deploy.sh 2>&1 | grep -E 'sudo.*(authentication is required|afraid)'
+install -D -m 440 /root/sudoers /etc/sudoers.d/plait
+runuser -u ci sh deploy.sh
+[ "$(docker compose exec -T api sh -c 'echo "$PASSWORD"')" = "$PASSWORD" ]
+docker network inspect -f '{{.Driver}}' staging_default | grep -x plait
+plait application show staging | grep '^api .*h2'
+[ "$(journalctl -t sudo -t sudo-rs | grep -c ecret)" = 0 ]
+plait docker move --undo
+docker compose down
+END
+    [ "$(on h2 <<<'plait application show shop')" = "$before" ] || fail "the deployment of 'staging' has changed the shop"
 }
 
 plait_is_removed() { # h2 is the manager by now.

@@ -35,6 +35,7 @@ build_base() { # $1: release; a minimal server without Plait's dependencies
         systemd-sysv udev dbus kmod procps ifupdown iputils-ping ca-certificates apt-utils
     local more="linux-image-amd64 zstd apparmor qemu-guest-agent"
     [ "$1" = bookworm ] || more+=" docker-cli"
+    [ "$1" != sid ] || more+=" docker-buildx sudo-rs rust-coreutils" # For ubuntu.sh.
     mkdir -p "$root/var/local/packages/partial"
     # shellcheck disable=SC2086
     inside "$root" apt-get install --no-install-recommends --download-only \

@@ -2,4 +2,4 @@
 # The manual's two servers, which begin with the last release.
 
 . tests/machines/moved.sh
-released=d9f6a7ed
+released=edbaf66a
