@@ -122,6 +122,7 @@ docs: ## Regenerate the pages that come out of the code: commands, options, API 
 	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
 	$(BIN)/python -m plait.doctor.document > docs/reference/faults.md
 	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
+	$(BIN)/python -P bench/frame/summary.py
 
 site: ## Build the manual as a web site with search, in build/docs/site; a broken link fails
 	@scripts/setup dev

@@ -12,6 +12,8 @@ commit take turns, too, because the ratio to OVN differs between machines.
 
 The clock of `scripts/kernel` runs 20 times slower while its machine computes, so those figures show mostly
 the waiting. They have no single steps.
+
+Containers know each other's MAC, because a kernel that asked in vain would ask again only a second later.
 """
 
 import argparse

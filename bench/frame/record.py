@@ -4,6 +4,7 @@ bench/run report               print the tables of all kept results
 bench/run report port-up …     put the tables of these into bench/figures.md
 """
 
+import ast
 import json
 import os
 import platform
@@ -75,7 +76,20 @@ def _section(path: Path) -> str:
     rows = [figure_of(each).row() for each in kept["figures"]]
     build = f"Plait {kept.get('version', __version__)} ({kept.get('commit', 'unknown')})"
     about = f"`{kept['command']}`, with {build}; {kept['machine']}"
-    return "\n".join([f"## {path.stem}", "", about, "", HEAD, *rows, ""])
+    return "\n".join([f"## {path.stem}", "", method(path.stem), "", about, "", HEAD, *rows, ""])
+
+
+def method(name: str) -> str:
+    """Return the docstring of a benchmark in Markdown, without its usage. `name` may end in that of a part."""
+    stem = name.replace("-", "_")
+    scripts = (script for script in PAGE.parent.glob("*.py") if f"{stem}_".startswith(f"{script.stem}_"))
+    script = max(scripts, key=lambda script: len(script.stem))
+    paragraphs = (ast.get_docstring(ast.parse(script.read_text())) or "").split("\n\n")
+    return "\n\n".join(
+        f"```text\n{text}\n```" if "  " in text else text
+        for text in paragraphs
+        if not re.match(r" .*bench/run", text)
+    )
 
 
 def figure_of(kept: dict[str, Any]) -> Figure:

@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The loss of servers, and a year of neglect, on fresh containers. The trials follow each other. h1 and h2 have Docker,
 # and h3 has a namespace that pings the container `two` on h2.
+# They also fill the manager's disk, kill all its processes, reinstall a member, bring a lost majority back, and roll the
+# only manager back.
 
 recovery_trials() {
     a_cluster_begins_beside_another_etcd

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
 # The shop's PostgreSQL changes servers by the guide, while a visitor orders. The trials follow each other.
+# After an upgrade, it moves to a new server, to a reinstalled one, and away from one that is cut off and returns. The only
+# manager, and one of three, boot from snapshots. A firewall that blocks only TCP must cause no recovery.
 
 guide=docs/how-to/replace-server.md
 

@@ -1,5 +1,7 @@
 # shellcheck shell=bash
 # The first user's guides in their order, with the reader's own applications: Traefik, a blog and notes in server/.
+# The trials adopt the first server, add the second despite a clashing subnet, deploy twice, apply suggested rules, paste a
+# remedy of `plait why`, recover from a dead manager, and remove Plait.
 
 all_trials() {
     the_servers_run_applications
