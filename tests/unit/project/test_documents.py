@@ -1,6 +1,7 @@
 """The documents name things that exist: files, headings, make targets, commands and their options."""
 
 import re
+import runpy
 import shlex
 from collections.abc import Callable, Iterator
 from itertools import takewhile
@@ -81,6 +82,19 @@ def test_the_index_links_every_page() -> None:
 )
 def test_generated_pages_are_up_to_date(page: str, generate: Callable[[], str]) -> None:
     assert (ROOT / "docs" / page).read_text() == generate(), "run 'make docs'"
+
+
+def test_the_readme_s_table_and_chart_have_the_recorded_figures() -> None:
+    summary = runpy.run_path(str(ROOT / "bench/frame/summary.py"))
+    assert summary["README"].read_text() == summary["readme"](), "run 'make docs'"
+    assert summary["CHART"].read_text() == summary["chart"](), "run 'make docs'"
+
+
+def test_each_picture_is_shown_and_has_dark_colours() -> None:
+    shown = {(page.parent / link).resolve() for page in DOCUMENTS for link in _LINK.findall(page.read_text())}
+    for picture in ROOT.glob("docs/**/*.svg"):
+        assert picture in shown
+        assert "prefers-color-scheme: dark" in picture.read_text(), picture
 
 
 def test_make_lists_each_kind_of_machines() -> None:
