@@ -42,6 +42,7 @@ _SETTINGS = {
             "search.highlight",
         ],
         "palette": [
+            {"media": "(prefers-color-scheme)"},  # Follow the system at each visit, as the pictures do.
             {"media": "(prefers-color-scheme: light)", "scheme": "default"},
             {"media": "(prefers-color-scheme: dark)", "scheme": "slate"},
         ],

@@ -80,7 +80,7 @@ def _section(path: Path) -> str:
 
 
 def method(name: str) -> str:
-    """Return the docstring of a benchmark in Markdown, without its usage. `name` may end in that of a part."""
+    """Return a benchmark's docstring in Markdown, without its usage. `name` may end in that of a part."""
     stem = name.replace("-", "_")
     scripts = (script for script in PAGE.parent.glob("*.py") if f"{stem}_".startswith(f"{script.stem}_"))
     script = max(scripts, key=lambda script: len(script.stem))
