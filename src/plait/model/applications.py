@@ -4,6 +4,7 @@ Plait starts no container by this record. Compose deploys, and a host refuses th
 """
 
 from collections.abc import Collection, Iterable
+from datetime import UTC, datetime
 from enum import StrEnum
 from typing import ClassVar, NamedTuple, Self
 
@@ -17,6 +18,7 @@ from plait.model.grants import Grant
 from plait.model.policy import Action, Group
 
 MAX_SERVICES = 500
+_LAST_DATE_S = 2**37
 
 
 class Mode(StrEnum):
@@ -68,6 +70,51 @@ class Machine(NamedTuple):
     id: str
 
 
+class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """The files of a mount at `read_at`. Times are seconds since 1970, by the clock of their host.
+
+    `changed_at`: that of the newest file. `is_partial`: there may be more. `is_text`: the mount is a single
+    text file. `is_remote`: it is another machine's storage, and was not read.
+    """
+
+    read_at: float = 0
+    files: int = 0
+    size_bytes: int = 0
+    changed_at: int = 0
+    is_partial: bool = False
+    is_text: bool = False
+    is_remote: bool = False
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.files or self.is_remote)
+
+    @property
+    def is_data(self) -> bool:
+        return not (self.is_empty or self.is_text)
+
+    def __str__(self) -> str:
+        if not self.files:
+            return "remote storage" if self.is_remote else "no files"
+        date = datetime.fromtimestamp(min(max(self.changed_at, 0), _LAST_DATE_S), UTC)
+        size = f"{self.size_bytes:,} bytes in {self.files:,} file{'' if self.files == 1 else 's'}"
+        return f"{'at least ' if self.is_partial else ''}{size}, changed {date:%Y-%m-%d %H:%M:%S} UTC"
+
+
+class DataMount(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A writable mount at a container's `path`. `contents`: when its service left the host; None: unknown.
+
+    `source`: a volume's name, a path of the host, or "./PATH" in the project's folder; "" if it has no name.
+    """
+
+    path: str
+    source: str = ""
+    contents: DataContents | None = None
+
+    def __str__(self) -> str:
+        return repr(f"{self.source}:{self.path}" if self.source else self.path)
+
+
 class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The data of a service on one machine, at these `paths` of its containers (`service_data.py`).
 
@@ -75,6 +122,8 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     `taken_at`: when it has replaced another copy, in seconds since 1970, and later than all earlier ones.
     `term`: the number of the cluster's recoveries at that time.
     `first_hosts`: the other hosts of the service when its data was first recorded, while they stay placed.
+    `mounts`: the volumes and folders at the `paths`. `former_names`: the service's names before a rename.
+    Version 0.3 drops these two when it writes the application, and the copy's host records `mounts` again.
     """
 
     service: str
@@ -85,6 +134,8 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     term: int = 0
     first_hosts: tuple[str, ...] = ()
     is_outdated: bool = False
+    mounts: tuple[DataMount, ...] = ()
+    former_names: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -92,6 +143,17 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     @property
     def machine(self) -> Machine:
         return Machine(self.host, self.machine_id)
+
+    def mount_at(self, path: str) -> DataMount:
+        return next((mount for mount in self.mounts if mount.path == path), DataMount(path=path))
+
+    def with_mounts(self, mounts: Iterable[DataMount]) -> Self:
+        by_path = {mount.path: mount for mount in mounts}
+        paths = tuple(sorted(by_path))
+        return replace(self, paths=paths, mounts=tuple(by_path[path] for path in paths))
+
+    def without_contents(self) -> Self:
+        return replace(self, mounts=tuple(replace(mount, contents=None) for mount in self.mounts))
 
 
 class Application(ProjectObject, frozen=True, kw_only=True, gc=False):

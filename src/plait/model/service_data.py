@@ -1,5 +1,8 @@
 """The machines that have a service's data, and the copies that may start and answer. Pure.
 
+Data is the files in a writable volume or bind mount (`is_data`), unless the mount is known to be empty or
+a single text file (`DataContents.is_data`).
+
 Rule 1: the first machine that runs a service with data has that data. A new placement does not move it.
 Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
 Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
@@ -7,6 +10,9 @@ Rule 4: beside a placed host that has the data, each further host of the placeme
 The hosts of the first deployment begin theirs freely. A later or outdated copy starts only by a move.
 Rule 5: a machine remembers its handover, and writes it again into a store from an older backup. It
 forgets the handover if the operator gives up the recovery that came before it.
+Rule 6: a new service on the volumes of one that has left the files gets that one's copies. While both names
+are stored, a handover counts for both.
+Rule 7: recorded contents hold until the service starts on that machine again.
 
 `docs/design/applications.md` has the reasons.
 """
@@ -18,7 +24,7 @@ from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
-from plait.model.applications import Application, ApplicationService, DataCopy, Machine
+from plait.model.applications import Application, ApplicationService, DataCopy, DataMount, Machine
 from plait.model.entities import Endpoint, Network
 
 GUIDE = "docs/how-to/replace-server.md"
@@ -30,6 +36,13 @@ def is_data(kind: str, source: str) -> bool:
     if kind != "bind":
         return kind == "volume"
     return not source.endswith(".sock") and not any(map(PurePosixPath(source).is_relative_to, _OF_THE_SYSTEM))
+
+
+def source_name(location: str, folder: str) -> str:
+    """Return the `DataMount.source` of a volume or a path. Hosts may keep a project in different folders."""
+    if folder and (path := PurePosixPath(location)).is_relative_to(folder):
+        return f"./{'/'.join(path.relative_to(folder).parts)}"
+    return location
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +68,20 @@ class ServiceData:
     def hosts(self) -> list[str]:
         """The hosts of the current copies."""
         return [copy.host for copy in self.current]
+
+    @property
+    def mounts(self) -> list[DataMount]:
+        """The mounts of the current copies. Their contents are known only if there is one copy."""
+        copies = self.current if len(self.current) == 1 else map(DataCopy.without_contents, self.current)
+        by_path = {path: copy.mount_at(path) for copy in copies for path in copy.paths}
+        return [by_path[path] for path in sorted(by_path)]
+
+    @property
+    def other_names(self) -> list[str]:
+        """The stored services that are this one under another name, by rule 6."""
+        current = [copy for copy in self.application.data_copies if not copy.is_outdated]
+        own = {self.name}.union(*(copy.former_names for copy in self.current))
+        return sorted({c.service for c in current if own & {c.service, *c.former_names}} - {self.name})
 
     @property
     def holder(self) -> DataCopy | None:
@@ -127,18 +154,64 @@ class ServiceData:
 
     # -- changes
 
-    def handed_to(self, machine: Machine, *, now: float, term: int) -> "ServiceData":
-        """Apply rule 2 or 4. The other hosts of the placement keep their copies."""
-        own = DataCopy(
-            service=self.name,
-            host=machine.host,
-            machine_id=machine.id,
-            paths=tuple(sorted({path for copy in self.current for path in copy.paths})),
-        )
+    def handed_to(
+        self, machine: Machine, *, now: float, term: int, apart_from: Collection[str] = ()
+    ) -> "ServiceData":
+        """Apply rule 2 or 4. The other hosts of the placement keep their copies.
+
+        `apart_from`: those of the `other_names` that keep their own data.
+        """
+        own = DataCopy(service=self.name, host=machine.host, machine_id=machine.id).with_mounts(self.mounts)
+        own = own.without_contents() if any(c.mounts for c in self.current) else replace(own, mounts=())
         if self.is_further_host(machine.host):  # It replaces no copy, not even in an older store.
             return self._with_copy(own, staying=self.hosts)
-        own = replace(own, taken_at=max(int(now), self._last_taken_at + 1), term=term)
-        return self._with_copy(own, staying=self.service.hosts)
+        names = tuple(name for name in self.other_names if name not in apart_from)
+        own = replace(own, taken_at=max(int(now), self._last_taken_at + 1), term=term, former_names=names)
+        application = self._with_copy(own, staying=self.service.hosts).application
+        for other in (ServiceData(self.application, name) for name in names):
+            if other.is_covered_by(self.mounts):
+                former = ServiceData(application, other.name)
+                application = former._with_copy(replace(own, service=other.name), staying=()).application
+        return ServiceData(application, self.name)
+
+    def succeeding(self, former: "ServiceData", mounts: Collection[DataMount]) -> "ServiceData":
+        """Apply rule 6 if one of this service's `mounts` has data of the `former` one."""
+        if not any(_shared(copy, mounts) for copy in former.current):
+            return self
+        copies = {copy.host: copy for copy in self.copies}
+        for copy in former.copies:
+            own = copies.get(copy.host)
+            if own is None or own.is_outdated:
+                own = replace(copy, service=self.name, mounts=())
+            names = tuple(sorted({*own.former_names, former.name, *former.other_names} - {self.name}))
+            copies[copy.host] = replace(own, former_names=names).with_mounts(
+                (*own.mounts, *_shared(copy, mounts))
+            )
+        return self._with_copies(copies.values())
+
+    def is_covered_by(self, mounts: Collection[DataMount]) -> bool:
+        """Whether these mounts have all of its volumes and folders that have a name."""
+        sources = {mount.source for mount in mounts}
+        return all(mount.source in sources for mount in self.mounts if mount.source)
+
+    def left_on(self, machine: Machine, mounts: Iterable[DataMount]) -> "ServiceData":
+        """Record the contents with which the service has stopped, unless another machine has its data."""
+        own = self.copy_on(machine) or DataCopy(service=self.name, host=machine.host, machine_id=machine.id)
+        if self.current and own not in self.current:
+            return self
+        return self._with_copy(own.with_mounts(mounts), staying=self.hosts)
+
+    def mounted(self, machine: Machine, mounts: Iterable[DataMount], *, started_at: float) -> "ServiceData":
+        """Record the sources of a machine's containers, and apply rule 7 to their last start."""
+        own, by_path = self.copy_on(machine), {mount.path: mount for mount in mounts}
+        if own is None or own.is_outdated or by_path.keys() != {*own.paths}:
+            return self
+        by_path |= {
+            mount.path: mount
+            for mount in map(own.mount_at, own.paths)
+            if mount.contents and mount.contents.read_at > started_at
+        }
+        return self._with_copy(own.with_mounts(by_path.values()), staying=self.hosts)
 
     def remembering(self, own: DataCopy) -> "ServiceData":
         """Apply rule 5."""
@@ -197,3 +270,11 @@ class ServiceData:
         others = (copy for copy in self.application.data_copies if copy.service != self.name)
         ordered = sorted((*others, *copies), key=lambda copy: (copy.service, copy.host))
         return ServiceData(replace(self.application, data_copies=tuple(ordered)), self.name)
+
+
+def _shared(copy: DataCopy, mounts: Collection[DataMount]) -> list[DataMount]:
+    """Return the `mounts` that have data of a copy. A record of version 0.3 has only the paths."""
+    if not copy.mounts:
+        return [mount for mount in mounts if mount.source and mount.path in copy.paths]
+    contents = {mount.source: mount.contents for mount in copy.mounts if mount.source}
+    return [replace(mount, contents=contents[mount.source]) for mount in mounts if mount.source in contents]

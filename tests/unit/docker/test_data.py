@@ -1,12 +1,14 @@
 """Only the machine with a service's data starts it, and only one copy answers."""
 
 import pytest
+from msgspec.structs import replace
 from tests.histories.servers import LABELS, VOLUME, on_servers, settle
 
 from plait.apps.balance import is_living
 from plait.diagnose.status import overview
 from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
+from plait.model.applications import DataMount
 from plait.model.entities import LiveHost
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
@@ -219,3 +221,23 @@ async def test_a_copy_that_its_host_records_late_stays_when_the_other_host_is_dr
     await h2.set_store(True)
     await settle()
     assert (h1.reaches(), (await cluster.data()).holder.machine) == ({"h2"}, h2.machine)
+
+
+@on_servers
+async def test_a_service_that_no_move_has_seen_does_not_start_on_another_hosts_volume(cluster, h1, h2):
+    orders, renamed = VOLUME | {"Name": "shop_orders"}, LABELS | {"com.docker.compose.service": "postgres"}
+    await cluster.place("h1")
+    await h1.deploy(mounts=(orders,))
+    assert "has the volumes of db, whose data is on h1" in await h2.deploy(labels=renamed, mounts=(orders,))
+    assert await h2.deploy(labels=renamed, mounts=(orders | {"Destination": "/backup"},)) == ""
+    assert await h1.deploy(labels=renamed, mounts=(orders,)) == ""
+
+
+@on_servers
+async def test_the_agent_adds_the_volumes_to_a_record_of_the_last_release(cluster, h1, h2):
+    await cluster.place("h1")
+    await h1.deploy(mounts=(VOLUME | {"Name": "shop_orders"},))
+    copies = tuple(replace(copy, mounts=()) for copy in (await cluster.data()).copies)
+    await cluster.intent.applications.change("shop", lambda stored: replace(stored, data_copies=copies))
+    await settle()
+    assert (await cluster.data()).mounts == [DataMount(path="/data", source="shop_orders")]

@@ -3,7 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from plait.model.applications import Application, ApplicationService, DataCopy, Machine
+from plait.model.applications import (
+    Application,
+    ApplicationService,
+    DataContents,
+    DataCopy,
+    DataMount,
+    Machine,
+)
 from plait.model.entities import Endpoint, Network
 from plait.model.grants import Grant
 from plait.model.service_data import ServiceData, is_data
@@ -77,3 +84,13 @@ def test_a_former_host_leaves_its_record_as_it_is():
     copy = DataCopy(service="db", host="h1", machine_id="a", paths=("/data",), first_hosts=("h2",))
     data = ServiceData(replace(data_on_h1("h3").application, data_copies=(copy,)), "db")
     assert data.observed(H1, ["/data"], runs=True) == data
+
+
+def test_recorded_contents_hold_until_the_next_start_and_only_the_holder_records_them():
+    mount = DataMount(path="/data", source="orders")
+    measured = [replace(mount, contents=DataContents(read_at=100))]
+    left = data_on_h1().left_on(H1, measured)
+    assert left.mounted(H1, [mount], started_at=99).mounts == measured
+    assert left.mounted(H1, [mount], started_at=101).mounts == [mount]
+    assert left.handed_to(H2, now=1, term=0).mounts == [mount]
+    assert data_on_h1().left_on(H2, measured) == data_on_h1()

@@ -99,10 +99,15 @@ def setup(session: Session, file: Path, undo: bool) -> None:
 @click.option(
     "--accept-data",
     "accepted_data",
-    metavar="SERVICE",
+    metavar="SERVICE[:PATH]",
     multiple=True,
     help="Use this host's volumes for a service whose data is or was on another machine, even if they are "
-    "empty or older (repeatable).",
+    "empty or older. With PATH, only the one at that path of its container (repeatable).",
+)
+@click.option(
+    "--remove-orphans",
+    is_flag=True,
+    help="Remove the containers of services that the files lack, but no volume.",
 )
 @click.option("--no-start", is_flag=True, help="Start no container, because a script deploys them.")
 @click.option(
@@ -120,6 +125,7 @@ def move(
     add: bool,
     remove: bool,
     accepted_data: tuple[str, ...],
+    remove_orphans: bool,
     no_start: bool,
     renumber: bool,
     undo: bool,
@@ -134,11 +140,12 @@ def move(
     containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
     compose.plait.yaml, with which Compose leaves the services of other hosts out.
     """
-    from plait.docker.compose.decision import Request
     from plait.docker.compose.folder import find_folder
+    from plait.docker.compose.handover import DataRefusal
     from plait.docker.compose.moving import Mover
     from plait.docker.compose.placing import Choice
     from plait.docker.compose.reading import read_project
+    from plait.docker.compose.request import Request
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
@@ -154,15 +161,29 @@ def move(
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
     given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
     choice = next(filter(given.get, given), Choice.AS_BEFORE)
-    project, clients = read_project(find_folder(files, env_files, project_name, os.environ), session)
-    mover = Mover(project, clients, remark, is_dry)
-    if undo:
-        outcome = mover.move_back()
-    else:
-        request = Request(
-            choice, frozenset(services), starts=not no_start, accepted_data=frozenset(accepted_data)
-        )
-        outcome = mover.move(request, renumber=renumber)
+    folder = find_folder(files, env_files, project_name, os.environ)
+    named = {"-f": files, "--env-file": env_files, "--project-name": [project_name] if project_name else []}
+    flags = {"--undo": undo, "--dry-run": is_dry, "--no-start": no_start, "--renumber": renumber}
+    request = Request(
+        choice,
+        frozenset(services),
+        starts=not no_start,
+        accepted_data=frozenset(accepted_data),
+        removes_orphans=remove_orphans or folder.removes_orphans,
+        project_options=tuple(
+            word for option in named for value in named[option] for word in (option, str(value))
+        ),
+        flags=tuple(
+            flag for flag, is_set in (flags | {"--remove-orphans": remove_orphans}).items() if is_set
+        ),
+    )
+    mover = Mover(*read_project(folder, session, request), remark, is_dry)
+    try:
+        outcome = mover.move_back(request) if undo else mover.move(request, renumber=renumber)
+    except DataRefusal as refusal:
+        for line in refusal.lines:
+            remark(line)
+        raise
     rows = [service._asdict() for service in outcome.services]
     answer = {
         "name": outcome.project,

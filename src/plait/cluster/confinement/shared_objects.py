@@ -180,6 +180,15 @@ async def check_application(commit: Commit, before: Application | None, after: A
         raise commit.refusal(action)
     places = [(copy.service, copy.host) for copy in after.data_copies]
     commit.require(places == sorted(set(places)), action)
+    known = {(copy.service, copy.host): (copy.mounts, copy.former_names) for copy in before.data_copies}
+    for copy in after.data_copies:
+        # Version 0.3 drops both fields. A former name would let a later handover move another service's data.
+        mounts, names = known.get((copy.service, copy.host), ((), ()))
+        commit.require(copy.host == commit.host or copy.mounts in (mounts, ()), action)
+        commit.require(
+            {*copy.former_names} <= {*names, *ServiceData(before, copy.service).other_names}, action
+        )
+    before, after = _without_mounts(before), _without_mounts(after)
     for copy in set(before.data_copies) ^ set(after.data_copies):
         data = ServiceData(before, copy.service)
         hosts = data.service.hosts
@@ -190,3 +199,8 @@ async def check_application(commit: Commit, before: Application | None, after: A
         elif copy.host != commit.host and not copy.is_outdated:
             is_kept = replace(copy, is_outdated=True) in after.data_copies
             commit.require(is_kept and copy.host not in hosts, action)
+
+
+def _without_mounts(application: Application) -> Application:
+    copies = (replace(copy, mounts=(), former_names=()) for copy in application.data_copies)
+    return replace(application, data_copies=tuple(copies))

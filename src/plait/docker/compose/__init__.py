@@ -4,10 +4,14 @@
 
 moving     joins these three stages for `plait docker move`
 reading    asks Compose, Docker, the agent and the store
+contents   measures a volume or a folder
 facts      their answers
-decision   the services of this host, with all refusals and warnings; it uses the next four
+request    the user's arguments
+decision   the services of this host, with all refusals and warnings; it uses the next six
 placing    the application that a move stores
 handover   the data that it takes over from another machine
+departure  the data that it leaves behind
+orphans    the containers of services that the files lack
 obstacles  the checks of files, labels and containers
 grants     the needs of a service on a confined host
 planner    the steps of a move

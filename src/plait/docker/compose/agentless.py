@@ -12,12 +12,13 @@ from plait.docker.adoption.facts import Kernel, Server
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption
-from plait.docker.compose import obstacles, planner, steps
+from plait.docker.compose import obstacles, orphans, planner, steps
 from plait.docker.compose.client import Config, Network, Service
-from plait.docker.compose.decision import Request, decide, file_warnings
+from plait.docker.compose.decision import decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
 from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
 from plait.docker.compose.project import ComposeNetwork, ComposeProject
+from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan
 from plait.frontends.engines import options
 from plait.model import host_uplink
@@ -42,7 +43,7 @@ def plan_move(
     bridges = [name for name in names if project.driver(name) == BRIDGE]
     if bridges:
         stale = project.containers_of(decision.here)
-        obstacles.check_strangers(bridges, project.strangers)
+        obstacles.check_strangers(bridges, orphans.staying_strangers(project, request))
         obstacles.check_variables(config, stale)
         for container in stale:
             _check_unchanged(project, container)
@@ -52,13 +53,18 @@ def plan_move(
     decision = replace(decision, started=decision.started | restarted)
     # After an interruption, nothing but the override file would show that these have run.
     noted = sorted(restarted - project.active if request.starts else restarted)
-    lines = [*file.lines, *host_lines(config, decision.here, project.own, resolver=resolver)]
+    lines = [
+        *file.lines,
+        *host_lines(config, decision.here, project.own, resolver=resolver, on_demand=decision.on_demand),
+    ]
     texts = project.files.moved(config.name, lines, decision.in_header)
 
     planned = list(steps.fetch_images(project, decision.started))
+    planned += steps.remove_orphans(project, request)
     planned += planner.place(project, cluster, decision)
     planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
     planned += steps.retire(project.containers_of(decision.elsewhere))
+    planned += steps.record_data(decision.departures)
     planned += steps.restore_policies(project, decision.touched)
     planned += steps.stop(stale)
     if bridges:

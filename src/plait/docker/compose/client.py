@@ -1,7 +1,7 @@
 """Compose's command, and its answers. Calls raise Invalid with the program's reason."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
@@ -12,12 +12,17 @@ import msgspec
 
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
-from plait.model.service_data import is_data
 from plait.net import programs
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""
 _LABEL = "com.docker.compose."
+
+_WARNING = re.compile(r'level=warning msg=(?:"((?:\\.|[^"\\])*)"|(\S+))|^WARN\[\d+\] (.*)', re.MULTILINE)
+_EXPLAINED = re.compile(
+    r"Found orphan containers|a network with name \S+ exists but was not created by compose"
+)
+"""The move has its own warning of orphans, and an adopted network lacks Compose's label on purpose."""
 
 T = TypeVar("T")
 _TIMEOUT_S = 24 * 3600
@@ -70,14 +75,6 @@ class Service(msgspec.Struct, frozen=True):
     @property
     def replicas(self) -> int:
         return int(self.deploy.get("replicas", 1)) if self.scale is None else self.scale
-
-    @property
-    def data_mounts(self) -> list[Mount]:
-        return [mount for mount in self.volumes if not mount.read_only and is_data(mount.type, mount.source)]
-
-    @property
-    def has_data(self) -> bool:
-        return bool(self.data_mounts)
 
 
 class Ipam(msgspec.Struct, frozen=True):
@@ -158,6 +155,8 @@ class Compose:
     command: tuple[str, ...]
     folder: Path
     environment: Mapping[str, str] | None = None
+    warn: Callable[[str], None] | None = None
+    """Receives Compose's warnings."""
 
     def with_options(self, *options: str) -> "Compose":
         return replace(self, command=(*self.command, *options))
@@ -171,7 +170,12 @@ class Compose:
         for profile in self.run("config", "--profiles").split():
             with suppress(Invalid):
                 more = _decoded(self.run(f"--profile={profile}", "config", "--format=json"), Config)
-                config = Config(config.name, config.services | more.services, config.networks | more.networks)
+                config = Config(
+                    config.name,
+                    config.services | more.services,
+                    config.networks | more.networks,
+                    config.volumes | more.volumes,
+                )
         return config
 
     def hashes(self) -> dict[str, str]:
@@ -185,7 +189,7 @@ class Compose:
         return dict(line.partition(" ")[::2] for line in printed.splitlines())
 
     def run(self, *arguments: str) -> str:
-        return _run((*self.command, *arguments), self.folder, self.environment)
+        return _run((*self.command, *arguments), self.folder, self.environment, warn=self.warn)
 
 
 def find_compose(folder: Path) -> Compose:
@@ -201,6 +205,16 @@ def find_compose(folder: Path) -> Compose:
     raise Invalid(f"this host has {found}", f"install Compose {'.'.join(map(str, OLDEST))} or newer")
 
 
+def warnings_in(output: str) -> Iterator[str]:
+    """Yield the warnings in Compose's error output, which has the format of logrus."""
+    for quoted, word, plain in _WARNING.findall(output):
+        text = (
+            re.sub(r"\\(.)", lambda escape: " " if escape[1] in "nt" else escape[1], quoted) or word or plain
+        )
+        if not _EXPLAINED.match(text):
+            yield text.strip()
+
+
 def _decoded(text: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(text, type=kind)
@@ -214,6 +228,7 @@ def _run(
     env: Mapping[str, str] | None = None,
     *,
     stdin: str = "",
+    warn: Callable[[str], None] | None = None,
 ) -> str:
     try:
         done = programs.run(*command, stdin=stdin, cwd=folder, env=env, timeout_s=_TIMEOUT_S)
@@ -221,6 +236,9 @@ def _run(
         raise Invalid(f"{command[0]} has {error.strerror}", "check that Docker answers") from None
     except OSError as error:
         raise Invalid(f"{command[0]} can't be run ({error.strerror})", "install Docker") from None
+    if warn is not None:
+        for warning in warnings_in(done.stderr):
+            warn(f"Compose: {warning}")
     if done.returncode:
         reason = done.last_error or f"{command[0]} has ended with status {done.returncode}"
         raise Invalid(reason.removeprefix("Error response from daemon: "))

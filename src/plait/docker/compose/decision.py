@@ -8,13 +8,15 @@ from dataclasses import dataclass
 
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import grants, obstacles
+from plait.docker.compose import grants, handover, obstacles, orphans
+from plait.docker.compose.departure import Departure, announcement, departures
 from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
 from plait.docker.compose.folder import FolderState, Texts
 from plait.docker.compose.handover import Handover, handovers
 from plait.docker.compose.placing import Choice, Placement
+from plait.docker.compose.request import Request
 from plait.frontends.engines import options
-from plait.model.applications import Application, Mode
+from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
@@ -22,16 +24,7 @@ from plait.model.docker import (
     DRIVER,
     OVERRIDE_FILE,
 )
-
-
-@dataclass(frozen=True, slots=True)
-class Request:
-    """The user's arguments."""
-
-    choice: Choice = Choice.AS_BEFORE
-    named: frozenset[str] = frozenset()
-    starts: bool = True
-    accepted_data: frozenset[str] = frozenset()
+from plait.model.service_data import ServiceData
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +34,8 @@ class Decision:
     here: set[str]
     """The services of the files that belong to this host afterwards."""
     elsewhere: set[str]
+    on_demand: set[str]
+    """Those of them that have no host, and that a profile may start here."""
     wanted: set[str]
     """Those of this host that are to run."""
     started: set[str]
@@ -50,6 +45,7 @@ class Decision:
     """Whether the `started` follow the files. A repeated first move deploys, or a failed start would last."""
     warnings: list[str]
     handovers: list[Handover]
+    departures: list[Departure]
 
     @property
     def touched(self) -> set[str]:
@@ -67,11 +63,10 @@ class Decision:
 def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Decision:
     """Run the checks of every move. Raises Invalid."""
     config, host, stored, before = project.config, cluster.host, cluster.stored, project.files.before
-    obstacles.check_names(config, sorted(request.named | request.accepted_data))
+    obstacles.check_names(config, sorted(request.named | request.accepted_services))
     networks.check()
     _check_composes_networks(project, networks)
     has_bridge = BRIDGE in map(project.driver, networks.networks)
-    origins = [container.origin for container in project.containers]
     placement = Placement(
         config=config,
         host=host,
@@ -79,9 +74,11 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         named=request.named,
         networks=_plait_networks(project, networks),
         runs_on=cluster.runs_on,
-        present=frozenset(origin.service for origin in origins if origin.project == config.name),
+        present=frozenset(services_of([*project.own, *(() if request.removes_orphans else project.orphans)])),
         in_folder=before.services if before.project else None,
         retired=frozenset(() if has_bridge else _retired(project)),
+        running=frozenset(project.running),
+        mounts={name: [mount.recorded for mount in project.data_mounts(name)] for name in config.services},
     )
     of_labels = obstacles.check_labels(
         config, placement.networks, images=project.images, missing_groups=cluster.missing_groups
@@ -93,7 +90,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     if request.choice is Choice.AS_BEFORE and host not in stored.hosts:
         _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
     obstacles.check_split(config, here)
-    if strays := sorted(request.accepted_data - here):
+    if strays := sorted(request.accepted_services - here):
         raise Invalid(
             f"--accept-data names {strays[0]!r}, which does not belong to {host}", "place it here first"
         )
@@ -101,29 +98,45 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     unfinished = before.first_starts(host)
     is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
     wanted = here & (project.wanted | request.named)
-    accepted = request.accepted_data
-    taken = list(handovers(project, cluster, placed, wanted | accepted, accepted=accepted))
+    arriving, elsewhere = wanted | request.accepted_services, config.services.keys() - here
+    orphans.check(project, wanted, request)
+    taken = handovers(project, cluster, placed, arriving, request)
+    leaving = list(departures(project, cluster, placed, elsewhere, request))
     started = set(wanted) if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
         spared = services_of(c for c in project.own if c.has_run or not c.state.error)
         started -= set(spared).difference(unfinished or ())
     warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
+    warnings += (*orphans.warnings(project, request), *handover.warnings(project, placed, arriving, request))
     if behind := " ".join(services_of(project.in_renamed_networks(wanted - started))):
         command = f"docker compose up -d --force-recreate {behind}"
         warnings.append(f"containers stay in a network that the files have renamed: run '{command}'")
+    paths, commands = announcement(project, placed, leaving, request)
+    warnings += (*paths.values(), *commands)
     return Decision(
         placement=placement,
         placed=placed,
         here=here,
-        elsewhere=config.services.keys() - here,
+        elsewhere=elsewhere,
+        on_demand=_on_demand(project, placed, here),
         wanted=wanted,
         started=started,
         is_first=is_first,
         deploys=not is_first or (unfinished is not None and not has_bridge),
         warnings=warnings,
         handovers=taken,
+        departures=leaving,
     )
+
+
+def _on_demand(project: Project, placed: Application, here: set[str]) -> set[str]:
+    services = project.config.services
+    unplaced = {service.name for service in placed.services if not service.hosts} & services.keys()
+    inactive, absent = unplaced - project.active, services.keys() - here
+    return {
+        name for name in inactive if absent.isdisjoint(other for _, other in obstacles.ties(services[name]))
+    }
 
 
 def _retired(project: Project) -> list[str]:
@@ -184,16 +197,15 @@ def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here
     if here != former:
         yield from obstacles.split_volumes(config, here)
         yield from obstacles.split_addresses(config, here)
-    for service in placed.services:
-        name, own = service.name, [c for c in project.containers_of([service.name]) if c.has_run]
-        if name not in config.services:
-            continue
-        if not (config.services[name].has_data or any(c.has_anonymous_volumes for c in own)):
-            continue
-        others = ", ".join(sorted({*service.hosts} - {cluster.host}))
-        if others and name in here - former:
+    for name in sorted(config.services):
+        data, own = ServiceData(placed, name), project.containers_of([name])
+        others = ", ".join(sorted({*data.service.hosts} - {cluster.host}))
+        mounts = project.mounts_in(own) or project.data_mounts(name)
+        if others and name in here - former and project.has_data(mounts):
             yield f"service {name!r} also belongs to {others}, and the copy here has data of its own"
-        if name not in here and any(c.state.running or not c.has_anonymous_volumes for c in own):
+        has_other_copy = cluster.runs_on.get(name) or {*data.hosts} - {cluster.host}
+        retiring = project.mounts_in(container for container in own if not is_retired(container))
+        if name not in here and has_other_copy and project.has_data(retiring):
             yield f"the data of service {name!r} stays on this host, and no other host uses it"
     leaving = project.running - here
     for name in sorted(project.running & here):
@@ -201,8 +213,6 @@ def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here
             yield f"if {name!r} remembers the address of {left}, restart it once another host runs that"
     for host in sorted(placed.hosts.intersection(cluster.down) - {cluster.host}):
         yield f"host {host} is down, with its services {', '.join(sorted(placed.services_of(host)))}"
-    if unplaced := [s.name for s in placed.services if not s.hosts and s.mode is not Mode.OPTIONAL]:
-        yield f"some services have no host: run 'plait docker move --add {' '.join(unplaced)}' on one"
     if placed.name != config.name:
         yield "the project's name is too long for an application, so hosts refuse none of its services"
 

@@ -13,11 +13,15 @@ import msgspec
 
 from plait.docker.adoption.facts import ask_agent
 from plait.docker.compose import reading, steps
-from plait.docker.compose.facts import Project
+from plait.docker.compose.departure import Departure
+from plait.docker.compose.facts import Project, running
+from plait.docker.compose.handover import Handover
 from plait.docker.compose.reading import Clients
 from plait.docker.compose.steps import Step
-from plait.intent import Intent, NotFound
+from plait.intent import Intent, IntentError, NotFound
 from plait.model.checks import Invalid
+from plait.model.docker import plait_name
+from plait.model.service_data import ServiceData
 from plait.net.docker.engine import DockerEngine
 from plait.store.api import StoreError
 
@@ -40,10 +44,11 @@ class Executor:
                     clients.docker(partial(DockerEngine.remove_network, network=name))
             case steps.Place(placement):
                 self._in_store(lambda to: to.applications.change(placement.config.name, placement))
-            case steps.TakeData((service, machine, _, _)):
-                self._in_store(
-                    lambda to: to.applications.hand_over(self.project.config.name, service, machine)
-                )
+            case steps.TakeData(handover):
+                self._take_data(handover)
+            case steps.RecordData(departures):
+                for departure in departures:
+                    self._record_data(departure)
             case steps.Leave():
                 self._leave(step)
             case steps.Guard(moved):
@@ -56,6 +61,10 @@ class Executor:
                 folder.write(texts)
             case steps.Stop(services):
                 clients.compose.run("stop", *services)
+            case steps.RemoveOrphans(containers):
+                for container in running(containers):
+                    clients.docker(partial(DockerEngine.stop, id=container.id))
+                self.take(steps.Remove(containers))
             case steps.Remove(containers):
                 for container in containers:
                     clients.docker(partial(DockerEngine.remove_container, id=container.id))
@@ -74,6 +83,22 @@ class Executor:
 
     def _in_store(self, work: Callable[[Intent], Awaitable[object]]) -> None:
         self.clients.caller.run(lambda intent: work(intent.within(self.project.plait_project)))
+
+    def _take_data(self, handover: Handover) -> None:
+        arguments = self.project.config.name, handover.service, handover.machine
+        self._in_store(lambda to: to.applications.hand_over(*arguments, has_data=handover.has_data))
+
+    def _record_data(self, departure: Departure) -> None:
+        """A failure leaves the contents unknown, which counts as data."""
+        mounts = departure.measured(reading.with_contents(self.project, self.clients))
+        edit = partial(ServiceData.left_on, machine=departure.machine, mounts=mounts)
+        try:
+            with suppress(NotFound):
+                name = plait_name(self.project.config.name)
+                self._in_store(lambda to: to.applications.change_data(name, departure.service, edit))
+        except (IntentError, StoreError) as error:
+            problem = f"the data of service {departure.service!r} is not recorded ({error})"
+            self.clients.caller.warn(f"{problem}: the next host will ask about all its paths")
 
     def _leave(self, step: steps.Leave) -> None:
         try:

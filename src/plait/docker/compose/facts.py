@@ -1,32 +1,40 @@
 """All that the planners know of a project, on this host and in the cluster. Pure."""
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from functools import cached_property
+from os.path import normpath
+from pathlib import PurePath
+from typing import NamedTuple
 
 from plait.docker.adoption.records import HostState
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.folder import FolderState
-from plait.model.applications import Application, Machine
+from plait.model.applications import Application, DataContents, DataMount, Machine
 from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.membership import Admission
+from plait.model.service_data import is_data, source_name
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 
 
-class Content(Enum):
-    """The content of a volume or a bind mount on this host."""
+class LocalMount(NamedTuple):
+    """A `DataMount` on this host. `location`: a volume's name or an absolute path; "" if it has none.
 
-    EMPTY = auto()
-    """It may also be missing or unreadable."""
-    FILES = auto()
-    IN_PROJECT = auto()
-    """Files in the project's folder, which may have come with a checkout or an early copy of it."""
-    PROVIDED = auto()
-    """A single text file, which a deployment brings, or the storage of another machine."""
+    `is_in_project`: its files may have come with a checkout, or with an early copy of the project's folder.
+    """
+
+    path: str
+    source: str
+    location: str
+    is_in_project: bool = False
+    is_writable: bool = True
+
+    @property
+    def recorded(self) -> DataMount:
+        return DataMount(path=self.path, source=self.source)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,13 +53,18 @@ class Project:
     hashes: Mapping[str, str]
     """By service, Compose's digest of its settings under the present override file."""
     agent: HostState | None
-    contents: Mapping[tuple[str, str], Content] = field(default_factory=dict)
-    """By service and path, for the services that have run in the cluster."""
+    contents: Callable[[str], DataContents | None] = field(default=lambda _: None)
+    """By location; None if it is missing or unreadable. Reading is slow, so it waits for the first use."""
 
     @cached_property
     def own(self) -> list[Container]:
         """The containers of the services in the files."""
         return self.containers_of(self.config.services)
+
+    @property
+    def orphans(self) -> list[Container]:
+        """The containers of the services that the files lack."""
+        return [container for container in self.strangers if container.origin.project == self.config.name]
 
     @property
     def strangers(self) -> list[Container]:
@@ -88,6 +101,42 @@ class Project:
             container for container in self.containers if container.origin.project == self.config.name
         )
         return [container for container in of_project if container.origin.service in services]
+
+    def mounts(self, service: str) -> list[LocalMount]:
+        """Return the volumes and bind mounts that the files give a service."""
+        mounts, folder = [], self.files.folder
+        for mount in self.config.services[service].volumes:
+            volume = self.config.volumes.get(mount.source)
+            location = volume.name if volume else mount.source and normpath(mount.source.replace("$$", "$"))
+            if is_data(mount.type, location):
+                path, source = normpath(mount.target), source_name(location, str(folder.files[0].parent))
+                is_inside = PurePath(location).is_relative_to(folder.path)
+                mounts.append(LocalMount(path, source, location, is_inside, not mount.read_only))
+        return mounts
+
+    def data_mounts(self, service: str) -> list[LocalMount]:
+        return [mount for mount in self.mounts(service) if mount.is_writable]
+
+    def counterpart(self, service: str, recorded: DataMount) -> LocalMount | None:
+        """Return the mount of the files that has a recorded one's source, or else its path."""
+        mounts = sorted(self.mounts(service), key=lambda mount: mount.path != recorded.path)
+        by_source = [mount for mount in mounts if mount.source and mount.source == recorded.source]
+        return next(iter(by_source or [mount for mount in mounts if mount.path == recorded.path]), None)
+
+    def mounts_in(self, containers: Iterable[Container]) -> list[LocalMount]:
+        """Return the writable mounts of those that have run. A path with several volumes has no location."""
+        by_path: dict[str, LocalMount] = {}
+        for container in (container for container in containers if container.has_run):
+            for mount in container.data_mounts:
+                source = mount.recorded(container.origin.folder).source
+                own = LocalMount(mount.destination, source, mount.location, source.startswith("./"))
+                by_path[own.path] = own if by_path.get(own.path, own) == own else own._replace(location="")
+        return [by_path[path] for path in sorted(by_path)]
+
+    def has_data(self, mounts: Iterable[LocalMount]) -> bool:
+        """Whether one of these mounts may have data."""
+        contents = (self.contents(mount.location) for mount in mounts)
+        return any(files is None or files.is_data for files in contents)
 
     def driver(self, network: str) -> str | None:
         """None: Docker has no such network."""
@@ -135,6 +184,10 @@ class ClusterFacts:
     """This host's record, if it is confined."""
     missing_groups: Mapping[str, str] = field(default_factory=dict)
     """The error for each security group that only a label has."""
+
+    def live_hosts(self, service: str) -> set[str]:
+        """Return the other hosts that run a service."""
+        return set(self.runs_on.get(service, ())).difference(self.down)
 
 
 def is_retired(container: Container) -> bool:

@@ -104,7 +104,7 @@ class ProjectFolder:
     """`path`: where the user runs Compose. `files`: the user's own. All methods raise Invalid.
 
     `has_list`: COMPOSE_FILE is set. `has_named_files`, `has_named_project`: the caller has given these.
-    `is_shared`: another project runs from this folder.
+    `is_shared`: another project runs from this folder. `removes_orphans`: COMPOSE_REMOVE_ORPHANS is set.
     """
 
     path: Path
@@ -116,6 +116,7 @@ class ProjectFolder:
     has_named_files: bool
     has_named_project: bool
     is_shared: bool = False
+    removes_orphans: bool = False
 
     @property
     def override(self) -> Path:
@@ -323,6 +324,8 @@ def find_folder(
         has_list="COMPOSE_FILE" in sources.variables,
         has_named_files=bool(files),
         has_named_project=bool(name or environment.get("COMPOSE_PROJECT_NAME")),
+        removes_orphans=sources.variables.get("COMPOSE_REMOVE_ORPHANS", "").lower()
+        in ("1", "t", "true", "y"),
     )
 
 

@@ -11,11 +11,12 @@ from plait.docker.adoption import adopting
 from plait.docker.adoption.facts import Selection, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import agentless, planner, reading, steps, undoing
-from plait.docker.compose.decision import Request
+from plait.docker.compose.departure import announcement
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.override import Resolver
 from plait.docker.compose.reading import Clients
+from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan
 from plait.intent import Intent
 from plait.model.checks import Invalid
@@ -54,23 +55,22 @@ class Mover:
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
             zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
             resolver = Resolver(zone, default_setting("search"), default_setting("options"))
-            plan = agentless.plan_move(
-                self._with_contents(cluster), cluster, resolver, request, read_kernel(())
-            )
+            plan = agentless.plan_move(project, cluster, resolver, request, read_kernel(()))
         else:
             networks = caller.run(partial(self._plan_networks, renumber=renumber))
             cluster = self._read_cluster(project.agent.host)
-            plan = planner.plan_move(self._with_contents(cluster), cluster, networks, request)
+            plan = planner.plan_move(project, cluster, networks, request)
         self._check_override(plan.override)
         self._carry_out(plan)
         if not self.is_dry:
+            self._announce_late_data(plan, request)
             cluster = self._read_cluster(cluster.host)
             if any(isinstance(step, steps.Place) for step in plan.steps):
                 plan = replace(plan, placed=cluster.stored)  # Other hosts may have moved meanwhile.
-        alive = {name: {*hosts}.difference(cluster.down) for name, hosts in cluster.runs_on.items()}
+        alive = {name: cluster.live_hosts(name) for name in cluster.runs_on}
         return self._outcome(plan, cluster.host, alive)
 
-    def move_back(self) -> Outcome:
+    def move_back(self, request: Request) -> Outcome:
         """Restore the bridges, and run the whole project here, unless another host has its data."""
         project, caller = self.project, self.clients.caller
         host, stored, networks = "", None, NetworkPlan()
@@ -80,14 +80,19 @@ class Mover:
             stored = caller.run(partial(reading.read_application, project))
         if adopted := tuple(name for name in undoing.own_bridges(project.config) if name in project.adopted):
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
-        plan = undoing.plan_undo(project, host, stored, networks)
+        plan = undoing.plan_undo(project, host, stored, networks, request)
         self._carry_out(plan)
         return self._outcome(plan, host, {})
 
-    def _with_contents(self, cluster: ClusterFacts) -> Project:
-        config, folder = self.project.config, self.project.files.folder.path
-        contents = self.clients.docker(partial(reading.read_contents, config, folder, cluster))
-        return replace(self.project, contents=contents)
+    def _announce_late_data(self, plan: Plan, request: Request) -> None:
+        """Warn of the mounts that were empty until their services stopped."""
+        assert plan.placed is not None
+        before, _ = announcement(self.project, plan.placed, plan.departures, request)
+        stopped = reading.with_contents(self.project, self.clients)
+        after, commands = announcement(stopped, plan.placed, plan.departures, request)
+        if late := [f"since its stop, {line}" for path, line in after.items() if path not in before]:
+            for line in (*late, *commands):
+                self.clients.caller.warn(line)
 
     def _read_cluster(self, host: str) -> ClusterFacts:
         return self.clients.caller.run(partial(reading.read_cluster, self.project, host))
@@ -113,6 +118,8 @@ class Mover:
         executor = Executor(self.project, self.clients)
         for step in plan.steps:
             self.say(str(step))
+            for line in step.handover.evidence if isinstance(step, steps.TakeData) else ():
+                self.say(f"  {line}")
             if not self.is_dry:
                 executor.take(step)
         if plan.failure is not None:

@@ -4,10 +4,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from plait.docker.compose.client import Config
+from plait.docker.compose.client import Config, Service
 from plait.docker.driver.protocol import interface_prefix
 from plait.frontends.engines import labels
 from plait.model.checks import Invalid
+from plait.model.service_data import is_data
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import Image
 
@@ -22,20 +23,23 @@ def check_names(config: Config, named: Iterable[str]) -> None:
             )
 
 
+def ties(service: Service) -> list[tuple[str, str]]:
+    """Return the keys by which a service needs others on its own host, each with that other service."""
+    modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
+    tied = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
+    tied += [("volumes_from", each.partition(":")[0]) for each in service.volumes_from]
+    tied += [("links", each.partition(":")[0]) for each in service.links]
+    contexts = (service.build or {}).get("additional_contexts", {}).values()
+    tied += [
+        ("additional_contexts", each.partition(":")[2]) for each in contexts if each.startswith("service:")
+    ]
+    return tied
+
+
 def check_split(config: Config, here: Collection[str]) -> None:
     """Refuse a split between services that work only on one host."""
     for name, service in config.services.items():
-        modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
-        ties = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
-        ties += [("volumes_from", each.partition(":")[0]) for each in service.volumes_from]
-        ties += [("links", each.partition(":")[0]) for each in service.links]
-        contexts = (service.build or {}).get("additional_contexts", {}).values()
-        ties += [
-            ("additional_contexts", each.partition(":")[2])
-            for each in contexts
-            if each.startswith("service:")
-        ]
-        for key, other in ties:
+        for key, other in ties(service):
             if name in here and other in config.services and other not in here:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
 
@@ -43,7 +47,8 @@ def check_split(config: Config, here: Collection[str]) -> None:
 def split_volumes(config: Config, here: Collection[str]) -> Iterator[str]:
     """Yield a warning for each volume or folder that a service writes, and that two hosts would use."""
     mounts = [(name, each) for name, service in config.services.items() for each in service.volumes]
-    for source in sorted({each.source for _, each in mounts if each.source and not each.read_only}):
+    written = {each.source for _, each in mounts if not each.read_only and is_data(each.type, each.source)}
+    for source in sorted(written - {""}):
         users = {name in here: name for name, each in mounts if each.source == source}
         if len(users) == 2:
             yield f"{users[True]!r} and {users[False]!r} no longer share {source}: each host has its own"

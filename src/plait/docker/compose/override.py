@@ -120,17 +120,20 @@ def host_lines(
     containers: Sequence[Container] = (),
     *,
     resolver: Resolver | None = None,
+    on_demand: Collection[str] = (),
 ) -> list[str]:
     """Return the file with which Compose starts only these services. `containers`: the project's, here.
 
-    The services get the `resolver` on a host where no agent answers them first.
+    The services get the `resolver` on a host where no agent answers them first. Those `on_demand` keep their
+    own profiles.
     """
     lines: list[str] = []
     for name, service in config.services.items():
         own = [each for each in containers if each.origin.service == name]
         dns = _new_resolver_lines(config, service, resolver) if resolver else _resolver_lines(service, own)
-        fields = list(dns if name in here else _elsewhere(own))
-        local = {other: how for other, how in service.depends_on.items() if other in here}
+        fields = list(dns if name in here or name in on_demand else _elsewhere(own))
+        startable = {*here, *on_demand} if name in on_demand else here
+        local = {other: how for other, how in service.depends_on.items() if other in startable}
         if local != service.depends_on:
             # Before Compose 2.29, `!reset` of one key misses the items of a list.
             fields.append(

@@ -1,7 +1,7 @@
 """The application that a move stores, from the stored one and the project's files. Pure."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from msgspec.structs import replace
@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from plait.docker.compose import grants
 from plait.docker.compose.client import Config
 from plait.frontends.engines import labels
-from plait.model.applications import Application, ApplicationService, Mode
+from plait.model.applications import Application, ApplicationService, DataMount, Mode
+from plait.model.service_data import ServiceData
 
 
 class Choice(Enum):
@@ -41,6 +42,9 @@ class Placement:
     in_folder: Collection[str] | None
     retired: frozenset[str] = frozenset()
     """The services whose containers are here only to hold their volumes."""
+    running: frozenset[str] = frozenset()
+    mounts: Mapping[str, Collection[DataMount]] = field(default_factory=dict)
+    """By service, the writable ones of the files."""
 
     def __call__(self, stored: Application) -> Application:
         known = stored.with_services(
@@ -52,8 +56,33 @@ class Placement:
         is_default = self.host in stored.default_hosts and self.choice is not Choice.EXACTLY
         here = self._all if chosen is None else chosen & self._all
         placed = known.with_host(self.host, here | orphans, is_default=is_default or chosen is None)
-        lasting = self._all.union(copy.service for copy in stored.data_copies if not copy.is_outdated)
-        return placed.with_services(each for each in placed.services if each.hosts or each.name in lasting)
+        placed = self._with_renames(stored, placed)
+        copies = (
+            copy.without_contents() if copy.host == self.host and copy.service in here else copy
+            for copy in placed.data_copies
+        )
+        lasting = [service for service in placed.services if self._lasts(ServiceData(placed, service.name))]
+        return replace(placed, data_copies=tuple(copies)).with_services(lasting)
+
+    def _with_renames(self, stored: Application, placed: Application) -> Application:
+        """Give each service that has no data yet that of the services whose volumes it has taken."""
+        gone = sorted({copy.service for copy in stored.data_copies} - self._all)
+        settled = self.running & stored.services_of(self.host)
+        for name, mounts in self.mounts.items():
+            data = ServiceData(placed, name)
+            if not (data.current or self.runs_on.get(name) or name in settled):
+                for former in gone:
+                    data = data.succeeding(ServiceData(stored, former), mounts)
+                placed = data.application
+        return placed
+
+    def _lasts(self, data: ServiceData) -> bool:
+        """A service that has left the files stays for its hosts, and for data that no successor has."""
+        if data.name in self._all or data.service.hosts:
+            return True
+        taken = [mount for name in data.other_names for mount in self.mounts.get(name, ())]
+        is_renamed = bool(taken) and data.is_covered_by(taken) and not self.runs_on.get(data.name)
+        return bool(data.current) and not is_renamed
 
     @property
     def _all(self) -> set[str]:
@@ -89,14 +118,14 @@ class Placement:
         hosts = self.runs_on.get(name) or (() if name in self.named else stored.default_hosts)
         return replace(
             stored.service_named(name) or ApplicationService(name=name).at(hosts),
-            mode=_mode(self.config, name, has_port=bool(networks)),
+            mode=mode_of(self.config, name, has_port=bool(networks)),
             networks=networks,
             groups=labels.read_groups(service.labels) if networks else (),
             grant=grants.of_service(self.config, name) if networks else None,
         )
 
 
-def _mode(config: Config, name: str, *, has_port: bool) -> Mode:
+def mode_of(config: Config, name: str, *, has_port: bool) -> Mode:
     """Compose has no word for a job. So a server is a service that restarts, or that has clients."""
     service = config.services[name]
     awaited = {

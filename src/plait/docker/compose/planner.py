@@ -14,10 +14,11 @@ from typing import NamedTuple
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import obstacles, steps
-from plait.docker.compose.decision import Decision, Request, decide, file_warnings
+from plait.docker.compose.decision import Decision, decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.docker.compose.folder import Texts
 from plait.docker.compose.override import host_lines
+from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan, Step
 from plait.model.docker import (
     BRIDGE,
@@ -60,12 +61,13 @@ def network_needs(project: Project) -> NetworkNeeds:
 def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Plan:
     """`networks`: the adoption's plan for the `network_needs`. Raises Invalid."""
     decision = decide(project, cluster, networks, request)
-    lines = host_lines(project.config, decision.here, project.own)
+    lines = host_lines(project.config, decision.here, project.own, on_demand=decision.on_demand)
     texts = project.files.moved(project.config.name, lines, decision.in_header)
     leaving = project.containers_of(decision.elsewhere)
     joins = any(step.action == "join" for step in networks.steps)
 
     planned = list(steps.fetch_images(project, decision.started))
+    planned += steps.remove_orphans(project, request)
     if joins:
         planned += steps.retire(leaving)
     swaps, placing = map(steps.SwapNetwork, networks.steps), place(project, cluster, decision)
@@ -77,6 +79,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     planned += steps.write(project, steps.WriteFiles(texts))
     if not joins:
         planned += steps.retire(leaving)
+    planned += steps.record_data(decision.departures)
     planned += steps.restore_policies(project, decision.touched)
     if planned or not is_deployed(project, decision.started):
         planned += start(project, decision, scales={})
@@ -115,6 +118,7 @@ def as_plan(decision: Decision, planned: Sequence[Step], texts: Texts, warnings:
         here=sorted(decision.wanted),
         elsewhere=sorted(decision.elsewhere),
         placed=decision.placed,
+        departures=decision.departures,
         override=texts.override,
     )
 

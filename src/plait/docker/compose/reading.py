@@ -5,7 +5,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
@@ -14,9 +14,11 @@ import msgspec
 from plait.docker.adoption.facts import host_state
 from plait.docker.adoption.records import HostState
 from plait.docker.compose import agentless, grants
-from plait.docker.compose.client import Compose, Config, Mount, Network, find_compose
-from plait.docker.compose.facts import ClusterFacts, Content, Project
+from plait.docker.compose.client import Compose, Config, Network, find_compose
+from plait.docker.compose.contents import read_contents
+from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.folder import ProjectFolder, is_override
+from plait.docker.compose.request import Request
 from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.applications import container_ports, down_hosts
@@ -30,7 +32,7 @@ from plait.model.docker import (
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
-from plait.net.docker.objects import Image, Volume
+from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
 from plait.net.unix_http import HttpError
 from plait.store import keys
@@ -73,18 +75,25 @@ class Clients:
             raise Invalid(f"Docker does not answer ({error})", "check that 'docker ps' works") from None
 
 
-def read_project(folder: ProjectFolder, caller: Caller) -> tuple[Project, Clients]:
+def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tuple[Project, Clients]:
     before = folder.read()
-    compose = find_compose(folder.path).with_options(*folder.options())
+    # Each call of Compose repeats its warnings about the files.
+    compose = replace(find_compose(folder.path), warn=cache(caller.warn)).with_options(*folder.options())
     config = compose.config()
     if before.project not in ("", config.name):
-        raise Invalid(
-            f"{folder.override} belongs to project {before.project!r}",
-            f"give {config.name!r} a folder of its own, or delete that file if it is a copy",
-        )
+        remedy = f"give {config.name!r} a folder of its own, or delete that file if this folder is a copy"
+        if not folder.has_named_project:
+            remedy = (
+                f"after a rename, run '{request.command('--project-name', before.project)}'; "
+                f"delete that file only for a separate project {config.name!r} with empty volumes"
+            )
+        raise Invalid(f"{folder.override} belongs to project {before.project!r}", remedy)
     agent, clients = _connect(caller, compose, config)
     containers = clients.docker(DockerEngine.inspect)
     _check_files(folder, config.name, containers)
+    for former in () if folder.project_name else _without_folder(config, containers):
+        problem = f"the folder of project {former!r} is gone, and {config.name!r} gets volumes of its own"
+        caller.warn(f"{problem}: after a rename, run '{request.command('--project-name', former)}'")
     neighbours = {c.origin.project for c in containers if c.origin.folder == str(folder.files[0].parent)}
     hashes = {}
     if before.project:
@@ -100,7 +109,16 @@ def read_project(folder: ProjectFolder, caller: Caller) -> tuple[Project, Client
         hashes=hashes,
         agent=agent,
     )
-    return project, clients
+    return with_contents(project, clients), clients
+
+
+def _without_folder(config: Config, containers: Sequence[Container]) -> list[str]:
+    """Return the projects that a new one may have been before its folder was renamed."""
+    origins = [container.origin for container in containers if container.origin.folder]
+    if any(origin.project == config.name for origin in origins):
+        return []
+    others = {o.project for o in origins if o.service not in config.services or os.path.exists(o.folder)}
+    return sorted({origin.project for origin in origins} - others)
 
 
 def _connect(caller: Caller, compose: Compose, config: Config) -> tuple[HostState | None, Clients]:
@@ -177,43 +195,11 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
     )
 
 
-async def read_contents(
-    config: Config, folder: Path, cluster: ClusterFacts, engine: DockerEngine
-) -> dict[tuple[str, str], Content]:
-    recorded = {copy.service for copy in cluster.stored.data_copies}
-    contents = {}
-    for name, service in config.services.items():
-        if name in recorded or cluster.runs_on.get(name):
-            for mount in service.data_mounts:
-                contents[name, os.path.normpath(mount.target)] = await _content(config, folder, mount, engine)
-    return contents
-
-
-async def _content(config: Config, folder: Path, mount: Mount, engine: DockerEngine) -> Content:
-    if mount.type == "bind":
-        content = _content_at(mount.source)
-        if content is Content.FILES and Path(mount.source).is_relative_to(folder):
-            return Content.IN_PROJECT
-        return content
-    if (defined := config.volumes.get(mount.source)) is None:
-        return Content.EMPTY  # It is anonymous.
-    volume = await engine.volume(defined.name) or Volume(driver=defined.driver, options=defined.driver_opts)
-    given = volume.options or {}
-    if volume.driver not in ("", "local") or given.get("type") in ("nfs", "nfs4", "cifs"):
-        return Content.PROVIDED
-    return _content_at(given.get("device") or volume.mountpoint)
-
-
-def _content_at(path: str) -> Content:
-    """Folders alone are no data: images, checkouts and new file systems have some."""
-    if os.path.isfile(path):
-        with suppress(OSError), open(path, "rb") as file:
-            if beginning := file.read(4096):
-                return Content.FILES if b"\0" in beginning else Content.PROVIDED
-    for _, _, files in os.walk(path):
-        if set(files) - {".gitkeep", ".gitignore", ".keep"}:
-            return Content.FILES
-    return Content.EMPTY
+def with_contents(project: Project, clients: Clients) -> Project:
+    """Return the project with the contents that its volumes and folders have from now on."""
+    return replace(
+        project, contents=cache(lambda at: clients.docker(partial(read_contents, project.config, at)))
+    )
 
 
 async def _missing_groups(config: Config, intent: Intent) -> dict[str, str]:

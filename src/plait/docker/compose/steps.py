@@ -9,10 +9,12 @@ from dataclasses import dataclass
 from typing import Literal
 
 from plait.docker.adoption.plan import Step as NetworkStep
+from plait.docker.compose.departure import Departure
 from plait.docker.compose.facts import Project, is_retired, running, services_of
 from plait.docker.compose.folder import LINK, Texts
 from plait.docker.compose.handover import Handover
 from plait.docker.compose.placing import Placement
+from plait.docker.compose.request import Request
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import (
@@ -70,6 +72,16 @@ class TakeData:
         if self.handover.is_separate:
             return f"begin a separate copy of {self.handover.service} beside {self.handover.former}"
         return f"take over the data of {self.handover.service} from {self.handover.former}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecordData:
+    """Store the size and the date of the files that stopped services leave here."""
+
+    departures: Sequence[Departure]
+
+    def __str__(self) -> str:
+        return f"record the data of {', '.join(departure.service for departure in self.departures)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +149,16 @@ class Remove:
 
 
 @dataclass(frozen=True, slots=True)
+class RemoveOrphans:
+    """Stop and remove containers that Compose can't name, but not their volumes."""
+
+    containers: Sequence[Container]
+
+    def __str__(self) -> str:
+        return f"remove the orphans {', '.join(container.name for container in self.containers)}"
+
+
+@dataclass(frozen=True, slots=True)
 class SetRestart:
     container: Container
     policy: str
@@ -175,6 +197,7 @@ Step = (
     | RemoveNetworks
     | Place
     | TakeData
+    | RecordData
     | Leave
     | Guard
     | KeepUsersText
@@ -182,6 +205,7 @@ Step = (
     | WriteFiles
     | Stop
     | Remove
+    | RemoveOrphans
     | SetRestart
     | Recreate
     | Start
@@ -196,6 +220,7 @@ class Plan:
     """The services that this host is to run, without those of inactive profiles."""
     elsewhere: Sequence[str] = ()
     placed: Application | None = None
+    departures: Sequence[Departure] = ()
     override: str = ""
     """The override file afterwards."""
     failure: Invalid | None = None
@@ -240,6 +265,16 @@ def retire(containers: Sequence[Container]) -> Iterator[Step]:
             yield SetRestart(container, "no")
     if removed := [container for container in containers if not container.has_anonymous_volumes]:
         yield Remove(removed)
+
+
+def remove_orphans(project: Project, request: Request) -> Iterator[Step]:
+    if request.removes_orphans and project.orphans:
+        yield RemoveOrphans(project.orphans)
+
+
+def record_data(departures: Iterable[Departure]) -> Iterator[Step]:
+    if due := [departure for departure in departures if departure.is_due]:
+        yield RecordData(due)
 
 
 def restore_policies(project: Project, services: Collection[str]) -> Iterator[Step]:

@@ -6,13 +6,16 @@ Rule 2: the override file is removed last. Until then it names this host's servi
 an interrupted run has removed from the store and from Docker.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import obstacles, steps
+from plait.docker.compose import obstacles, orphans, steps
 from plait.docker.compose.client import Config
-from plait.docker.compose.facts import Project, running, services_of
+from plait.docker.compose.departure import departures
+from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running, services_of
+from plait.docker.compose.handover import data_paths
 from plait.docker.compose.override import has_added_resolver
+from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan, Step
 from plait.model.applications import Application
 from plait.model.checks import Invalid
@@ -29,7 +32,9 @@ def own_bridges(config: Config) -> list[str]:
     return [n.name for n in config.networks.values() if not n.external and n.driver != DRIVER]
 
 
-def plan_undo(project: Project, host: str, stored: Application | None, networks: NetworkPlan) -> Plan:
+def plan_undo(
+    project: Project, host: str, stored: Application | None, networks: NetworkPlan, request: Request
+) -> Plan:
     """`stored` None: the store is unavailable. `networks` restores the adopted bridges. Raises Invalid."""
     config, files = project.config, project.files
     # A move without adoption has defined these networks in the override file.
@@ -40,20 +45,34 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
     here = _placed_here(project, host, stored)
     if stored is not None:
         here = {name for name in here if not ServiceData(stored, name).needs_move(project.machine(host))}
-    missing_data = _missing_data(project, here)
+    known = stored or Application(id="unknown", name=plait_name(config.name))
+    lacking = {
+        name: _lacking(project, host, ServiceData(known, name)) for name in sorted(project.wanted - here)
+    }
+    missing_data = _missing_data(project, known, here, lacking, request)
     stale = project.own if of_file else _stale(project, here)
-    obstacles.check_strangers(of_file, project.strangers)
+    obstacles.check_strangers(of_file, orphans.staying_strangers(project, request))
     obstacles.check_variables(config, stale)
     networks.check()
     if missing_data:
         warnings = [f"nothing is started, because services with data are not placed here: {missing_data}"]
         started: list[str] = []
-        ending = steps.retire(project.own)
+        leaving = departures(
+            project, ClusterFacts(host=host, stored=known), known, here & config.services.keys(), request
+        )
+        ending = [*steps.retire(project.own), *steps.record_data(leaving if stored else ())]
         stale = [container for container in stale if container.has_anonymous_volumes]
     else:
         warnings = list(networks.warnings)
         started = _started(project, here, stale)
-        ending = steps.stop(stale)
+        ending = list(steps.stop(stale))
+        warnings += (
+            f"service {name!r} starts without another host's files in its image's volume {path!r}"
+            for name, paths in lacking.items()
+            for path in paths
+        )
+    orphans.check(project, started, request)
+    warnings += orphans.warnings(project, request)
     if files.unmoved.override:
         warnings.append(
             f"other projects may read {files.folder.env_file}: remove Plait's lines there yourself"
@@ -62,6 +81,7 @@ def plan_undo(project: Project, host: str, stored: Application | None, networks:
     meanwhile = files.undoing(config.name, sorted(here) or ["-"], started)
     planned = list(steps.fetch_images(project, started))
     planned += steps.write(project, steps.WriteFiles(meanwhile, "reset"))
+    planned += steps.remove_orphans(project, request)
     planned += ending
     planned += map(steps.SwapNetwork, networks.steps)
     planned += _leave(project, host, stored)  # Until then the agent would restore a removed network.
@@ -84,16 +104,50 @@ def _placed_here(project: Project, host: str, stored: Application | None) -> set
     return set(services_of(container for container in project.own if container.has_run))
 
 
-def _missing_data(project: Project, here: set[str]) -> str:
-    """Return the services whose data is elsewhere. Raises Invalid if no single host has all data."""
-    with_data = {name for name in project.wanted if project.config.services[name].has_data}
-    own, missing = ", ".join(sorted(with_data & here)), ", ".join(sorted(with_data - here))
+def _lacking(project: Project, host: str, data: ServiceData) -> list[str]:
+    """Return the paths at which another host may have data of a service."""
+    if not data.service.hosts and data.current == [data.copy_on(project.machine(host))]:
+        return []
+    recorded = data.mounts or [mount.recorded for mount in project.data_mounts(data.name)]
+    return [path.path for path in data_paths(project, data.name, recorded) if path.has_data]
+
+
+def _missing_data(
+    project: Project, stored: Application, here: set[str], lacking: Mapping[str, list[str]], request: Request
+) -> str:
+    """Return the services whose data is elsewhere. Raises Invalid if no single host has all data.
+
+    The volume of an image, which `docker compose down` would drop too, refuses nothing.
+    """
+    own = [name for name in sorted(project.wanted & here) if project.has_data(_declared(project, name))]
+    declared = [
+        (name, mount)
+        for name in lacking
+        for mount in project.data_mounts(name)
+        if mount.path in lacking[name]
+    ]
+    missing = sorted({name for name, _ in declared})
     if own and missing:
-        raise Invalid(
-            f"this host has the data of {own}, but not that of {missing}",
-            "first give one host all services with data, and take them from the others",
+        paths, move = ", ".join(str(mount.recorded) for _, mount in declared), request.other()
+        placed = [name for name in missing if ServiceData(stored, name).service.hosts]
+        fetch = (
+            f"'{move.command('--remove', *placed)}' on their host"
+            if placed
+            else f"'{move.command('--add', *missing)}'"
         )
-    return missing
+        raise Invalid(
+            f"this host has the data of {', '.join(own)}, but not that of {', '.join(missing)} ({paths})",
+            f"to keep the project here, first run {fetch}; to give it up, '{move.command('--remove', *own)}'",
+        )
+    if not (missing or own or project.has_data(project.mounts_in(project.containers_of(here)))):
+        missing = [name for name in lacking if lacking[name] and ServiceData(stored, name).service.hosts]
+    return ", ".join(missing)
+
+
+def _declared(project: Project, service: str) -> list[LocalMount]:
+    """Return the writable mounts of the files, with the volumes that the service's containers have there."""
+    used = {mount.path: mount for mount in project.mounts_in(project.containers_of([service]))}
+    return [used.get(mount.path, mount) for mount in project.data_mounts(service)]
 
 
 def _stale(project: Project, here: set[str]) -> list[Container]:

@@ -4,13 +4,13 @@ It records the data of its containers in their applications, and keeps other hos
 of its view. `placement.py` applies the verdicts to its own containers.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.applications import read_term, running_hosts
-from plait.model.applications import Application, DataCopy, Machine
+from plait.model.applications import Application, DataCopy, DataMount, Machine
 from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.service_data import ServiceData
 from plait.model.view.screening import confined_hosts
@@ -21,6 +21,7 @@ MACHINE, HANDOVERS = "machine", "handover"
 """Topics of notes."""
 _WITHOUT_DATA = ("0.1.", "0.2.")
 """The versions whose applications record no data."""
+_WITHOUT_MOUNTS = ("0.3.",)
 
 
 class DataKeeper:
@@ -78,6 +79,21 @@ class DataKeeper:
         """Return the recorded data of a container's service; None also until Docker has shown the machine."""
         return self._known.get(self._key(origin, projects)) if self.machine.id else None
 
+    def of_volumes(
+        self, origin: ComposeOrigin, project: str, mounts: Collection[DataMount]
+    ) -> ServiceData | None:
+        """Return another machine's data, if a service that no move has seen has just its named mounts."""
+        named = {(mount.source, mount.path) for mount in mounts if mount.source}
+        if not (named and self.machine.id) or self._key(origin, [project]):
+            return None
+        alike = [
+            data
+            for data in self._known.values()
+            if (data.application.project, data.application.name) == (project, origin.project)
+            and named == {(mount.source, mount.path) for mount in data.mounts if mount.source}
+        ]
+        return alike[0] if alike and all(data.needs_move(self.machine) for data in alike) else None
+
     def lacks_any(self, project: str) -> bool:
         """Whether a service of a project must not start here."""
         of_project = (data for data in self._known.values() if data.application.project == project)
@@ -117,14 +133,18 @@ class DataKeeper:
         """Return a record with this host's facts."""
         if key in self._known and (own := self._known[key].copy_on(self.machine)) and not own.is_outdated:
             data = data.remembering(own)
-        containers = self._containers.get(key, {}).values()
-        paths = {path for container in containers for path in container.data_paths}
-        if not self.machine.id or not (paths or data.copies):
+        containers = sorted(self._containers.get(key, {}).values(), key=lambda c: c.state.started_at_s)
+        mounts = [mount.recorded(c.origin.folder) for c in containers for mount in c.data_mounts]
+        if not self.machine.id or not (mounts or data.copies):
             return data
-        return data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
+        paths = {mount.path for mount in mounts}
+        data = data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
+        if not mounts or self._awaits_upgrade(_WITHOUT_MOUNTS):
+            return data
+        return data.mounted(self.machine, mounts, started_at=containers[-1].state.started_at_s)
 
     async def _record(self, key: str) -> bool:
-        if self._awaits_upgrade():
+        if self._awaits_upgrade(_WITHOUT_DATA):
             return False
         try:
             await self._write(key)
@@ -165,9 +185,9 @@ class DataKeeper:
         runs = any(container.state.running for container in self._containers.get(key, {}).values())
         return runs or others <= placed
 
-    def _awaits_upgrade(self) -> bool:
+    def _awaits_upgrade(self, versions: tuple[str, ...]) -> bool:
         """Whether this host is confined, and an older manager may report its write as an intruder's."""
         view = self._site.engine.view
         if view.host not in confined_hosts(view):
             return False
-        return any(host.version.startswith(_WITHOUT_DATA) for host in view.all(LiveHost))
+        return any(host.version.startswith(versions) for host in view.all(LiveHost))

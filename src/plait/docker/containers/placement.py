@@ -111,8 +111,14 @@ class PlacementGuard:
     def _start_error(self, container: ListedContainer, project: str) -> Invalid | None:
         origin = ComposeOrigin.of(container.labels)
         data = self.data.of(origin, [project])
-        has_data = any(mount.has_data for mount in container.mounts or ())
-        if has_data and data and data.is_late_host(self._host) and not self._awaits_take_over(origin):
+        mounts = [mount.recorded(origin.folder) for mount in container.mounts or () if mount.has_data]
+        if former := self.data.of_volumes(origin, project, mounts):
+            return Invalid(
+                f"the new service {origin.project}/{origin.service} has the volumes of {former.name}, "
+                f"whose data is on {former.whereabouts(self.data.machine)}",
+                f"run 'plait docker move --add {origin.service}', which checks the volumes ({GUIDE})",
+            )
+        if mounts and data and data.is_late_host(self._host) and not self._awaits_take_over(origin):
             return Invalid(
                 f"the data of service {origin.project}/{origin.service} is on {', '.join(data.hosts)}, "
                 f"and {self._host} would begin a separate copy",

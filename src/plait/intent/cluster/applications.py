@@ -174,18 +174,22 @@ class Applications(NamedObjects[Application]):
 
         await carry_out(self.store, make, f"application {ref!r}")
 
-    async def hand_over(self, ref: str, service: str, machine: Machine) -> None:
-        """Record that a machine has a service's data from now on. Raises NotFound, InUse."""
-        hosts = await running_hosts(self.store, ServiceData(await self.get(ref), service))
-        alive = {*hosts} - await down_hosts(self.store)
+    async def hand_over(self, ref: str, service: str, machine: Machine, *, has_data: bool = True) -> None:
+        """Record that a machine has a service's data from now on. Raises NotFound, InUse.
+
+        A former host may still run it only if its mounts have no data.
+        """
+        ports = running_ports(await self.get(ref), await container_ports(self.store, self.project))
+        down = await down_hosts(self.store)
+        alive = {name: hosts for name, own in ports.items() if (hosts := {*hosts_of(own)} - down)}
         term = await read_term(self.store)
 
         def edit(data: ServiceData) -> ServiceData:
             if machine.host not in data.service.hosts:
                 raise InUse(f"service {service!r} does not belong to {machine.host}", "place it there first")
-            if not data.is_further_host(machine.host):
-                refuse_running(data, alive)
-            return data.handed_to(machine, now=time.time(), term=term)
+            if has_data and not data.is_further_host(machine.host):
+                refuse_running(data, alive.get(service, ()))
+            return data.handed_to(machine, now=time.time(), term=term, apart_from=alive)
 
         await self.change_data(ref, service, edit)
 

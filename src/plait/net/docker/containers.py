@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.model.applications import DataMount
 from plait.model.docker import INTERFACE_NAME
-from plait.model.service_data import is_data
+from plait.model.service_data import is_data, source_name
 from plait.net.docker.objects import EngineObject
 
 _GUEST = "container:"
@@ -101,9 +102,14 @@ class ContainerState(EngineObject, frozen=True, kw_only=True):
     pid: int = 0
     exit_code: int = 0
 
+    @property
+    def started_at_s(self) -> float:
+        """Seconds since 1970."""
+        return msgspec.convert(self.started_at, datetime).timestamp()
+
     def has_started_after(self, time_s: float) -> bool:
         """`time_s`: seconds since 1970."""
-        return msgspec.convert(self.started_at, datetime).timestamp() > time_s
+        return self.started_at_s > time_s
 
     @property
     def is_healthy(self) -> bool:
@@ -141,6 +147,15 @@ class Mount(EngineObject, frozen=True, kw_only=True):
     @property
     def has_data(self) -> bool:
         return self.is_writable and is_data(self.type, self.source)
+
+    @property
+    def location(self) -> str:
+        return self.name or self.source
+
+    def recorded(self, folder: str) -> DataMount:
+        """`folder`: that of its container's project."""
+        source = "" if _ANONYMOUS.fullmatch(self.name) else source_name(self.location, folder)
+        return DataMount(path=self.destination, source=source)
 
 
 class _RestartPolicy(EngineObject, frozen=True, kw_only=True):
@@ -220,9 +235,9 @@ class Container(EngineObject, frozen=True, kw_only=True):
         return not self.state.running and bool(self.state.error)
 
     @property
-    def data_paths(self) -> list[str]:
-        """The paths of its writable volumes and bind mounts."""
-        return [mount.destination for mount in self.mounts or () if mount.has_data]
+    def data_mounts(self) -> list[Mount]:
+        """Its writable volumes and bind mounts."""
+        return [mount for mount in self.mounts or () if mount.has_data]
 
     @property
     def has_anonymous_volumes(self) -> bool:

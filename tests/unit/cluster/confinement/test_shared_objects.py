@@ -25,7 +25,7 @@ from tests.unit.cluster.confinement.scene import (
 from plait.cluster.confinement import shared_objects
 from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent.services.declarations import publication_name
-from plait.model.applications import Application, ApplicationService, DataCopy
+from plait.model.applications import Application, ApplicationService, DataCopy, DataMount
 from plait.model.policy import Protocol
 from plait.model.services import (
     Backend,
@@ -262,6 +262,8 @@ OUTDATED = replace(DATA_THERE, is_outdated=True)
         (("h2",), {"data_copies": (DATA_HERE,)}, False),
         (("h2",), {"data_copies": (OUTDATED, DATA_THERE)}, False),
         (("h2",), {"data_copies": (replace(DATA_THERE, host="h3"), DATA_THERE)}, False),
+        (("h2",), {"data_copies": (replace(DATA_THERE, mounts=(DataMount(path="/data"),)),)}, False),
+        (("h2",), {"data_copies": (replace(DATA_HERE, former_names=("web",)), OUTDATED)}, False),
         (("h2",), {"default_hosts": ("h2",)}, False),
     ],
 )
@@ -276,3 +278,13 @@ async def test_a_host_makes_no_first_record_of_a_shared_service(hosts):
     shop = Application(id="abcdef01", name="shop", services=(ApplicationService(name="db", hosts=hosts),))
     recorded = replace(shop, data_copies=(DATA_HERE,))
     assert (await verdict(recorded, given=[shop]) == ACCEPTED) == (len(hosts) == 1)
+
+
+async def test_a_host_records_what_it_leaves_and_an_older_one_may_drop_the_mounts():
+    services, mounts = (ApplicationService(name="db", hosts=("m1",)),), (DataMount(path="/data"),)
+    before, after = (
+        (DATA_HERE, replace(OUTDATED, mounts=mounts)),
+        (replace(DATA_HERE, mounts=mounts), OUTDATED),
+    )
+    shop = Application(id="abcdef01", name="shop", services=services, data_copies=before)
+    assert await verdict(replace(shop, data_copies=after), given=[shop]) == ACCEPTED

@@ -2,17 +2,16 @@
 
 import dataclasses
 import json
+import os
 from functools import partial
 
 import pytest
 from msgspec.structs import replace
-from tests.unit.docker.compose.world import World, config_of
+from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, World, config_of, mounting, refused
 
-from plait.docker.compose import reading
 from plait.docker.compose.client import Volume
-from plait.docker.compose.facts import Content
+from plait.docker.compose.contents import read_contents
 from plait.docker.compose.placing import Choice
-from plait.intent import InUse
 from plait.model.applications import DataCopy
 from plait.model.checks import Invalid
 from plait.net.docker.engine import DockerEngine
@@ -37,9 +36,9 @@ def place_on_h2(world: World) -> None:
     world.stored = world.stored.with_host("h1", ["app"]).with_host("h2", ["db"])
 
 
-def plan(world: World, content=Content.EMPTY, *, on="h2", down=(), **more) -> list[str]:
+def plan(world: World, content=EMPTY, *, on="h2", down=(), **more) -> list[str]:
     host = world.hosts[on]
-    project = dataclasses.replace(host.project(), contents={("db", "/data"): content})
+    project = dataclasses.replace(host.project(), contents=lambda _: content)
     cluster = dataclasses.replace(host.cluster(), down=down)
     return list(map(str, host.plan("db", project=project, cluster=cluster, **more).steps))
 
@@ -48,15 +47,15 @@ def plan(world: World, content=Content.EMPTY, *, on="h2", down=(), **more) -> li
 def test_no_word_starts_a_service_that_runs_on_a_live_former_host(world, copies):
     place_on_h2(world)
     world.stored = replace(world.stored, data_copies=copies)
-    with pytest.raises(InUse, match="still runs on h1"):
-        plan(world, Content.FILES, accepted=["db"])
-    assert TAKEN in plan(world, Content.FILES, down=["h1"])
+    with refused("still runs on h1"):
+        plan(world, FILES, accepted=["db"])
+    assert TAKEN in plan(world, FILES, down=["h1"])
 
 
 @pytest.mark.parametrize("starts", [True, False])
 def test_empty_volumes_need_the_word(world, starts):
     world.hosts["h1"].move("app")
-    with pytest.raises(Invalid, match="is on h1, and '/data' is empty here"):
+    with refused("is on h1, and 'data:/data' is empty here"):
         plan(world, starts=starts)
     assert TAKEN in plan(world, starts=starts, accepted=["db"])
     with pytest.raises(Invalid, match="'app', which does not belong to h2"):
@@ -70,9 +69,9 @@ def test_files_that_may_be_the_hosts_own_need_the_word(world, has_container):
         world.hosts["h2"].up("db")
     else:
         world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
-    with pytest.raises(Invalid, match="older or separate copy"):
-        plan(world, Content.FILES)
-    assert TAKEN in plan(world, Content.PROVIDED)
+    with refused("older or separate copy"):
+        plan(world, FILES)
+    assert TAKEN in plan(world, TEXT)
 
 
 @pytest.mark.parametrize("former_id", ["other", ""])
@@ -80,16 +79,16 @@ def test_a_reinstalled_host_needs_its_data_also_with_the_id_of_a_disk_image(worl
     assert TAKEN not in plan(world, on="h1")
     world.stored = replace(world.stored, data_copies=(replace(ON_H1, machine_id=former_id),))
     world.hosts["h1"].instances, world.hosts["h1"].moved = [], {}
-    with pytest.raises(Invalid, match="the machine that was h1 before"):
+    with refused("the machine that was h1 before"):
         plan(world, on="h1")
-    assert "start db" in plan(world, Content.FILES, on="h1")
+    assert "start db" in plan(world, FILES, on="h1")
 
 
 def test_a_further_copy_is_placed_before_it_joins_and_needs_the_word_beside_a_dead_host(world):
     world.hosts["h2"].up("db")
     steps = plan(world)
     assert steps.index("place db on h2") < steps.index("join network shop_default")
-    with pytest.raises(Invalid, match="plait application place shop db h2"):
+    with refused("plait application place shop db h2"):
         plan(world, down=["h1"])
     assert TAKEN not in plan(world, down=["h1"], accepted=["db"])
 
@@ -110,8 +109,7 @@ def test_a_move_back_starts_no_service_whose_data_has_not_followed_it(world):
     assert world.hosts["h1"].plan_undo().here == []
 
 
-async def test_only_files_are_content(world, tmp_path, monkeypatch):
-    monkeypatch.setattr("plait.model.service_data._OF_THE_SYSTEM", ())  # The folder may be in /dev/shm.
+async def test_only_files_are_content(tmp_path):
     for file in ("copied/base/1", "checkout/logs/.gitkeep", "nginx.conf", "shop/README", "a.db"):
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / file).write_text("SQLite\0" if file == "a.db" else "text")
@@ -122,30 +120,25 @@ async def test_only_files_are_content(world, tmp_path, monkeypatch):
         yield json.dumps({"Driver": "local", "Mountpoint": f"{tmp_path}/copied", "Options": None}).encode()
 
     volumes = {"data": Volume("shop_data"), "new": Volume("new"), "nfs": Volume("nfs", "", {"type": "nfs"})}
-    mounts = [{"type": "volume", "source": key, "target": f"/{key}"} for key in (*volumes, "")]
-    bound = ("copied", "checkout", "nginx.conf", "absent", "shop", "a.db")
-    mounts += ({"type": "bind", "source": f"{tmp_path}/{name}", "target": f"/{name}/"} for name in bound)
-    config = replace(config_of(db={"volumes": mounts}), volumes=volumes)
-    contents = await reading.read_contents(
-        config, tmp_path / "shop", world.hosts["h2"].cluster(), DockerEngine(docker)
-    )
-    assert {path: content for (_, path), content in contents.items() if content is not Content.EMPTY} == {
-        "/data": Content.FILES,
-        "/copied": Content.FILES,
-        "/a.db": Content.FILES,
-        "/shop": Content.IN_PROJECT,
-        "/nfs": Content.PROVIDED,
-        "/nginx.conf": Content.PROVIDED,
-    }
+    read = partial(read_contents, replace(config_of(), volumes=volumes), engine=DockerEngine(docker))
+    os.utime(tmp_path / "copied/base/1", (0, 1_800_000_000))
+    assert str(await read("shop_data")) == "4 bytes in 1 file, changed 2027-01-15 08:00:00 UTC"
+    assert [await read(location) for location in ("new", "", f"{tmp_path}/absent")] == [None] * 3
+    assert (await read("nfs")).is_remote
+    bound = {name: await read(f"{tmp_path}/{name}") for name in ("copied", "checkout", "nginx.conf", "a.db")}
+    assert [name for name in bound if bound[name].is_data] == ["copied", "a.db"]
+    assert [name for name in bound if bound[name].is_empty] == ["checkout"]
 
 
 def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):
     world.hosts["h1"].move("app")
-    with pytest.raises(Invalid, match="older or separate copy"):
-        plan(world, Content.IN_PROJECT)
+    world.config = config_of(app={}, db=mounting("./data:/data"))
+    with refused("'./data:/data' may be an older or separate copy.*':ro'"):
+        plan(world, FILES)
+    world.config = config_of(app={}, db={"volumes": [MOUNT]})
     world.stored = replace(world.stored, data_copies=(replace(ON_H1, paths=("/config", "/data")),))
-    for content, says in ((Content.EMPTY, "'/data' is empty"), (Content.FILES, "no volume for '/config'")):
-        with pytest.raises(Invalid, match=says):
+    for content, says in ((EMPTY, "'data:/data' is empty"), (FILES, "no volume for '/config'")):
+        with refused(says):
             plan(world, content)
 
 
@@ -154,7 +147,7 @@ def test_an_empty_second_copy_needs_the_word_however_it_is_placed(world, choice)
     if choice is Choice.AS_BEFORE:
         world.stored = world.stored.with_host("h2", ["db"])
     move = partial(world.hosts["h2"].plan, *(["db"] if choice is Choice.ADD else []), choice=choice)
-    with pytest.raises(Invalid, match="stays on h1, and would get an empty copy"):
+    with refused("stays on h1, and would get an empty copy"):
         move()
     assert SEPARATE in map(str, move(accepted=["db"]).steps)
 
@@ -162,23 +155,23 @@ def test_an_empty_second_copy_needs_the_word_however_it_is_placed(world, choice)
 @pytest.mark.parametrize("copies", [(replace(ON_H1, first_hosts=("h2",)),), ()])
 def test_only_the_hosts_of_the_first_deployment_begin_empty_without_the_word(world, copies):
     world.stored = replace(world.stored, data_copies=())
-    with pytest.raises(Invalid, match="would get an empty copy"):
+    with refused("would get an empty copy"):
         plan(world)
     world.stored = replace(world.stored.with_host("h2", ["db"]), data_copies=copies)
     assert "start db" in plan(world)
 
 
 def test_the_refusal_of_an_outdated_second_copy_names_the_host_that_stays(world):
-    assert SEPARATE in plan(world, Content.FILES)
+    assert SEPARATE in plan(world, FILES)
     world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
-    with pytest.raises(Invalid, match="stays on h1, and would get an outdated copy"):
-        plan(world, Content.FILES)
-    with pytest.raises(Invalid, match=r"h1, which is down.*'plait application place shop db h2'"):
-        plan(world, Content.FILES, down=["h1"])
+    with refused("stays on h1, and would get an outdated copy"):
+        plan(world, FILES)
+    with refused(r"h1, which is down.*'plait application place shop db h2'"):
+        plan(world, FILES, down=["h1"])
     place_on_h2(world)
-    with pytest.raises(Invalid, match="older or separate copy"):
-        plan(world, Content.FILES, down=["h1"])
-    assert TAKEN in plan(world, Content.FILES, down=["h1"], accepted=["db"])
+    with refused("older or separate copy"):
+        plan(world, FILES, down=["h1"])
+    assert TAKEN in plan(world, FILES, down=["h1"], accepted=["db"])
 
 
 def test_a_further_copy_that_runs_is_recorded_and_a_stopped_one_needs_the_word(world):
@@ -186,8 +179,8 @@ def test_a_further_copy_that_runs_is_recorded_and_a_stopped_one_needs_the_word(w
     world.hosts["h2"].up("db")
     assert SEPARATE in plan(world)
     world.hosts["h2"].instances[0].status = "exited"
-    with pytest.raises(Invalid, match="would get an outdated copy"):
-        plan(world, Content.FILES)
+    with refused("would get an outdated copy"):
+        plan(world, FILES)
     world.config = config_of(app={}, db={})
     assert SEPARATE not in plan(world)
 

@@ -12,6 +12,7 @@ from plait.docker.compose import reading, steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.folder import LINK, find_folder
 from plait.docker.compose.moving import Mover
+from plait.docker.compose.request import Request
 from plait.intent import Intent
 from plait.model.checks import Invalid
 from plait.net.http_server import HttpResponse
@@ -20,12 +21,14 @@ from plait.store.memory import MemoryStore
 
 # Docker's client with its Compose. It reaches the daemon whose bridge has the id BRIDGE, or none.
 DOCKER = r"""#!/bin/sh
+printf '%s\n' "$WARNINGS" >&2
 case "$*" in
 *dial-stdio)
     [ "$BRIDGE" ] || exit 1
     while read -r line && [ ${#line} -gt 1 ]; do :; done
     printf 'HTTP/1.1 200 OK\r\n\r\n[{"Id": "%s", "Name": "bridge"}]' "$BRIDGE" ;;
 *version*) echo 2.40.0 ;;
+*name=ledger*json) echo '{"name": "ledger"}' ;;
 *json) echo '{"name": "shop"}' ;;
 *up*) echo "$DOCKER_HOST$DOCKER_CONTEXT $*" >called ;;
 esac
@@ -53,9 +56,11 @@ async def read(tmp_path, monkeypatch):
         return HostState("h1", "docker.sock", {}, moved={})
 
     monkeypatch.setattr(reading, "host_state", host_state)
-    caller = SimpleNamespace(agent_socket="", wait=asyncio.run)
+    caller = SimpleNamespace(agent_socket="", wait=asyncio.run, warn=print)
     async with serving(Path("docker.sock"), dockerd):
-        yield lambda: asyncio.to_thread(reading.read_project, find_folder([], [], None, {}), caller)
+        yield lambda name=None: asyncio.to_thread(
+            reading.read_project, find_folder([], [], name, {}), caller, Request()
+        )
 
 
 @pytest.mark.parametrize(
@@ -131,6 +136,29 @@ async def test_a_dry_run_prints_the_steps_of_a_run_and_takes_none(read):
     clients.caller.run = lambda work: asyncio.run(work(Intent(MemoryStore())))
     for is_dry in (True, False):
         printed = []
-        await asyncio.to_thread(Mover(project, clients, printed.append, is_dry).move_back)
+        await asyncio.to_thread(Mover(project, clients, printed.append, is_dry).move_back, Request())
         assert printed == ["reset compose.plait.yaml", "remove compose.plait.yaml"]
         assert Path("compose.plait.yaml").exists() == is_dry
+
+
+async def test_a_renamed_folder_is_refused_with_the_command_that_keeps_its_project(read):
+    project, _ = await read()
+    project.files.folder.write(project.files.moved("ledger", [], []))
+    with pytest.raises(Invalid, match="run 'plait docker move --project-name ledger'"):
+        await read()
+    assert (await read("ledger"))[0].config.name == "ledger"
+
+
+async def test_each_warning_of_compose_is_shown_once(read, monkeypatch, capsys):
+    lines = (
+        r'time="2027-01-02" level=warning msg="The \"KEY\" variable is not set.\nSo."',
+        "WARN[0000] `version` is obsolete  ",
+        'time="2027-01-02" level=warning msg="a network with name a exists but was not created by compose."',
+        " Container shop-db-1  Started",
+    )
+    monkeypatch.setenv("WARNINGS", "\n".join(lines))
+    await read()
+    assert capsys.readouterr().out.splitlines() == [
+        'Compose: The "KEY" variable is not set. So.',
+        "Compose: `version` is obsolete",
+    ]

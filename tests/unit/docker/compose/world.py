@@ -3,11 +3,14 @@
 It fails where Docker would refuse a step, or where a step would lose an anonymous volume.
 """
 
+import re
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
 import msgspec
+import pytest
 from msgspec.structs import replace
 
 from plait.docker.adoption.facts import Kernel
@@ -16,22 +19,47 @@ from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption, HostState
 from plait.docker.compose import agentless, planner, steps, undoing
 from plait.docker.compose.client import Config
-from plait.docker.compose.decision import Request
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.folder import FolderState, ProjectFolder, Texts
+from plait.docker.compose.handover import DataRefusal
 from plait.docker.compose.override import Resolver
 from plait.docker.compose.placing import Choice
-from plait.model.applications import Application
+from plait.docker.compose.request import Request
+from plait.model.applications import Application, DataContents, Machine
 from plait.model.docker import COMPOSE_HASH
+from plait.model.service_data import ServiceData
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 
 NETWORK = "shop_default"
-ANONYMOUS, NAMED = {"volumes": [{"type": "volume"}]}, {"volumes": [{"type": "volume", "source": "data"}]}
+ANONYMOUS, NAMED = (
+    {"volumes": [{"type": "volume", "target": "/data"}]},
+    {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]},
+)
+EMPTY, FILES = DataContents(), DataContents(files=3, size_bytes=4096, changed_at=1_800_000_000)
+TEXT = DataContents(files=1, size_bytes=20, is_text=True)
 BLANK = Application(id="a", name="shop")
 _FOLDER = ProjectFolder(Path("/shop"), (Path("/shop/compose.yaml"),), (), None, ":", False, False, False)
 _NUMBERS = count()
+
+
+@contextmanager
+def refused(pattern: str):
+    """Expect a refusal because of data, with this pattern in one of its lines."""
+    with pytest.raises(DataRefusal) as raised:
+        yield raised
+    assert re.search(pattern, "\n".join(raised.value.lines))
+
+
+def mounting(*mounts: str) -> dict:
+    """Return a service with mounts in Compose's short syntax."""
+    volumes = []
+    for mount in mounts:
+        source, _, target = mount.removesuffix(":ro").replace("./", "/shop/").rpartition(":")
+        kind = "bind" if "/" in source else "volume"
+        volumes.append({"type": kind, "source": source, "target": target, "read_only": mount.endswith(":ro")})
+    return {"volumes": volumes}
 
 
 def config_of(**services: dict) -> Config:
@@ -53,13 +81,19 @@ class Instance:
     status: str = "created"
     network: str = ""
     project: str = "shop"
+    mounts: tuple = ()
 
     @property
     def name(self) -> str:
         return f"{self.project}-{self.service}-{self.number}"
 
     def inspected(self) -> Container:
-        origin = {"project": self.project, "service": self.service, "oneoff": "False"}
+        origin = {
+            "project": self.project,
+            "service": self.service,
+            "oneoff": "False",
+            "project.working_dir": "/shop",
+        }
         labels = {f"com.docker.compose.{key}": value for key, value in origin.items()}
         state = {"Running": self.status == "running", "Status": self.status}
         if self.status != "created":
@@ -73,13 +107,20 @@ class Instance:
             "Config": {"Labels": labels | {COMPOSE_HASH: "hash"}},
             "HostConfig": {"RestartPolicy": {"Name": self.policy}},
             "NetworkSettings": {"Networks": {NETWORK: endpoint} if self.network != "other" else {}},
-            "Mounts": [{"Name": self.volume}],
+            "Mounts": [{"Name": self.volume}]
+            + [
+                {"Type": mount.type, "Destination": mount.target, "RW": not mount.read_only}
+                | {"Source" if mount.type == "bind" else "Name": mount.source or self.volume}
+                for mount in self.mounts
+            ],
         }
         return msgspec.convert(shown, Container)
 
 
 class World:
-    def __init__(self, config: Config, *, without_agent=()) -> None:
+    def __init__(self, config: Config, *, without_agent=(), has_data=False) -> None:
+        """`has_data`: containers show their mounts, and agents record them."""
+        self.has_data = has_data
         self.config, self.stored = config, BLANK
         self.hosts = {name: Host(self, name, name not in without_agent) for name in ("h1", "h2", "h3")}
 
@@ -95,10 +136,12 @@ class Host:
     texts: Texts = field(default_factory=lambda: Texts("", ""))
     driver: str = ""
     network: str = ""
+    disk: dict[str, DataContents] = field(default_factory=dict)
+    """By a volume's name or a folder's path."""
 
     def running(self) -> list[str]:
         return sorted(
-            each.service for each in self.of(self.world.config.services) if each.status == "running"
+            each.service for each in self.instances if (each.project, each.status) == ("shop", "running")
         )
 
     def of(self, services) -> list[Instance]:
@@ -121,6 +164,7 @@ class Host:
             images=dict.fromkeys(self.images, Image(id="image")),
             hashes=dict.fromkeys(config.services, "hash"),
             agent=HostState(self.name, "", adoptions, moved=self.moved) if self.has_agent else None,
+            contents=self.disk.get,
         )
 
     def cluster(self) -> ClusterFacts:
@@ -140,12 +184,14 @@ class Host:
         obstacles=(),
         kernel=None,
         accepted=(),
+        removes_orphans=False,
     ) -> steps.Plan:
         request = Request(
             choice or (Choice.EXACTLY if named else Choice.AS_BEFORE),
             frozenset(named),
             starts,
             frozenset(accepted),
+            removes_orphans,
         )
         project, cluster = project or self.project(), cluster or self.cluster()
         if not self.has_agent:
@@ -164,7 +210,7 @@ class Host:
         if self.has_agent and self.driver == "plait":
             networks.steps.append(NetworkStep("undo", self._adoption()))
         return undoing.plan_undo(
-            self.project(), self.name, self.world.stored if has_store else None, networks
+            self.project(), self.name, self.world.stored if has_store else None, networks, Request()
         )
 
     def move(self, *named, **more) -> list[str]:
@@ -187,7 +233,17 @@ class Host:
     def take(self, planned) -> list[str]:
         for step in planned:
             self._take(step)
+            self._record_as_agent()
         return list(map(str, planned))
+
+    def _record_as_agent(self) -> None:
+        machine = Machine(self.name, "")
+        for instance in self.instances:
+            if instance.mounts and instance.status == "running" and self.driver == "plait":
+                mounts = [mount.recorded("/shop") for mount in instance.inspected().data_mounts]
+                data = ServiceData(self.world.stored, instance.service)
+                data = data.observed(machine, [mount.path for mount in mounts], runs=True)
+                self.world.stored = data.mounted(machine, mounts, started_at=1).application
 
     def _take(self, step: steps.Step) -> None:
         world = self.world
@@ -203,6 +259,16 @@ class Host:
                 self.driver = self.network = ""
             case steps.Place(placement):
                 world.stored = placement(world.stored)
+            case steps.TakeData(handover):
+                data, running = ServiceData(world.stored, handover.service), self.cluster().runs_on
+                world.stored = data.handed_to(handover.machine, now=1, term=0, apart_from=running).application
+            case steps.RecordData(departures):
+                for left in departures:
+                    data = ServiceData(world.stored, left.service)
+                    world.stored = data.left_on(left.machine, left.measured(self.project())).application
+            case steps.RemoveOrphans(containers):
+                removed = {container.id for container in containers}
+                self.instances = [each for each in self.instances if each.name not in removed]
             case steps.Leave(_, host):
                 rest = world.stored.with_host(host, ())
                 world.stored = rest if rest.hosts else BLANK
@@ -248,7 +314,10 @@ class Host:
             for number in range(len(present), wanted):
                 is_anonymous = any(not mount.source for mount in service.volumes)
                 volume = f"{next(_NUMBERS):064x}" if is_anonymous else ""
-                self.instances.append(Instance(name, number + 1, volume, service.restart))
+                mounts = service.volumes if self.world.has_data else ()
+                self.instances.append(Instance(name, number + 1, volume, service.restart, mounts=mounts))
+                for mount in mounts:
+                    self.disk.setdefault(mount.source or volume, EMPTY)
         return self.of(step.services)
 
     def _remove(self, instance: Instance) -> None:

@@ -1,0 +1,69 @@
+"""The size and the date of the files in a volume or a folder of this host."""
+
+import os
+import stat
+import time
+from collections.abc import Iterator
+from itertools import islice
+
+from plait.docker.compose.client import Config
+from plait.model.applications import DataContents
+from plait.net.docker.engine import DockerEngine
+from plait.net.docker.objects import Volume
+
+_MOST_FILES = 100_000
+"""Counting ends here, because a service may be down meanwhile."""
+_PLACEHOLDERS = (".gitkeep", ".gitignore", ".keep")
+
+
+async def read_contents(config: Config, location: str, engine: DockerEngine) -> DataContents | None:
+    """`location`: a volume's name, or an absolute path. Return None if it is missing or unreadable."""
+    if not location or os.path.isabs(location):
+        return _contents_at(location)
+    defined = (v for v in config.volumes.values() if v.name == location)
+    future = next((Volume(driver=v.driver, options=v.driver_opts) for v in defined), Volume())
+    volume = await engine.volume(location) or future
+    given = volume.options or {}
+    if volume.driver not in ("", "local") or given.get("type") in ("nfs", "nfs4", "cifs"):
+        return DataContents(read_at=time.time(), is_remote=True)
+    if given.get("type") == "tmpfs":
+        return DataContents(read_at=time.time())
+    return _contents_at(given.get("device") or volume.mountpoint)
+
+
+def _contents_at(path: str) -> DataContents | None:
+    errors: list[OSError] = []
+    is_text = False
+    if os.path.isfile(path):
+        try:
+            with open(path, "rb") as file:
+                beginning = file.read(4096)
+                files = [os.fstat(file.fileno())] if beginning else []
+        except OSError:
+            return None
+        is_text = bool(beginning) and b"\0" not in beginning
+    else:
+        files = list(islice(_files_below(path, errors), _MOST_FILES))
+    if errors and not files:
+        return None
+    return DataContents(
+        read_at=time.time(),
+        files=len(files),
+        size_bytes=sum(file.st_size for file in files),
+        changed_at=int(max((file.st_mtime for file in files), default=0)),
+        is_partial=bool(errors) or len(files) == _MOST_FILES,
+        is_text=is_text,
+    )
+
+
+def _files_below(path: str, errors: list[OSError]) -> Iterator[os.stat_result]:
+    """Folders alone are no data: images, checkouts and new file systems have some."""
+    for folder, folders, names in os.walk(path, onerror=errors.append):
+        for name in (*names, *folders):
+            try:
+                status = os.lstat(os.path.join(folder, name))
+            except OSError as error:
+                errors.append(error)
+                continue
+            if name not in _PLACEHOLDERS and (stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)):
+                yield status

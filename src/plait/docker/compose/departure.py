@@ -1,0 +1,115 @@
+"""The data that stays on this host when its service leaves, and the command for the next host. Pure.
+
+Rule 1: the list is printed before anything stops, by the rules with which `handover.py` will judge it.
+Rule 2: the contents are recorded after the stop, because a program may save its data only then.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running
+from plait.docker.compose.handover import advice
+from plait.docker.compose.placing import Choice
+from plait.docker.compose.request import Request
+from plait.model.applications import Application, DataMount, Machine, Mode
+from plait.model.messages import Message
+from plait.model.service_data import ServiceData
+
+
+class Departure(NamedTuple):
+    """A service whose only data is in these `mounts` of this `machine`. `is_due`: the record is to change."""
+
+    service: str
+    machine: Machine
+    mounts: Sequence[LocalMount]
+    is_due: bool = True
+
+    def measured(self, project: Project) -> list[DataMount]:
+        return [replace(mount.recorded, contents=project.contents(mount.location)) for mount in self.mounts]
+
+
+def departures(
+    project: Project, cluster: ClusterFacts, placed: Application, leaving: Collection[str], request: Request
+) -> Iterator[Departure]:
+    machine = project.machine(cluster.host)
+    orphans = () if request.removes_orphans else running(project.orphans)
+    in_use = {mount.location for mount in project.mounts_in(orphans)}
+    for name in sorted(leaving):
+        data = ServiceData(placed, name)
+        if cluster.runs_on.get(name) or data.current not in ([], [data.copy_on(machine)]):
+            continue
+        mounts = project.mounts_in(project.containers_of([name, *data.other_names]))
+        if project.containers_of(data.other_names) or not mounts:
+            mounts = [_find(project, name, recorded, mounts) for recorded in data.mounts]
+        if mounts and (name in project.running or in_use.isdisjoint(mount.location for mount in mounts)):
+            departure = Departure(name, machine, mounts)
+            is_stopping = name in project.running and any(mount.location for mount in mounts)
+            yield departure._replace(is_due=is_stopping or _is_due(project, data, departure))
+
+
+def _find(project: Project, service: str, recorded: DataMount, used: Sequence[LocalMount]) -> LocalMount:
+    """Return a recorded mount without its container. It has no location if the files name another source."""
+    for mount in (*used, *project.mounts(service)):
+        if recorded.source and mount.source == recorded.source:
+            return mount._replace(path=recorded.path)
+    return LocalMount(recorded.path, recorded.source, "")
+
+
+def _is_due(project: Project, data: ServiceData, departure: Departure) -> bool:
+    """A stopped service gets a first record only for data that no checkout can bring."""
+    if data.current:
+        known = {mount.path: str(mount.contents) for mount in data.mounts}
+        return any(m.contents and str(m.contents) != known.get(m.path) for m in departure.measured(project))
+    outside = [mount for mount in departure.mounts if not mount.is_in_project]
+    return data.service.mode is Mode.SERVER and not data.service.hosts and project.has_data(outside)
+
+
+def announcement(
+    project: Project, placed: Application, leaving: Sequence[Departure], request: Request
+) -> tuple[dict[str, str], list[str]]:
+    """Return a line for each SERVICE:PATH that needs a copy or a decision, and the next hosts' commands."""
+    lines, words = {}, dict[str, list[str]]()
+    for departure in leaving:
+        data = ServiceData(placed, departure.service)
+        if data.service.mode is Mode.OPTIONAL and not (data.service.hosts or data.name in project.running):
+            continue
+        for path, line, word in _needs(project, data, departure):
+            lines[f"{data.name}:{path}"] = line
+            words.setdefault(data.name, []).extend(filter(None, [word]))
+    by_hosts: dict[tuple[str, ...], list[str]] = {}
+    for service in placed.services:
+        is_unplaced = not service.hosts and service.mode is not Mode.OPTIONAL
+        if service.name in words or (is_unplaced and service.name in project.config.services):
+            by_hosts.setdefault(service.hosts, []).append(service.name)
+    commands, listed = [], {departure.service for departure in leaving}
+    for hosts, names in sorted(by_hosts.items()):
+        accepted = (word for name in names for word in words.get(name, ()))
+        command = request.other(Choice.ADD, names).accepting(accepted).command()
+        others = (ServiceData(placed, name) for name in names if name not in listed)
+        where = "".join(f"; the data of {d.name} is on {', '.join(d.hosts)}" for d in others if d.current)
+        problem = "some services wait for their data" if hosts else "some services have no host"
+        commands.append(f"{problem}: run '{command}' on {', '.join(hosts) or 'one'}{where}")
+    return lines, commands
+
+
+def _needs(project: Project, data: ServiceData, departure: Departure) -> Iterator[tuple[str, str, str]]:
+    name, targets = data.name, data.service.hosts
+    may_return = any(copy.is_outdated and (not targets or copy.host in targets) for copy in data.copies)
+    for used in departure.mounts:
+        contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
+        path, shown = (mount or used).path, str(contents or "size unknown")
+        remedy, word = advice(name, path, mount, has_been_there=may_return)
+        if contents is not None and contents.is_text and mount is not None:
+            if used.is_in_project:
+                continue
+            remedy, word = "the next host needs this file, too", ""
+        elif contents is not None and contents.is_empty:
+            if used.source or name not in project.running:
+                continue
+            shown = "empty, unless its stop writes there"  # As that of Redis does.
+        elif contents is not None and contents.is_remote and mount is not None:
+            continue
+        problem = f"the data of service {name!r} stays on this host, in {used.recorded} ({shown})"
+        yield path, Message(problem, remedy), word

@@ -1,0 +1,58 @@
+"""The containers whose services have left the files, for example by a rename. Pure."""
+
+from collections.abc import Collection, Iterator
+from datetime import datetime
+
+import msgspec
+
+from plait.docker.compose.facts import Project, running
+from plait.docker.compose.placing import mode_of
+from plait.docker.compose.request import Request
+from plait.model.applications import Mode
+from plait.model.checks import Invalid
+from plait.model.messages import Message
+from plait.net.docker.containers import Container
+
+
+def check(project: Project, starting: Collection[str], request: Request) -> None:
+    """Raise Invalid if a service would start on the data of a running orphan."""
+    if problems := "; ".join(_conflicts(project, starting, request)):
+        raise Invalid(problems, f"run '{request.command('--remove-orphans')}', which keeps the volumes")
+
+
+def _conflicts(project: Project, starting: Collection[str], request: Request) -> Iterator[str]:
+    for orphan in () if request.removes_orphans else running(project.orphans):
+        used = {
+            name for mount in project.mounts_in([orphan]) for name in (mount.source, mount.location) if name
+        }
+        for name in sorted(name for name in starting if not _has_run_beside(project, name, orphan)):
+            for mount in (m for m in project.data_mounts(name) if used & {m.source, m.location}):
+                if not ((contents := project.contents(mount.location)) and contents.is_text):
+                    problem = f"service {name!r} would start on {mount.recorded}"
+                    yield f"{problem}, which the orphan container {orphan.name} still uses"
+                    break
+
+
+def warnings(project: Project, request: Request) -> Iterator[str]:
+    if project.orphans and not request.removes_orphans:
+        names = ", ".join(sorted(container.name for container in project.orphans))
+        remedy = "'--remove-orphans' removes them, and keeps their volumes"
+        yield Message(f"the files have no service for the orphan containers {names}", remedy)
+
+
+def staying_strangers(project: Project, request: Request) -> list[Container]:
+    removed = project.orphans if request.removes_orphans else ()
+    return [container for container in project.strangers if container not in removed]
+
+
+def _has_run_beside(project: Project, service: str, orphan: Container) -> bool:
+    """Such a service shares the orphan's volume on purpose. A job may also have prepared it."""
+    is_job = mode_of(project.config, service, has_port=True) is Mode.JOB
+    for container in project.containers_of([service]):
+        ended_at = msgspec.convert(container.state.finished_at, datetime).timestamp()
+        is_other_program = (container.image, container.args) != (orphan.image, orphan.args)
+        if container.state.running or not orphan.state.has_started_after(ended_at):
+            return True
+        if container.has_run and is_job and is_other_program:
+            return True
+    return False

@@ -1,0 +1,51 @@
+"""The user's arguments of a move, and the command lines that messages suggest. Pure."""
+
+import shlex
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from os.path import normpath
+
+from plait.docker.compose.placing import Choice
+
+_FLAGS = {Choice.ALL: ["--all"], Choice.ADD: ["--add"], Choice.REMOVE: ["--remove"]}
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """`accepted_data`: each is SERVICE or SERVICE:PATH.
+
+    `project_options` select the project on any host. `flags`: the other options, as they were typed.
+    """
+
+    choice: Choice = Choice.AS_BEFORE
+    named: frozenset[str] = frozenset()
+    starts: bool = True
+    accepted_data: frozenset[str] = frozenset()
+    removes_orphans: bool = False
+    project_options: tuple[str, ...] = ()
+    flags: tuple[str, ...] = ()
+
+    @property
+    def accepted_services(self) -> set[str]:
+        """The services of which any data is accepted."""
+        return {word.partition(":")[0] for word in self.accepted_data}
+
+    def accepted_paths(self, service: str) -> set[str]:
+        words = (word.partition(":") for word in self.accepted_data)
+        return {normpath(path) for name, colon, path in words if colon and name == service}
+
+    def accepts(self, service: str, path: str) -> bool:
+        return service in self.accepted_data or path in self.accepted_paths(service)
+
+    def accepting(self, words: Iterable[str]) -> "Request":
+        return replace(self, accepted_data=self.accepted_data.union(words))
+
+    def other(self, choice: Choice = Choice.AS_BEFORE, named: Iterable[str] = ()) -> "Request":
+        """Return another move of the same project."""
+        return Request(choice, frozenset(named), project_options=self.project_options)
+
+    def command(self, *more: str) -> str:
+        words = [*self.project_options, *self.flags, *_FLAGS.get(self.choice, ()), *sorted(self.named)]
+        for accepted in sorted(self.accepted_data):
+            words += ("--accept-data", accepted)
+        return shlex.join(("plait", "docker", "move", *words, *more))
