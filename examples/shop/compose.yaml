@@ -1,6 +1,8 @@
 # A small shop, Plait's reference application. It runs on Docker's bridge as it is: see README.md.
 name: shop
 
+include: [storage.yaml]
+
 x-app: &app
   build: app
   init: true
@@ -28,12 +30,21 @@ services:
     ports: ["8080:80"]
     labels:
       plait.http: ${SHOP_HOST:-shop.example.com}
-    volumes: ["./nginx.conf:/etc/nginx/nginx.conf:ro"]
+    volumes:
+      - ./nginx.conf:/etc/nginx/nginx.conf
+      - logs:/var/log/nginx
     depends_on:
+      stamp: {condition: service_completed_successfully}
       api: {condition: service_healthy}
     healthcheck:
       <<: *timing
       test: [CMD, curl, -fsS, "http://127.0.0.1/"]
+
+  stamp:
+    image: nginx:stable
+    command: [sh, -c, date >> /logs/deployments.log]
+    network_mode: none
+    volumes: ["logs:/logs"]
 
   api:
     <<: *app
@@ -53,32 +64,8 @@ services:
     networks: [back]
     profiles: [jobs]
 
-  db:
-    image: postgres:15
-    restart: unless-stopped
-    networks: [back]
-    environment:
-      POSTGRES_USER: shop
-      POSTGRES_PASSWORD: ${DB_PASSWORD:-example}
-    volumes:
-      - orders:/var/lib/postgresql/data
-      - ./schema.sql:/docker-entrypoint-initdb.d/schema.sql:ro
-    healthcheck:
-      <<: *timing
-      test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop]
-
-  cache:
-    image: redis:7
-    restart: unless-stopped
-    networks: [back]
-    healthcheck:
-      <<: *timing
-      test: [CMD, redis-cli, ping]
-
 networks:
   front: {}
-  back:
-    internal: true
 
 volumes:
-  orders: {}
+  logs: {}

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Deploys this folder on this host without losing a request. Run it on all hosts, also at the same time.
+# Its arguments are for 'plait docker move', such as --remove-orphans.
 set -eu
 
 job=migrate # It runs first, on every host. If it fails, no service is replaced.
@@ -26,6 +27,18 @@ is_here() { echo "$services" | grep -qxF "$1"; }
 
 health() { docker inspect -f '{{.State.Status}} {{.RestartCount}} {{.State.Health.Status}}' "$1"; }
 
+await() { # Wait until container $1 is healthy. Unlike for 'up --wait', a job may have ended with status 0.
+    format='{{.Name}} {{.State.Status}} {{.State.ExitCode}} {{with index .State "Health"}}{{.Status}}{{end}}'
+    while :; do
+        state=$(docker inspect -f "$format" "$1")
+        case ${state#* } in
+        "running 0 starting") sleep 1 ;;
+        "running 0 " | "running 0 healthy" | "exited 0 "*) return ;;
+        *) echo "container ${state#/}: see 'docker compose logs'" >&2 && exit 1 ;;
+        esac
+    done
+}
+
 roll() { # Start a new container of service $1 beside the old ones, and stop those once it is healthy.
     old=$(docker compose ps -q "$1")
     docker compose rm -f "$1"
@@ -40,7 +53,7 @@ roll() { # Start a new container of service $1 beside the old ones, and stop tho
     echo "$old" | xargs -r docker stop | xargs -r docker rm
 }
 
-as_root "$(command -v plait)" docker move --no-start
+as_root "$(command -v plait)" docker move --no-start "$@"
 services=$(docker compose config --services) # From here on, Compose knows only this host's.
 echo "$services" | xargs docker compose build "$job"
 
@@ -56,4 +69,6 @@ docker rm "$kept"
 for service in $rolling; do
     if is_here "$service"; then roll "$service"; fi
 done
-docker compose up -d --wait
+docker compose up -d
+deployed=$(docker ps -aq --no-trunc --filter label=com.docker.compose.oneoff=False)
+for container in $(echo "$services" | xargs docker compose ps -aq | grep -xF "$deployed"); do await "$container"; done

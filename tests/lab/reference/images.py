@@ -49,7 +49,7 @@ class Recipe:
 _RECIPES = {
     "web": Recipe(
         ('CMD ["nginx", "-g", "daemon off;"]', "EXPOSE 80"),
-        ("/usr/sbin/nginx",),
+        ("/usr/sbin/nginx", "/bin/date"),
         writable=("/var/lib/nginx", "/var/log/nginx", "/run"),
     ),
     "api": Recipe(
@@ -62,11 +62,11 @@ _RECIPES = {
     ),
     "db": Recipe(
         (
-            *('CMD ["sh", "/postgres.sh"]', "EXPOSE 5432", "USER nobody"),
+            *('CMD ["sh", "/postgres.sh"]', "EXPOSE 5432", "USER nobody", "VOLUME /var/lib/postgresql/data"),
             f"ENV PATH={_POSTGRES}/bin:/usr/bin:/bin TZ=UTC",
         ),
         (
-            *(f"{_POSTGRES}/bin/{name}" for name in ("postgres", "initdb", "pg_isready", "psql")),
+            *(f"{_POSTGRES}/bin/{name}" for name in ("postgres", "initdb", "pg_isready", "psql", "pg_dump")),
             *(f"{_POSTGRES}/bin/pg_basebackup", "/bin/tar", "/bin/chmod"),
             *(f"{_POSTGRES}/lib/{name}.so" for name in ("plpgsql", "dict_snowball")),
             *(_POSTGRES.replace("/lib/", "/share/"), "/usr/share/zoneinfo/UTC", "/usr/bin/locale"),
@@ -75,7 +75,13 @@ _RECIPES = {
         copied={"/postgres.sh": Path(__file__).with_name("postgres.sh")},
     ),
     "cache": Recipe(
-        ('CMD ["redis-server", "--protected-mode", "no"]', "EXPOSE 6379", "USER nobody", "WORKDIR /data"),
+        (
+            'CMD ["redis-server", "--protected-mode", "no"]',
+            "EXPOSE 6379",
+            "USER nobody",
+            "WORKDIR /data",
+            "VOLUME /data",
+        ),
         ("/usr/bin/redis-server", "/usr/bin/redis-cli"),
         writable=("/data",),
     ),
@@ -100,7 +106,9 @@ def load_images(engines: Collection[Engine], folder: Path) -> None:
 
 def imports(folder: Path) -> Iterator[list[str]]:
     """Write each image into `folder`, and yield the arguments of `docker` that import it."""
-    services = yaml.safe_load((EXAMPLE / "compose.yaml").read_text())["services"]
+    services = {}
+    for file in ("compose.yaml", "storage.yaml"):
+        services |= yaml.safe_load((EXAMPLE / file).read_text())["services"]
     for service, recipe in _RECIPES.items():
         _write_archive(recipe, archive := folder / f"shop-{service}.tar")
         # Compose builds an image only if there is none with this name.

@@ -98,7 +98,9 @@ class Shop:
         if override:
             self._add_file("compose.test.yaml", json.dumps(override))
         if driver == "plait":
-            self._add_file("compose.plait.yaml", servers.plait("docker", "override", *self._files))
+            resolved = servers.lab.directory / "compose.resolved.yaml"
+            resolved.write_text(self.compose("h1", "--profile=*", "config"))
+            self._add_file("compose.plait.yaml", servers.plait("docker", "override", f"--file={resolved}"))
 
     @contextmanager
     def running(self) -> Iterator["Shop"]:

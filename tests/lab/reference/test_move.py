@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -40,7 +41,7 @@ def folders(servers, tmp_path):
             engine.docker("rm", "-fv", *ids)
         servers.plait("docker", "adopt", "--undo", "--all", host=engine.host.name)
         engine.docker("network", "prune", "-f")
-        engine.docker("volume", "rm", "-f", "shop_orders")
+        engine.docker("volume", "rm", "-f", "shop_orders", "shop_logs")
     for name in servers.plait("application", "list", "-q").split():
         servers.plait("application", "delete", name)
 
@@ -65,7 +66,7 @@ def test_the_shop_is_split_and_moved_back_with_one_command_on_each_host(servers,
     on_the_bridge, files = observe(together), h1.files()
 
     before = h1.running()
-    h1.move("web", "db", "cache")
+    h1.move("web", "stamp", "db", "cache")
     h2.move("api", "worker")
     assert h1.running() == {name: before[name] for name in ("web", "db", "cache")}
 
@@ -102,7 +103,8 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
             folder.write(
                 {
                     ".env": f"PAYMENT_URL=http://{PAYMENT_NAME}/\n",
-                    "compose.override.yaml": "services: {api: {labels: {plait.service: 'api:8000'}}}",
+                    "compose.override.yaml": "services: {api: {labels: {plait.service: 'api:8000'}}, "
+                    "seed: {image: lab, command: [sleep, '0']}}",
                     "app/Dockerfile": "FROM shop-base\nCOPY . /app/\n",
                     f"app/migrations/{version}.sql": migration,
                 }
@@ -121,8 +123,8 @@ def test_the_script_deploys_from_fresh_folders_on_both_hosts_without_a_failed_re
     check_out(1)
     for folder in folders:
         folder.engine.docker("tag", "shop-api", "shop-base")
-    h1.move("web", "db", "cache", "api")
-    h2.move("api", "worker")
+    h1.move("web", "stamp", "db", "cache", "api")
+    h2.move("api", "worker", "seed")
     h1.compose("up", "--wait")
     first = [folder.running() for folder in folders]
     check_out(2)
@@ -277,6 +279,7 @@ def test_two_hosts_deploy_a_new_project_at_once_and_add_and_move_a_service(serve
     assert any("'mailer' has no host, and runs nowhere" in problem for problem in servers.problems())
     h2.move("--add", "mailer")
     assert set(before := h2.running()) == {"app", "sidecar", "mailer"}
+    h2.engine.docker("exec", "notes-mailer-1", "sh", "-c", "echo hello >/spool/mail")
     assert "has the data of mailer, but not that of db" in h2.move("--undo", code=1)
     assert h2.running() == before
     servers.plait("application", "place", "notes", "mailer", "h1")
@@ -456,3 +459,52 @@ def test_a_project_keeps_its_subnet_and_its_fixed_address(folders):
         assert h1.drivers() == {driver}
         assert "10.9.0.9/24" in h1.engine.docker("exec", "live-app-1", "ip", "address")
         assert h1.run("curl", "-sSm10", "--noproxy", "*", "http://127.0.0.1:8001/") == "it works"
+
+
+def paste(folder, output: str, **more) -> str:
+    """Run the last command that a move has printed."""
+    return folder.move(*shlex.split(re.findall(r"run 'plait docker move([^']*)'", output)[-1]), **more)
+
+
+def test_a_renamed_service_and_a_renamed_folder_keep_their_volume_by_the_printed_commands(servers, folders):
+    h1, h2 = folders
+
+    def name_it(name):
+        services = f"app: {{{SERVER}}}, {name}: {{{SERVER}, volumes: ['rows:/data']}}"
+        for folder in folders:
+            folder.write({"compose.yaml": f"{{services: {{{services}}}, volumes: {{rows: }}}}"})
+
+    name_it("old")
+    h1.move("old")
+    h2.move("app")
+    h1.engine.docker("exec", "notes-old-1", "sh", "-c", "echo kept >/data/note")
+    name_it("db")
+    assert "has the volumes of old" in h2.compose("-f", "compose.yaml", "up", "-d", "db", code=1)
+    assert "'old', which still runs on h1" in h2.move("--add", "db", code=1)
+    paste(h1, paste(h1, h1.move(), code=1))
+    assert (h1.placement(), h2.note()) == ({"app": ["h2"], "db": ["h1"]}, "kept")
+    h1.path = h1.path.rename(h1.path.with_name("books"))
+    paste(h1, h1.move(code=1))
+    h1.compose("up", "-d")
+    assert (h1.engine.docker("ps", "--format={{.Names}}"), h2.note()) == ("notes-db-1", "kept")
+    servers.wait_until_well()
+    for name in h1.files().keys() - {"compose.yaml"}:
+        (h1.path / name).unlink()
+    assert "the folder of project 'notes' is gone" in h1.move("--dry-run")
+
+
+def test_data_that_a_stop_writes_is_announced_and_a_profile_starts_anywhere(folders):
+    h1, h2 = folders
+    saver = ["sh", "-c", "trap 'echo saved >/data/dump; exit' TERM; sleep 999 & wait"]
+    cache = f"cache: {{image: lab, command: {json.dumps(saver)}, volumes: ['dump:/data']}}"
+    services = f"{cache}, web: {{{SERVER}, hostname: a$UNSET}}, debug: {{{SERVER}, profiles: [debug]}}"
+    for folder in folders:
+        folder.write({"compose.yaml": f"{{services: {{{services}}}, volumes: {{dump: }}}}"})
+    h1.compose("up", "-d")
+    printed = h1.move("web")
+    assert printed.count('"UNSET" variable is not set') == 1
+    assert "since its stop, the data of service 'cache'" in printed
+    assert "here no files; on h1 6 bytes in 1 file" in paste(h2, printed, code=1)
+    assert "  /data: here no files; on h1 6 bytes" in h2.move("cache", "--accept-data=cache:/data")
+    h2.compose("up", "-d", "debug")
+    assert set(h2.running()) == {"cache", "debug"}
