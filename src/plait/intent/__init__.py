@@ -56,7 +56,7 @@ _TYPES = {
     "model.entities": (
         "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
         "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "
-        "TransportChoice"
+        "TransportChoice EngineSettings"
     ),
     "model.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
     "model.grants": "Grant",

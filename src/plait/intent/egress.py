@@ -10,6 +10,7 @@ from functools import partial
 from plait.intent.errors import IntentError, InUse, NotFound, Taken, some
 from plait.intent.intent import Intent
 from plait.intent.lookup import names
+from plait.intent.lookup.additions import own_router as own_router
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model import host_uplink
@@ -19,11 +20,6 @@ from plait.model.routers import Router, RouterInterface
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import decode_all, read_below, read_objects
-
-
-def own_router(network: Network) -> str:
-    """Return the name of the router that exists for this network alone."""
-    return f"docker-{network.id}"
 
 
 async def connect(intent: Intent, network: Network, *, router: str | None, external: str | None) -> None:

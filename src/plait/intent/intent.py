@@ -61,7 +61,7 @@ class Intent:
     before trying again.
     """
 
-    networks: "Networks" = _part("networks.networks:Networks", "_vnis", "subnets", "ports")
+    networks: "Networks" = _part("networks.networks:Networks", "_vnis", "subnets", "ports", "routers")
     subnets: "Subnets" = _part("networks.subnets:Subnets")
     ports: "Ports" = _part("ports.ports:Ports")
     secondary_addresses: "SecondaryAddresses" = _part("ports.ports:SecondaryAddresses")

@@ -98,6 +98,11 @@ class NetworkDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
         return sorted(pool.prefix for pool in self.pools)
 
     @property
+    def compose_key(self) -> str:
+        """Its key in the files of its Compose project."""
+        return self.labels.get("com.docker.compose.network", "")
+
+    @property
     def compose_project(self) -> str:
         return self.labels.get(COMPOSE_PROJECT, "")
 

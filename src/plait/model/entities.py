@@ -127,6 +127,17 @@ class Titled(ProjectObject, frozen=True, kw_only=True, gc=False):
         return f' "{self.title}"' if self.title else ""
 
 
+class EngineSettings(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """The `options` (names) and `routers` (ids) that an engine has given a network, unlike an operator.
+
+    `is_kept`: the engine has removed the network, and it has stayed for the operator's settings.
+    """
+
+    options: tuple[str, ...] = ()
+    routers: tuple[str, ...] = ()
+    is_kept: bool = False
+
+
 class Network(Titled, frozen=True, kw_only=True, gc=False):
     """One layer-2 segment of a project. `mtu_bytes` None: as large as all hosts' underlays allow.
 
@@ -169,6 +180,11 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     reaches_metadata: bool = False
     is_unfinished: bool = False
     derives_target: bool = True
+    of_engine: EngineSettings | None = None
+
+    @property
+    def is_kept(self) -> bool:
+        return self.of_engine is not None and self.of_engine.is_kept
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -245,8 +245,8 @@ ADOPTION_UNFINISHED = FaultKind(
 )
 ADOPTED_NETWORK_OUTDATED = FaultKind(
     "adopted-network-outdated",
-    "the files in {folder!r} change the adopted network {network!r} ({settings}), which Compose ignores",
-    "run 'plait docker adopt --update {network}' on its host",
+    "the files in {folder!r} have an edit of the adopted network {network!r}, which Compose ignores",
+    "run 'plait docker adopt --update {network}' on its host, first with --dry-run",
     subject="{network}",
 )
 ADOPTED_FILES_UNREAD = _notice(

@@ -20,8 +20,11 @@ CLOSED = {"default": {"internal": True}}
 
 
 @pytest.fixture(autouse=True)
-def chosen_compose(monkeypatch):
+def chosen_compose(monkeypatch, tmp_path):
     monkeypatch.setattr(engine, "COMPOSE", Path(os.environ.get("PLAIT_TEST_COMPOSE", engine.COMPOSE)))
+    (tmp_path / "cli-plugins").mkdir()
+    (tmp_path / "cli-plugins/docker-compose").symlink_to(engine.COMPOSE)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
 
 
 def prune(server: Server) -> None:
@@ -34,7 +37,7 @@ def leaves(server: Server) -> bool:
 
 def close_and_remove(h1: Server, folder: Path) -> None:
     file = h1.project(folder, APP, CLOSED)
-    h1.expect("change the adopted network 'blog_default' (internal)")
+    h1.expect("an edit of the adopted network 'blog_default'")
     assert leaves(h1)
     h1.adopt("--update", "blog_default")
     assert (leaves(h1), h1.drivers()["blog_default"]) == (False, "plait")
@@ -125,8 +128,12 @@ def test_the_agent_finds_the_files_in_the_container_of_a_deployment_tool(h1: Ser
     h1.adopt("--all")
     h1.expect("would go unnoticed ('/stack.yml': No such file or directory)")
     h1.run("tool", "none", f"--volume={h1.engine.socket}:/var/run/docker.sock")
-    h1.docker("exec", "tool", "sh", "-c", "echo 'networks: {default: {internal: true}}' >/stack.yml")
-    h1.expect("change the adopted network 'blog_default' (internal)")
+    text = "services: {app: {image: lab}}"
+    h1.docker("exec", "tool", "sh", "-c", f"echo '{text}' >/stack.yml")
+    assert "changes from" not in h1.adopt("--update", "blog_default")
+    h1.docker("exec", "tool", "sh", "-c", "echo 'networks: {default: {internal: true}}' >>/stack.yml")
+    h1.expect("an edit of the adopted network 'blog_default'")
+    assert "internal changes from false to true" in h1.adopt("--update", "blog_default")
 
 
 @pytest.mark.slow

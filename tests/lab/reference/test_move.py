@@ -508,3 +508,54 @@ def test_data_that_a_stop_writes_is_announced_and_a_profile_starts_anywhere(fold
     assert "  /data: here no files; on h1 6 bytes" in h2.move("cache", "--accept-data=cache:/data")
     h2.compose("up", "-d", "debug")
     assert set(h2.running()) == {"cache", "debug"}
+
+
+def test_only_an_edit_of_a_network_is_a_problem_until_an_update_or_a_move(servers, folders):
+    h1, update = folders[0], (plait_command(), "docker", "adopt", "--update", "notes_back", "notes_default")
+    subnet = "networks: {{default: {{ipam: {{config: [{{subnet: 10.{}.0.0/24}}]}}}}}}\n".format
+    back = "networks: {back: {internal: $CLOSED, labels: {a: $$b}}}"
+    h1.write(
+        {
+            "compose.yaml": f"include: [db.yaml]\n{subnet(9)}services: {{app: {{{SERVER}, hostname: $TAG}}}}",
+            "compose.override.yaml": subnet(8),
+            "db.yaml": f"{back}\nservices: {{db: {{{SERVER}, networks: [back]}}}}",
+            ".env": "TAG=a\nCLOSED=true",
+        }
+    )
+    h1.compose("up", "-d")
+    h1.run(plait_command(), "docker", "adopt", "--all")
+    assert "change" not in h1.run(*update, "--dry-run")
+    for closed, command in (("false", update), ("true", (plait_command(), "docker", "move"))):
+        h1.write({".env": f"TAG={closed}\nCLOSED={closed}"})
+        h1.compose("up", "-d")
+        (problem,) = wait_until(servers.problems, "the edit is reported", timeout_s=60, every_s=1)
+        assert "an edit of the adopted network 'notes_back'" in problem
+        assert ("which OPENS egress" in h1.run(*command)) == (closed == "false")
+        assert h1.engine.docker("network", "inspect", "-f={{.Internal}}", "notes_back") == closed
+        servers.wait_until_well()
+
+
+def test_a_peered_network_keeps_its_egress_and_its_peer_over_down_and_up(servers, folders):
+    h1 = folders[0]
+
+    def up(settings="", code=0):
+        network = f"{{driver: plait, ipam: {{driver: plait}}, driver_opts: {{plait.network: app{settings}}}}}"
+        h1.write({"compose.yaml": f"{{services: {{app: {{{SERVER}}}}}, networks: {{default: {network}}}}}"})
+        return h1.compose("up", "-d", code=code)
+
+    h1.engine.docker("network", "create", "-d=plait", "--ipam-driver=plait", "--subnet=10.7.0.0/24", "vms")
+    h1.engine.docker("run", "-d", "--network=vms", "--ip=10.7.0.9", "lab", "httpd", "-f")
+    known = set(servers.plait("router", "list", "-q").split())
+    up()
+    (own,) = set(servers.plait("router", "list", "-q").split()) - known
+    subnets = servers.lab.frontend.run(lambda intent: intent.subnets.list())
+    (peer,) = (f"docker-{subnet.network}" for subnet in subnets if subnet.prefix == "10.7.0.0/24")
+    for pair in ((own, peer), (peer, own)):
+        servers.plait("router", "peer", "add", *pair)
+    h1.compose("down")
+    up(", plait.mtu: 1300")
+    for address in ("10.7.0.9", FAR_V4):
+        h1.engine.docker("exec", "notes-app-1", "ping", "-c1", "-w20", address)
+    h1.compose("down")
+    servers.plait(*re.search("run 'plait (.*)'", up(", plait.vni: 77", code=1))[1].split())
+    up(", plait.vni: 77")

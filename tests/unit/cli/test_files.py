@@ -168,7 +168,11 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
-    of_engines |= {"is_retired", "is_unfinished"}  # Of a label's service, and of an engine's network.
+    of_engines |= {
+        "is_retired",
+        "is_unfinished",
+        "of_engine",
+    }  # Of a label's service, or an engine's network.
     of_engines |= {"has_all_ports", "shared_names"}  # Of a swarm's service.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 

@@ -114,6 +114,8 @@ def adopt(
         problem = "containers would lose their egress and their published ports"
         plan.note([Invalid(problem, "run 'plait host-uplink enable' first")])
     plan.accept([id.strip().lower() for given in accepted for id in given.split(",")])
+    for difference in plan.differences:
+        remark(difference)
     for warning in plan.warnings:
         session.warn(warning)
     if len(plan.obstacles) > 1:

@@ -171,7 +171,7 @@ def forget(session: Session, network: str) -> None:
             await intent.networks.get(found.id)
         except NotFound:
             return {"name": found.name, "id": found.id}
-        remedy = f"'plait port list --network {found.name}' shows its ports"
+        remedy = f"'plait port list --network {found.name}' shows its ports; routes and peerings count, too"
         raise InUse(f"network {found.name!r} is in use", remedy)
 
     session.send(deleted("network", [session.run(work)]))

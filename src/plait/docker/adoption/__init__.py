@@ -6,6 +6,7 @@ adopting            reads the facts, plans, and hands the steps to the agent
 facts               the state of this host and of the cluster
 planner             the steps for a selection of networks
 project_planner     the steps for the networks in the files of a Compose project
+updating            asks Compose for a network, for `--update`
 changes             a network as the files of its Compose project define it now
 plan                steps, obstacles and warnings
 checks              settings of Docker's that a replacement would lose
@@ -26,6 +27,6 @@ uses         the reasons to restore a removed network
 Afterwards it reports how a network differs from a bridge:
 
 conditions     missing ports, lost aliases, and networks without containers
-definitions    the changes in a project's files that are not in force
-project_files  reads one network from these files
+definitions    the edits in a project's files that no command has read
+fingerprints   the digest of a network's text in these files
 """

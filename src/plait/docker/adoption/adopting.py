@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from plait.docker.adoption import confined, container_settings, firewall
+from plait.docker.adoption import changes, confined, container_settings, firewall, updating
 from plait.docker.adoption.facts import (
     Kernel,
     Selection,
@@ -29,7 +29,8 @@ from plait.docker.adoption.facts import (
 from plait.docker.adoption.plan import Plan, Risk, Step
 from plait.docker.adoption.planner import Planner, deleting, undoing
 from plait.docker.adoption.project_planner import ProjectPlanner
-from plait.docker.adoption.records import Adoption
+from plait.docker.adoption.records import Adoption, LocatedSource
+from plait.frontends.engines import labels, options
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, NetworkDefinition, plait_name
 from plait.model.messages import Message
@@ -115,24 +116,40 @@ async def plan_project(
 async def plan_update(socket: str, store: Store, names: Sequence[str], *, renumber: bool = False) -> Plan:
     """Plan to make adopted networks as the files of their Compose projects define them."""
     server = await read_server(socket, with_defaults=True)
-    # The status has named the difference. So unlike a move, this ends `internal`, whatever has set it.
-    asked = {
-        name: replace(known, of_files=(*known.of_files, "internal"))
-        for name, known in server.adoptions.items()
-        if name in names
-    }
+    asked = {name: _given_by_files(known) for name, known in server.adoptions.items() if name in names}
     server = dataclasses.replace(server, adoptions={**server.adoptions, **asked})
     planner = ProjectPlanner(server, await read_cluster(store), renumber=renumber)
     for name in dict.fromkeys(names):
-        files = msgspec.convert(await ask_agent(socket, "adopted-in-files", network=name), NetworkDefinition)
-        if files.driver != BRIDGE:
+        located = msgspec.convert(await ask_agent(socket, "adopted-source", network=name), LocatedSource)
+        bridge, plan = asked[name].bridge, planner.plan
+        network, unset, read = await asyncio.to_thread(updating.ask_compose, bridge, located)
+        plan.readings.append(read)
+        # A variable of the deploying shell may have given a network in use its name.
+        is_used = any(name in container.networks for container in server.containers)
+        if network is None or network.external or not (network.name == name or is_used):
+            plan.note([f"the files no longer define network {name!r}, so it stays as it is"])
+            continue
+        if not network.is_movable:
             raise Invalid(
-                f"the files give network {name!r} the driver {files.driver!r}",
+                f"the files give network {name!r} the driver {network.driver or network.ipam.driver!r}",
                 f"run 'plait docker adopt --undo {name}', and deploy again",
             )
-        planner.provide(files.compose_project, {name: files})
+        files = replace(network, name=name).definition(bridge.compose_project, bridge.compose_key)
+        planner.provide(bridge.compose_project, {name: files})
+        if unset:
+            problem = f"network {name!r} depends on {', '.join(unset)}, which no env file sets"
+            remedy = "give this command the variables of your deployments"
+            is_changed = any(step.name == name for step in plan.steps)
+            plan.note([Risk(problem, remedy) if is_changed else Message(problem, remedy)])
     await confined.check(planner.plan, store, server.host)
     return await _with_kernel(planner.plan, server, egress="warn")
+
+
+def _given_by_files(adoption: Adoption) -> Adoption:
+    """Unlike a move, an update ends `internal` and the settings of this host's former bridge."""
+    named = changes.named_by(adoption.bridge) if adoption.is_made else ()
+    of_bridge = (name for name in named if not labels.is_ours(name) and name != options.HOST_BINDING)
+    return replace(adoption, of_files=(*adoption.of_files, "internal", *of_bridge))
 
 
 async def plan_deletion(socket: str, names: Sequence[str]) -> Plan:
@@ -181,3 +198,5 @@ async def carry_out(socket: str, plan: Plan, *, say: Callable[[str], None]) -> N
             await ask_agent(socket, "delete-adopted", network=step.name)
         else:
             await ask_agent(socket, "adopt", **msgspec.to_builtins(step.adoption))
+    for read in plan.readings:
+        await ask_agent(socket, "adopted-files-read", **msgspec.to_builtins(read))

@@ -10,10 +10,9 @@ from ipaddress import ip_address, ip_network
 from msgspec.structs import replace
 
 from plait.docker.adoption.facts import ClusterNetwork
-from plait.docker.adoption.records import Adoption
 from plait.frontends.engines import options
 from plait.model.checks import Invalid
-from plait.model.docker import BRIDGE, AddressPool, NetworkDefinition
+from plait.model.docker import AddressPool, NetworkDefinition
 from plait.model.topology import span
 
 _OF_COMPOSE = "com.docker.compose."
@@ -102,17 +101,51 @@ def ignored_by(has: NetworkDefinition, files: NetworkDefinition) -> str:
     return differences(has, applied(has, replace(files, options=given), defaults))
 
 
-def unapplied(adoption: Adoption, files: NetworkDefinition) -> str:
-    """As `differences`, for an adopted network. Settings without an effect on it don't count."""
-    has = adoption.bridge
-    if files.driver != BRIDGE:
-        return f"driver {files.driver!r}"
-    kept = inherited(has, adoption.of_files, NetworkDefinition(name="", options={options.BRIDGE_NAME: ""}))
-    given = {key: value for key, value in files.options.items() if key != options.BRIDGE_NAME}
-    has_ipv4 = files.has_ipv4 and kept.has_ipv4
-    labels = files.labels | {k: v for k, v in has.labels.items() if _is_spelling(files.labels.get(k), v)}
-    files = replace(files, options=given, labels=labels, is_attachable=has.is_attachable, has_ipv4=has_ipv4)
-    return differences(has, applied(has, files, kept))
+def described(has: NetworkDefinition, wanted: NetworkDefinition) -> Iterator[str]:
+    """Yield each of the `differences` with both values, and with what it opens."""
+    before, after = _settings(has), _settings(wanted)
+    for name in _unequal(before, after):
+        effect = _opening(name, before.get(name, ""), after.get(name, ""))
+        line = f"{name} changes from {before.get(name) or 'none'} to {after.get(name) or 'none'}"
+        yield f"{line}, which {effect}" if effect else line
+
+
+def _settings(network: NetworkDefinition) -> dict[str, str]:
+    switches = {
+        "internal": network.is_internal,
+        "enable_ipv4": network.has_ipv4,
+        "enable_ipv6": network.has_ipv6,
+        "attachable": network.is_attachable,
+    }
+    pools = ((p.prefix, p.gateway, p.range, *sorted(p.reserved.values())) for p in _declared(network))
+    return {
+        **{name: str(is_set).lower() for name, is_set in switches.items()},
+        "ipam": " and ".join(sorted(" ".join(filter(None, pool)) for pool in pools)),
+        **{f"option {key}": value for key, value in network.options.items() if key not in (_IPV4, _IPV6)},
+        **{f"label {k}": repr(value) for k, value in network.labels.items() if not k.startswith(_OF_COMPOSE)},
+    }
+
+
+def _opening(setting: str, before: str, after: str) -> str:
+    """Return what a changed setting opens; "" if nothing."""
+    match setting.removeprefix("option "):
+        case "internal" if after == "false":
+            return "OPENS egress and published ports"
+        case "enable_ipv4" | "enable_ipv6" if after == "true":
+            return "OPENS another IP version"
+        case options.HOST_BINDING | options.LISTEN if before not in ("", "0.0.0.0") and after != "127.0.0.1":
+            return "OPENS published ports at other addresses"
+        case "plait.groups" | "plait.group" if before:
+            return "may OPEN what the former security groups block"
+        case "plait.router" | "plait.external":
+            return "may OPEN a path to other networks"
+        case "plait.metadata" if after and options.read({"plait.metadata": after}).metadata:
+            return "OPENS the cloud's metadata service"
+        case "plait.gateway" if after == "docker":
+            return "OPENS a path to the outside that security groups don't see"
+        case "ipam":
+            return "may OPEN what rules for the former addresses block"
+    return ""
 
 
 def is_local(has: NetworkDefinition, wanted: NetworkDefinition) -> bool:
@@ -137,16 +170,6 @@ def conflicts(shared: ClusterNetwork, files: NetworkDefinition) -> str:
         if span(pool.prefix).version in versions and not is_there:
             named.append(f"subnet {pool.prefix}")
     return ", ".join(named)
-
-
-def _is_spelling(written: str | None, shown: str) -> bool:
-    """Whether Compose shows a value of YAML like this: `True` as "true", and `1.0` as "1"."""
-    if written is None:
-        return False
-    try:
-        return float(written) == float(shown)
-    except ValueError:
-        return shown in ("true", "false") and written.lower() == shown
 
 
 def _pools(has: NetworkDefinition, files: NetworkDefinition, version: int) -> list[AddressPool]:

@@ -15,11 +15,15 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.adoption import shown_ports
 from plait.docker.adoption.definitions import Definitions
-from plait.docker.adoption.project_files import Unreadable
-from plait.docker.adoption.records import SEEN_NOTES, Adoption, Adoptions, Inspections
+from plait.docker.adoption.records import (
+    SEEN_NOTES,
+    Adoption,
+    Adoptions,
+    FilesRead,
+    Inspections,
+    LocatedSource,
+)
 from plait.model import fault_kinds
-from plait.model.checks import Invalid
-from plait.model.docker import NetworkDefinition
 from plait.model.faults import Fault
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine
@@ -66,19 +70,24 @@ class Conditions:
             is_polling = is_due or self._definitions.sources
             await wait_at_most(changed, until_tick_s(_FILES_EVERY_S) if is_polling else None)
 
-    async def in_files(self, adoption: Adoption) -> NetworkDefinition:
-        """Return a network as its project's files define it at this moment. Raises Invalid."""
+    async def read_files(self, network: str) -> LocatedSource | None:
+        """Read the projects' files at this moment, and return those of a network."""
         self._definitions.follow(self._inspections.by_id.values())
         await self._definitions.read()
         self._inspections.changed.set()
-        remedy = "run 'plait docker move' in the project's folder"
-        try:
-            defined = self._definitions.in_files(adoption)
-        except Unreadable as error:
-            raise Invalid(f"the files of network {adoption.name!r} can't be read ({error})", remedy) from None
-        if defined is None:
-            raise Invalid(f"no Compose file is known that defines network {adoption.name!r}", remedy)
-        return defined
+        return self._definitions.located(network)
+
+    async def note_reading(self, read: FilesRead) -> None:
+        self._definitions.put(read.network, read.source)
+        await self.read_files(read.network)
+
+    def forget_files(self, network: str) -> None:
+        """Note that a new bridge is being adopted, which Compose has made from the present files."""
+        if source := self._definitions.sources.get(network):
+            self._definitions.put(network, replace(source, fingerprint=""))
+
+    def of_files(self, adoption: Adoption) -> Fault | None:
+        return self._definitions.judge(adoption)
 
     async def _judge(self) -> list[Fault]:
         if not (self._adoptions.by_name or self._seen or self._definitions.sources):

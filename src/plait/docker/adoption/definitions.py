@@ -1,7 +1,7 @@
-"""Compares adopted networks with the files of their Compose projects, because Compose does not change them.
+"""Reports edits of adopted networks in their Compose files, because Compose does not apply them.
 
-Rule 1: the files are those of the project's newest container. They are remembered over `down`.
-Rule 2: an edit changes nothing by itself, because it may not be deployed yet.
+Rule 1: the files are those of the network's newest container, or of a later move. They outlast `down`.
+Rule 2: the first fingerprint counts as in force. Another one is a fault until a command has read the files.
 Rule 3: files that can't be read are a fault, unless `plait docker move` deploys them, which compares them.
 """
 
@@ -16,12 +16,9 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.agent.replica.records import ReplicaRecords
-from plait.docker.adoption import changes
-from plait.docker.adoption.project_files import ProjectFiles, Unreadable
-from plait.docker.adoption.records import Adoption, Adoptions, ProjectSource
-from plait.docker.compose.client import Network
+from plait.docker.adoption.fingerprints import ProjectFiles
+from plait.docker.adoption.records import Adoption, Adoptions, LocatedSource, ProjectSource
 from plait.model import fault_kinds
-from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, MovedProject, NetworkDefinition
 from plait.model.faults import Fault
 from plait.net import dockerd, foreign_files
@@ -29,16 +26,15 @@ from plait.net.docker.containers import Container
 from plait.net.threads import to_its_end
 
 _NOTES = "source of adopted network"
-_KEY, _ENV_FILES = "com.docker.compose.network", "com.docker.compose.project.environment_file"
+_ENV_FILES = "com.docker.compose.project.environment_file"
 
 
 class _Reading(NamedTuple):
-    """`network` None: the files lack it, or there is a `failure`."""
+    """`gap`: why the fingerprint may miss a change."""
 
-    source: ProjectSource
     files: ProjectFiles
-    network: Network | None = None
-    failure: str = ""
+    fingerprint: str
+    gap: str
 
 
 class Definitions:
@@ -58,16 +54,27 @@ class Definitions:
         """Take the projects' files from the labels of the host's containers."""
         self.moved = self._records.notes(MOVED_NOTES, MovedProject)
         self._tools = [tool.state.pid for tool in containers if tool.has_process and tool.has_dockers_socket]
-        by_age = sorted(filter(None, map(_source_of, containers)), key=lambda source: source.created_at)
-        newest = {source.project: source for source in by_age}
         for name in self.sources.keys() - self._adoptions.by_name.keys():
             del self.sources[name]
             self._records.note(_NOTES, name, None)
         for name, adoption in self._adoptions.by_name.items():
-            source, known = newest.get(adoption.bridge.compose_project), self.sources.get(name)
-            if source and (known is None or known.created_at < source.created_at):
-                self.sources[name] = source
-                self._records.note(_NOTES, name, source)
+            members = (
+                c
+                for c in containers
+                if name in c.networks and c.origin.project == adoption.bridge.compose_project
+            )
+            sources, known = list(filter(None, map(_source_of, members))), self.sources.get(name)
+            # Unrelated files may share a project's name.
+            alike = [source for source in sources if known and source.files[:1] == known.files[:1]]
+            newest = max(alike or sources, key=lambda source: source.created_at, default=None)
+            if newest and (known is None or known.created_at < newest.created_at):
+                if known and alike and not newest.env_files:  # Labels lack an `.env` in another folder.
+                    newest = replace(newest, env_files=known.env_files)
+                self.put(name, replace(newest, fingerprint=known.fingerprint if known else ""))
+
+    def put(self, network: str, source: ProjectSource) -> None:
+        self.sources[network] = source
+        self._records.note(_NOTES, network, source)
 
     async def read(self) -> bool:
         """Read the files that have changed, and return whether there were any."""
@@ -76,72 +83,44 @@ class Definitions:
             (adoptions[name].bridge, source) for name, source in self.sources.items() if name in adoptions
         ]
         self._readings = await to_its_end(partial(self._read_all, wanted)) if wanted else {}
+        for name, (files, fingerprint, _) in self._readings.items():
+            if (source := files.source) == self.sources.get(name) and not files.failure:
+                unused = files.overrides if source.unused_overrides is None else source.unused_overrides
+                first = replace(
+                    source, fingerprint=source.fingerprint or fingerprint, unused_overrides=unused
+                )
+                if first != source:
+                    self.put(name, first)
         return self._readings != before
 
-    def in_files(self, adoption: Adoption) -> NetworkDefinition | None:
-        """Return the bridge that Compose would create; None if it would create none. Raises Unreadable."""
-        if (reading := self._readings.get(adoption.name)) is None:
-            return None
-        if reading.failure:
-            raise Unreadable(reading.failure)
-        if (network := reading.network) is None or network.external:
-            return None
-        defined = network.definition(reading.source.project, adoption.bridge.labels.get(_KEY, ""))
-        return (
-            defined if network.is_movable else replace(defined, driver=network.driver or network.ipam.driver)
-        )
+    def located(self, network: str) -> LocatedSource | None:
+        reading = self._readings.get(network)
+        return reading and LocatedSource(str(reading.files.root), reading.files.source)
 
     def judge(self, adoption: Adoption) -> Fault | None:
-        """Return how a network differs from its files. If it does not, record that they give its settings."""
-        try:
-            if (files := self.in_files(adoption)) is None:
-                return None
-            differences = changes.unapplied(adoption, files)
-        except (Unreadable, Invalid) as error:
-            if adoption.bridge.compose_project in self.moved:
-                return None
-            reason = error if isinstance(error, Unreadable) else "its 'ipam' has a mistake"
-            return fault_kinds.ADOPTED_FILES_UNREAD(network=adoption.name, reason=reason)
-        if differences:
-            folder = self._readings[adoption.name].source.folder
-            return fault_kinds.ADOPTED_NETWORK_OUTDATED(
-                network=adoption.name, folder=folder, settings=differences
-            )
-        of_files = tuple(sorted({*adoption.of_files, *changes.named_by(files)}))
-        if of_files != adoption.of_files:
-            self._adoptions.put(adoption.name, replace(adoption, of_files=of_files))
+        """Apply rules 2 and 3."""
+        if (reading := self._readings.get(adoption.name)) is None:
+            return None
+        files, source = reading.files, reading.files.source
+        if not files.failure and source.fingerprint not in ("", reading.fingerprint):
+            return fault_kinds.ADOPTED_NETWORK_OUTDATED(network=adoption.name, folder=source.folder)
+        if reading.gap and source.project not in self.moved:
+            return fault_kinds.ADOPTED_FILES_UNREAD(network=adoption.name, reason=reading.gap)
         return None
 
     # -- in a thread
 
     def _read_all(self, wanted: Collection[tuple[NetworkDefinition, ProjectSource]]) -> dict[str, _Reading]:
-        return {bridge.name: self._read(bridge, *self._locate(source)) for bridge, source in wanted}
+        return {bridge.name: self._read(bridge, source) for bridge, source in wanted}
 
-    def _read(self, bridge: NetworkDefinition, root: Path, source: ProjectSource) -> _Reading:
-        last = self._readings.get(bridge.name)
-        if last and (last.files.root, last.source) == (root, source) and not last.files.is_outdated():
+    def _read(self, bridge: NetworkDefinition, source: ProjectSource) -> _Reading:
+        first, last = Path(source.folder, *source.files[:1]), self._readings.get(bridge.name)
+        root = next((root for root in self._roots() if foreign_files.changed_at(root, first)), Path("/"))
+        if last and (last.files.root, last.files.source) == (root, source) and not last.files.is_outdated():
             return last
-        files = ProjectFiles(root, source)
-        try:
-            return _Reading(source, files, files.network(bridge.labels.get(_KEY, ""), bridge.name))
-        except Unreadable as error:
-            return _Reading(source, files, failure=str(error))
-
-    def _locate(self, source: ProjectSource) -> tuple[Path, ProjectSource]:
-        """Return the root that has a project's files, and these.
-
-        A move from another folder may recreate no container. So its files count, if they are the newer ones.
-        """
-        candidates = [source]
-        if (moved := self.moved.get(source.project)) and moved.folder != source.folder:
-            candidates.append(source.in_folder(moved.folder))
-        for root in self._roots():
-            times = [
-                foreign_files.changed_at(root, Path(one.folder, one.files[0])) or 0 for one in candidates
-            ]
-            if any(times):
-                return root, candidates[times.index(max(times))]
-        return Path("/"), source
+        files, key = ProjectFiles(root, source), bridge.compose_key
+        unset = "".join(f"no env file sets the variable {name}" for name in files.shell_variables(key)[:1])
+        return _Reading(files, files.fingerprint(key), files.failure or files.gap or unset)
 
     def _roots(self) -> Iterator[Path]:
         yield Path("/")

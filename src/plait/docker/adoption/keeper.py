@@ -24,7 +24,16 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.docker.adoption import uses
 from plait.docker.adoption.members import release_ids
-from plait.docker.adoption.records import RESERVATION, SEEN_NOTES, Adoption, HostState, Member, Swap
+from plait.docker.adoption.records import (
+    RESERVATION,
+    SEEN_NOTES,
+    Adoption,
+    FilesRead,
+    HostState,
+    LocatedSource,
+    Member,
+    Swap,
+)
 from plait.docker.adoption.swap import NetworkSwap, is_as_wanted
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines import options
@@ -44,8 +53,8 @@ from plait.model.docker import (
 )
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
-from plait.model.messages import Message
 from plait.model.topology import span
+from plait.model.view.screening import confined_hosts
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
 from plait.net.unix_http import HttpError
@@ -98,6 +107,8 @@ class AdoptedNetworks(Part):
             "adopted": self._state,
             "adopt": self._adopt,
             "adopted-in-files": self._in_files,
+            "adopted-source": self._source,
+            "adopted-files-read": self._files_read,
             "delete-adopted": self._delete,
         }
 
@@ -180,6 +191,7 @@ class AdoptedNetworks(Part):
             self._adoptions.put(adoption.name, replace(adoption, swap=swap))
             if earlier is None or has_returned:
                 self._former_groups.begin(adoption.name)
+                self._conditions.forget_files(adoption.name)
             try:
                 await self._swap_or_return(adoption.name)
             except (*TROUBLE, *_REFUSALS) as error:
@@ -188,13 +200,27 @@ class AdoptedNetworks(Part):
             finally:
                 self._is_used.set()
                 self._is_due.set()
+        if adoption.bridge.compose_project:
+            await self._conditions.read_files(adoption.name)  # The user's next edit is a change.
+
+    async def _source(self, request: dict[str, Any]) -> LocatedSource:
+        """Raises NotNow."""
+        name = self._named("adopted-source", request).name
+        if (located := await self._conditions.read_files(name)) is None:
+            remedy = "run 'plait docker move' in the project's folder"
+            raise NotNow(f"no Compose file is known that defines network {name!r}", remedy)
+        return located
+
+    async def _files_read(self, request: dict[str, Any]) -> None:
+        await self._conditions.note_reading(read_call("adopted-files-read", request, FilesRead))
 
     async def _in_files(self, request: dict[str, Any]) -> NetworkDefinition:
-        """Raises NotNow."""
-        try:
-            return await self._conditions.in_files(self._named("adopted-in-files", request))
-        except Invalid as error:
-            raise NotNow(Message.quoting(error)) from None
+        """Answer a command of version 0.3 while the files are as they were last read. Raises NotNow."""
+        adoption = self._named("adopted-in-files", request)
+        await self._source(request)
+        if fault := self._conditions.of_files(adoption):
+            raise NotNow(fault.text)
+        return adoption.bridge
 
     async def _delete(self, request: dict[str, Any]) -> None:
         """Remove a network whatever uses it, unless Docker refuses. Raises NotNow."""
@@ -325,6 +351,7 @@ class AdoptedNetworks(Part):
                 network=adoption.network or "none",
                 project=options.read(adoption.wanted.options).project,
                 is_made=adoption.is_made,
+                bridge=adoption.bridge,
             )
         )
         self._adoptions.put(adoption.name, None)
@@ -434,7 +461,10 @@ class AdoptedNetworks(Part):
             self._adoptions.put(adoption.name, record)
 
         asked = [SubnetRequest(pool.prefix, pool.gateway, swap.takes_any_subnet) for pool in wanted.pools]
-        await provide(intent, name, requested, asked, is_internal=wanted.is_internal, keep=keep)
+        is_free = self._site.config.host not in confined_hosts(self._site.engine.view)
+        await provide(
+            intent, name, requested, asked, is_internal=wanted.is_internal, keep=keep, resumes=is_free
+        )
 
     async def _release(self, former: Adoption) -> None:
         """Remove a network from Plait that may have had no Docker network to take it along."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Literal
 
-from plait.docker.adoption.records import Adoption
+from plait.docker.adoption.records import Adoption, FilesRead
 from plait.model.checks import Invalid
 
 Action = Literal["adopt", "join", "create", "change", "renumber", "undo", "delete"]
@@ -44,6 +44,10 @@ class Plan:
     obstacles: list[Invalid] = field(default_factory=list)
     networks: dict[str, str] = field(default_factory=dict)
     has_host_uplink: bool = True
+    differences: list[str] = field(default_factory=list)
+    """A line for each setting that a project's files change."""
+    readings: list[FilesRead] = field(default_factory=list)
+    """The files that are in force after the steps."""
 
     def note(self, findings: Iterable[Finding]) -> None:
         """Add each finding once."""

@@ -128,6 +128,7 @@ class ProjectPlanner(Planner):
         elif shared is None:
             self._make_room(wanted, "choose another subnet")
         self.plan.note([f"the files change network {name!r} ({differences})"])
+        self.plan.differences += (f"network {name}: {line}" for line in changes.described(has, wanted))
 
     def _as_closed_as(self, bridge: NetworkDefinition, files: NetworkDefinition) -> NetworkDefinition:
         """Return the files without the options that would open a bridge in force. Raises Invalid."""

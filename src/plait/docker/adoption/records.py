@@ -85,19 +85,33 @@ class Adoption(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProjectSource(msgspec.Struct, frozen=True, kw_only=True):
-    """The files from which Compose has created a container, at `created_at` (seconds since 1970)."""
+    """The files from which Compose has created a container, at `created_at` (seconds since 1970).
+
+    `fingerprint`: that of a network in the files that were last adopted or read by a command.
+    `unused_overrides`: the override files that were there at the first look, and that Compose was not given.
+    """
 
     project: str
     folder: str
     files: tuple[str, ...]
     env_files: tuple[str, ...] = ()
     created_at: float = 0
+    fingerprint: str = ""
+    unused_overrides: tuple[str, ...] | None = None
 
-    def in_folder(self, folder: str) -> "ProjectSource":
-        """Return the files of the same names in another folder."""
-        files = tuple(file.removeprefix(f"{self.folder}/") for file in self.files)
-        env_files = tuple(file.removeprefix(f"{self.folder}/") for file in self.env_files)
-        return msgspec.structs.replace(self, folder=folder, files=files, env_files=env_files)
+
+class LocatedSource(msgspec.Struct, frozen=True):
+    """The answer to the call `adopted-source`. The files are below `root`."""
+
+    root: str
+    source: ProjectSource
+
+
+class FilesRead(msgspec.Struct, frozen=True):
+    """The call `adopted-files-read`: a command has compared a network with these files."""
+
+    network: str
+    source: ProjectSource
 
 
 class HostState(msgspec.Struct, frozen=True):

@@ -9,11 +9,11 @@ from collections.abc import AsyncIterator, Collection, Iterable
 from plait.agent.replica.records import ReplicaRecords
 from plait.docker.adoption.records import Adoption, Adoptions
 from plait.frontends.engines import options
-from plait.intent import Intent, NotFound, domain_groups, egress
+from plait.intent import Intent, NotFound, domain_groups
 from plait.intent.cluster.docker import docked_networks
-from plait.intent.lookup.listing import routers_on
+from plait.intent.lookup.additions import read_additions
 from plait.model.docker import is_of_docker, plait_name
-from plait.model.entities import Port
+from plait.model.entities import EngineSettings, Port
 from plait.model.policy import CLOSED, Group
 from plait.model.topology import span
 from plait.store import keys
@@ -81,13 +81,10 @@ async def in_cluster(
             yield f"host {docker.host}"
     async for rule in _rules(intent, adoption, former_groups or ()):
         yield rule
-    if not network.enabled:
-        yield "its setting 'disabled'"
-    if network.is_internal and not adoption.wanted.is_internal:
-        yield "its setting 'internal'"
-    for service in await intent.services.list(network=network.id):
-        if service.declared is None and not service.is_auxiliary:
-            yield f"service {service.name!r}"
+    given = EngineSettings(options=("pool", "internal") if adoption.wanted.is_internal else ("pool",))
+    added = await read_additions(intent.store, network, given)
+    for addition in (*added.ties, *added.settings):
+        yield addition
     for application in await intent.applications.list():
         if application.name == plait_name(adoption.bridge.compose_project) and application.hosts:
             yield f"application {application.name!r}"
@@ -95,9 +92,6 @@ async def in_cluster(
         # The store may still have the ports of containers that were removed a moment ago.
         if not port.is_auxiliary and not (port.host == host and is_of_docker(port)):
             yield f"port {port.name!r}"
-    for router in await routers_on(intent.store, network.id):
-        if router.name != egress.own_router(network):
-            yield f"router {router.name!r}"
     if former_groups is None and adoption.bridge.compose_project:
         yield "the rules that its former containers may have had"
 

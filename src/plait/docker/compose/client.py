@@ -119,7 +119,8 @@ class Network(msgspec.Struct, frozen=True):
                 if "subnet" in pool
             ),
             options=self.driver_opts,
-            labels=self.labels | {f"{_LABEL}project": project, f"{_LABEL}network": key},
+            labels={name: value.replace("$$", "$") for name, value in self.labels.items()}
+            | {f"{_LABEL}project": project, f"{_LABEL}network": key},
             is_internal=self.internal,
             is_attachable=self.attachable,
             has_ipv4=self.enable_ipv4,

@@ -148,9 +148,7 @@ class Project:
 
     def in_renamed_networks(self, services: Collection[str]) -> list[Container]:
         """Return the containers in a network whose `name` has changed. An older Compose leaves them there."""
-        keys = {
-            name: n.definition.labels.get("com.docker.compose.network") for name, n in self.networks.items()
-        }
+        keys = {name: n.definition.compose_key for name, n in self.networks.items()}
         behind = []
         for container in self.containers_of(services):
             wanted = self.config.services[container.origin.service].networks

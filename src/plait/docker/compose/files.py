@@ -146,9 +146,10 @@ def _expanded(
 
 def with_env_file(file: str, text: str, known: Mapping[str, str], *, fixed: Container[str]) -> dict[str, str]:
     """Return the `known` variables and those of an env file; it changes no `fixed` one. Raises Invalid."""
-    variables, at = dict(known), 0
+    variables, at, line, counted, size = dict(known), 0, 1, 0, 0
     while (at := _behind_comments(text, at)) < len(text):
-        place = Position(file, text.count("\n", 0, at) + 1)
+        line, counted = line + text.count("\n", counted, at), at
+        place = Position(file, line)
         found = _ASSIGNMENT.match(text, at)
         if found is None:
             raise place.error("the line sets no variable", "write NAME=VALUE, and close its quotes")
@@ -157,6 +158,8 @@ def with_env_file(file: str, text: str, known: Mapping[str, str], *, fixed: Cont
             value = _value(found, variables)
         except Invalid as error:
             raise place.error(error) from None
+        if (size := size + len(value or "")) > len(text) + 16 * _MAX_CHARACTERS:
+            raise place.error(f"variables add more than {16 * _MAX_CHARACTERS:,} characters", "use fewer")
         if value is not None and found["name"] not in fixed:
             variables[found["name"]] = value
     return variables

@@ -126,14 +126,16 @@ class ProjectFolder:
     def env_file(self) -> Path:
         return self.env_files[-1] if self.env_files else self.path / ".env"
 
+    def named_env_files(self) -> list[Path]:
+        """With --file, Compose reads only the `.env` beside the first file by itself."""
+        usual = (self.files[0].parent / ".env", self.env_file)
+        return list(self.env_files or ([] if usual[0] == usual[1] else filter(Path.is_file, usual)))
+
     def options(self) -> list[str]:
         """Return Compose's options for the project without the override file."""
-        usual = (self.files[0].parent / ".env", self.env_file)
-        # With --file, Compose reads only the `.env` beside the first file.
-        env_files = self.env_files or ([] if usual[0] == usual[1] else filter(Path.is_file, usual))
         return [
             *([f"--project-name={self.project_name}"] if self.project_name else []),
-            *(f"--env-file={each}" for each in env_files),
+            *(f"--env-file={each}" for each in self.named_env_files()),
             *(f"--file={each}" for each in self.files),
         ]
 

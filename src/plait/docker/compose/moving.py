@@ -7,7 +7,7 @@ from functools import partial
 from tempfile import NamedTemporaryFile
 from typing import NamedTuple
 
-from plait.docker.adoption import adopting
+from plait.docker.adoption import adopting, updating
 from plait.docker.adoption.facts import Selection, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import agentless, planner, reading, steps, undoing
@@ -64,6 +64,7 @@ class Mover:
         self._carry_out(plan)
         if not self.is_dry:
             self._announce_late_data(plan, request)
+            self._note_reading()
             cluster = self._read_cluster(cluster.host)
             if any(isinstance(step, steps.Place) for step in plan.steps):
                 plan = replace(plan, placed=cluster.stored)  # Other hosts may have moved meanwhile.
@@ -94,6 +95,18 @@ class Mover:
             for line in (*late, *commands):
                 self.clients.caller.warn(line)
 
+    def _note_reading(self) -> None:
+        """Tell the agent which files its adopted networks follow now. One of version 0.3 lacks that call."""
+        caller, texts = self.clients.caller, self.clients.texts
+        if self.project.agent is None or texts is None:
+            return
+        with suppress(Invalid):
+            bridges = (known.bridge for known in caller.wait(adopting.adopted(caller.agent_socket)).values())
+            own = [
+                updating.as_read(b, texts) for b in bridges if b.compose_project == self.project.config.name
+            ]
+            caller.wait(adopting.carry_out(caller.agent_socket, NetworkPlan(readings=own), say=self.say))
+
     def _read_cluster(self, host: str) -> ClusterFacts:
         return self.clients.caller.run(partial(reading.read_cluster, self.project, host))
 
@@ -103,7 +116,7 @@ class Mover:
         networks = await adopting.plan_project(
             socket, intent.store, name, needs.defined, external=needs.external, renumber=renumber
         )
-        networks.note(needs.warnings)
+        networks.note((*networks.differences, *needs.warnings))
         return networks
 
     def _check_override(self, text: str) -> None:

@@ -12,7 +12,8 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from plait.docker.adoption.facts import host_state
-from plait.docker.adoption.records import HostState
+from plait.docker.adoption.fingerprints import ProjectFiles
+from plait.docker.adoption.records import HostState, ProjectSource
 from plait.docker.compose import agentless, grants
 from plait.docker.compose.client import Compose, Config, Network, find_compose
 from plait.docker.compose.contents import read_contents
@@ -64,6 +65,8 @@ class Clients:
     compose: Compose
     engine: Callable[[], DockerEngine]
     """Returns a new client, because each call of the `caller` has its own event loop."""
+    texts: ProjectFiles | None = None
+    """The project's files just before Compose has read them."""
 
     def docker(self, work: Callable[[DockerEngine], Coroutine[Any, Any, R]]) -> R:
         """Return the result of requests to Docker. Raises Invalid."""
@@ -79,7 +82,9 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     before = folder.read()
     # Each call of Compose repeats its warnings about the files.
     compose = replace(find_compose(folder.path), warn=cache(caller.warn)).with_options(*folder.options())
-    config = compose.config()
+    files, env_files = tuple(map(str, folder.files)), tuple(map(str, folder.named_env_files()))
+    source = ProjectSource(project="", folder=str(folder.files[0].parent), files=files, env_files=env_files)
+    texts, config = ProjectFiles(Path("/"), source), compose.config()
     if before.project not in ("", config.name):
         remedy = f"give {config.name!r} a folder of its own, or delete that file if this folder is a copy"
         if not folder.has_named_project:
@@ -109,7 +114,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         hashes=hashes,
         agent=agent,
     )
-    return with_contents(project, clients), clients
+    return with_contents(project, clients), replace(clients, texts=texts)
 
 
 def _without_folder(config: Config, containers: Sequence[Container]) -> list[str]:

@@ -55,6 +55,7 @@ from plait.model.codec import decode
 from plait.model.docker import DockerNetwork, DockerPool, is_swarm_id
 from plait.model.entities import Network, Subnet
 from plait.model.view.records import RoutedSubnet
+from plait.model.view.screening import confined_hosts
 from plait.net.docker.networks import ListedNetwork
 from plait.store import keys
 from plait.store.api import StoreUnavailable
@@ -313,6 +314,7 @@ class DockerNetworks:
             ],
             is_internal=request.is_internal,
             keep=note,
+            resumes=self._host not in confined_hosts(self._site.engine.view),
         )
         for prefix in pooled:
             self._proposed.discard(prefix)
@@ -357,7 +359,7 @@ class DockerNetworks:
     async def _release_network(self, intent: Intent, docker: DockerNetwork) -> None:
         if docker.is_made and self.adoptions.of_network(docker.network) is None:
             await retract(intent, docker)
-            await give_up(intent, docker.network, is_made=True)
+            await give_up(intent, docker.network, is_made=True, last=docker)
 
     async def any_has_egress(self, ids: AbstractSet[str | None]) -> bool:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""

@@ -8,6 +8,7 @@ Rule 3: hosts that join later may leave options out. An option that opens the ne
 `plait.router`) ends with the last Docker network that names it.
 Rule 4: a new network is unfinished until it has its egress and settings. Another host waits a moment for
 that, and then finishes it as if it had created it, because its creator may have crashed.
+Rule 5: a removal decides first. A network that an operator has built on stays whole (`kept_networks.py`).
 """
 
 import asyncio
@@ -19,20 +20,23 @@ from contextlib import suppress
 
 import msgspec
 
+from plait.frontends.engines import kept_networks
 from plait.frontends.engines.options import NetworkOptions
 from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egress
 from plait.intent.cluster.docker import docked_networks, is_withdrawn, withdraw_network
 from plait.intent.domain_groups import remove_unused
 from plait.intent.egress import remove_own_router
 from plait.intent.external.publishing import PortNumber
+from plait.intent.lookup.additions import read_additions
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink, load_external
+from plait.intent.networks.detaching import detach
 from plait.intent.networks.qos import QosChange, QosTarget
 from plait.intent.ports.deletion import delete_ports
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
-from plait.model.entities import LiveHost, Network, Port, Subnet, Transport
+from plait.model.entities import EngineSettings, LiveHost, Network, Port, Subnet, Transport
 from plait.model.external import Publication
 from plait.model.view.view import View
 from plait.net.host_links import HostLinks
@@ -90,9 +94,11 @@ async def provide(
     *,
     is_internal: bool,
     keep: Keep,
+    resumes: bool = False,
 ) -> ProvisionedNetwork:
     """Return the network of that name with `options`, once `keep` has stored it; make it if there is none.
 
+    `resumes`: a kept network gets these options, and counts as new.
     Raises IntentError, Invalid, StoreError, and what `keep` raises; then nothing that was made is left.
     """
     if is_internal and (options.router is not None or options.external is not None):
@@ -106,11 +112,14 @@ async def provide(
 
     async def attempt() -> ProvisionedNetwork:
         prefixes = [request.prefix for request in asked]
+        is_resumed = resumes and await _resume(intent, name, options, asked, is_internal=is_internal)
         network = await network_for(intent, name, options, prefixes, is_internal=is_internal)
         try:
             provided = await _complete(intent, network, options, asked, is_internal=is_internal)
-            await keep(provided)
-            if network.is_unfinished:
+            await keep(msgspec.structs.replace(provided, is_new=provided.is_new or is_resumed))
+            if is_resumed:
+                await intent.networks.finish(network.id, of_engine=kept_networks.given_by(options))
+            elif network.is_unfinished:
                 await intent.networks.finish(network.id)
         except BaseException as error:
             if isinstance(error, IntentError) and await _is_removed(intent, network):
@@ -126,6 +135,34 @@ async def provide(
         with suppress(Stale):
             return await attempt()
     return await attempt()
+
+
+async def _resume(
+    intent: Intent, name: str, options: NetworkOptions, asked: Sequence[SubnetRequest], *, is_internal: bool
+) -> bool:
+    """Give a kept network the options of its next Docker network, and return whether there is one."""
+    try:
+        kept = await intent.networks.get(name)
+    except NotFound:
+        return False
+    if not kept.is_kept or kept.of_engine is None or await docked_networks(intent.store, kept.id):
+        return False
+    network = await kept_networks.resume(
+        intent,
+        kept,
+        options,
+        gateways={subnet.prefix: subnet.gateway for subnet in asked if not subnet.is_chosen},
+        versions={checks.prefix(subnet.prefix).version for subnet in asked},
+        is_internal=is_internal,
+    )
+    # Otherwise it has its egress, or the operator has taken that away.
+    had_other_egress = kept.of_engine.routers or {"internal", "external"} & {*kept.of_engine.options}
+    routers = {router.name for router in await routers_on(intent.store, network.id)}
+    if had_other_egress and not (
+        options.router or options.external or routers - {egress.own_router(network)}
+    ):
+        await _give_default_egress(intent, network)
+    return True
 
 
 async def _complete(
@@ -181,6 +218,7 @@ async def network_for(
                 is_host_routed=uplink is not None and uplink.is_host_routed,
                 reaches_metadata=bool(options.metadata),
                 is_unfinished=True,
+                of_engine=kept_networks.given_by(options),
             )
         except Taken as taken:
             # By another host that was faster; or it is the VNI.
@@ -265,15 +303,17 @@ async def subnet_for(
     )
 
 
-async def give_up(intent: Intent, id: str, *, is_made: bool = False) -> None:
+async def give_up(
+    intent: Intent, id: str, *, is_made: bool = False, last: DockerNetwork | None = None
+) -> None:
     """Remove a network with its services and its own router, unless it is still in use.
 
     A failed attempt is repeated, because nobody would remove the network later. Another host may have taken
-    a step first, or its proxy may have created its port again. `is_made`: see `withdraw_network`.
+    a step first, or its proxy may have created its port again. `withdraw_network` has the options.
     """
     name = None
     for _ in range(ATTEMPTS):
-        if (network := await withdraw_network(intent.store, id, is_made=is_made)) is None:
+        if (network := await withdraw_network(intent.store, id, is_made=is_made, last=last)) is None:
             break
         name = name or network.name
         with suppress(InUse, NotFound):
@@ -293,10 +333,7 @@ async def _remove_network(intent: Intent, network: Network) -> None:
             await intent.services.delete(service.id, cascade=True)
     await delete_ports(intent.store, ports, missing_is_fine=True)
     subnets = [subnet.id for subnet in await intent.subnets.list(network.id)]
-    for key in (await intent.store.snapshot(keys.router_on_network.prefix(network.id))).items:
-        router, subnet = key.removeprefix(keys.router_on_network.prefix(network.id)).split("/")
-        await intent.interfaces.remove(router, subnet)
-    await remove_own_router(intent, network)
+    await detach(intent.routers, network)
     for subnet in subnets:
         await intent.subnets.delete(subnet)
     await intent.networks.delete(network.id)
@@ -341,8 +378,12 @@ async def retract(intent: Intent, removed: DockerNetwork) -> None:
         else:
             return
         moved = await _unpublish_all(intent, network)
-        await egress.disconnect(intent, network, router)
-        if not await routers_on(intent.store, network.id):
+        is_own = router.name == egress.own_router(network)  # It may have the operator's peerings.
+        if is_own and (await read_additions(intent.store, network, EngineSettings())).ties:
+            await intent.gateways.unset(router.id)
+        else:
+            await egress.disconnect(intent, network, router)
+        if all(other.id == router.id for other in await routers_on(intent.store, network.id)):
             await _publish_again(intent, moved, await _give_default_egress(intent, network))
 
 

@@ -21,10 +21,11 @@ from plait.intent.commit.transactions import (
     remove_object,
 )
 from plait.intent.errors import NotFound, Stale
+from plait.intent.lookup.additions import read_additions
 from plait.intent.lookup.network_view import load, touched
 from plait.model.codec import decode, encode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network, Port
+from plait.model.entities import EngineSettings, Network, Port
 from plait.store import keys
 from plait.store.api import KeyAt, PrefixUnchanged, Put, Store
 from plait.store.kinds import records_of
@@ -84,11 +85,14 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
     await carry_out(store, make, f"Docker network {docker.id}")
 
 
-async def withdraw_network(store: Store, id: str, *, is_made: bool) -> Network | None:
+async def withdraw_network(
+    store: Store, id: str, *, is_made: bool, last: DockerNetwork | None = None
+) -> Network | None:
     """Free the name of a network that is to be removed, and return the network with its former name.
 
     Return None if it is gone, or has a Docker network or a port that is not auxiliary. If it `is_made` for
     Docker, its Docker networks record that, because they may have joined after the last one that knew it.
+    Also return None, and mark it as kept, if an operator has built on it. `last`: its removed Docker network.
     Raises Stale.
     """
 
@@ -105,12 +109,35 @@ async def withdraw_network(store: Store, id: str, *, is_made: bool) -> Network |
             return Plan(None)
         if is_withdrawn(network := decode(Network, item.value)):
             return Plan(msgspec.structs.replace(network, name=network.name.removesuffix(_suffix(network))))
-        name = network.name[: _LONGEST_NAME - len(_suffix(network))] + _suffix(network)
         unused = PrefixUnchanged(keys.docked.prefix(id), docked.revision)
+        given = _given_by(network, last)
+        added = await read_additions(store, network, given)
+        if added.ties or (added.settings and last is not None and _may_return(network, last)):
+            kept = msgspec.structs.replace(network, of_engine=given) if is_made else network
+            marking = plan_change(network, kept, item.revision, unused)
+            return Plan(None, marking.compares, marking.writes)
+        name = network.name[: _LONGEST_NAME - len(_suffix(network))] + _suffix(network)
         renaming = plan_change(network, msgspec.structs.replace(network, name=name), item.revision, unused)
-        return Plan(network, renaming.compares, renaming.writes)
+        return Plan(network, (*renaming.compares, *added.unchanged), renaming.writes)
 
     return await carry_out(store, make, f"network {id}")
+
+
+def _given_by(network: Network, last: DockerNetwork | None) -> EngineSettings:
+    """Return the settings of Docker's networks, as a kept network records them."""
+    known = network.of_engine or EngineSettings()
+    options, routers = {*known.options}, {*known.routers}
+    if last is not None:
+        options.update(
+            name for name, is_set in (("internal", last.is_internal), ("external", last.external)) if is_set
+        )
+        routers.update(filter(None, [last.router]))
+    return EngineSettings(options=tuple(sorted(options)), routers=tuple(sorted(routers)), is_kept=True)
+
+
+def _may_return(network: Network, last: DockerNetwork) -> bool:
+    """Whether the next `up` finds it by its name. Only the operator's own command ends an adopted one."""
+    return last.bridge is None and not last.is_of_swarm and network.name != f"docker-{last.id[:12]}"
 
 
 def is_withdrawn(network: Network) -> bool:

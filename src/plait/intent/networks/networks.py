@@ -15,15 +15,18 @@ from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.uses import uses_of
+from plait.intent.networks.detaching import detach
 from plait.intent.networks.subnet_options import FIRST_ADDRESS
 from plait.intent.networks.subnets import Subnets, check_overlap, make_subnet
 from plait.intent.objects import NamedObjects
 from plait.intent.ports.ports import Ports
+from plait.intent.routing.routers import Routers
 from plait.intent.services.services import delete_service
 from plait.model.checks import Invalid
 from plait.model.entities import (
     ASKS,
     DISABLES,
+    EngineSettings,
     Network,
     Port,
     ReachMode,
@@ -51,6 +54,7 @@ class Networks(NamedObjects[Network]):
     vnis: Space
     subnets: Subnets
     ports: Ports
+    routers: Routers
 
     async def create(
         self,
@@ -70,6 +74,7 @@ class Networks(NamedObjects[Network]):
         vrf: str | None = None,
         title: str = "",
         is_unfinished: bool = False,
+        of_engine: EngineSettings | None = None,
     ) -> Network:
         """A new network, with subnets of these prefixes, each with its first address as the gateway.
 
@@ -105,6 +110,7 @@ class Networks(NamedObjects[Network]):
                 vrf=vrf,
                 title=title,
                 is_unfinished=is_unfinished,
+                of_engine=of_engine,
                 derives_target=False,
                 **carried,
             )
@@ -119,9 +125,9 @@ class Networks(NamedObjects[Network]):
 
         return await carry_out(self.store, make, f"network {name or ''}".strip())
 
-    async def finish(self, ref: str) -> None:
+    async def finish(self, ref: str, *, of_engine: EngineSettings | UnsetType | None = UNSET) -> None:
         """End a network's `is_unfinished`. Raises NotFound."""
-        await self._update(ref, {"is_unfinished": False})
+        await self._update(ref, {"is_unfinished": False, "of_engine": of_engine})
 
     async def list(self) -> list[Network]:
         """All of the project, by name."""
@@ -205,8 +211,11 @@ class Networks(NamedObjects[Network]):
         """Remove a network without ports and subnets; with `cascade` remove these before.
 
         Deleting an external network takes the hosts' addresses on it, too. Raises NotFound, InUse, also while
-        routers have gateways on an external network, or ports are published there.
+        routers have gateways on an external network, or ports are published there. `cascade` also takes the
+        routers off a network that has outlasted its engine's.
         """
+        if cascade and (kept := await self.get(ref)).is_kept:
+            await detach(self.routers, kept)
 
         async def make(failed: Failed) -> Plan[Network]:
             network, revision = await self._resolve(Network, ref)

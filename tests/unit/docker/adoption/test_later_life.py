@@ -5,7 +5,10 @@ import json
 import random
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.histories.dockerd import Refused
@@ -14,10 +17,12 @@ from tests.unit.docker.adoption.test_keeper import BRIDGE, PREFIX, adoption, dri
 from tests.unit.docker.server import Server, on_server
 
 from plait.agent.api.calls import NotNow
-from plait.docker.adoption import adopting, definitions, facts, uses
+from plait.docker.adoption import adopting, definitions, facts, updating, uses
+from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.planner import deleting
 from plait.docker.adoption.project_planner import ProjectPlanner
-from plait.docker.adoption.records import RESERVATION
+from plait.docker.adoption.records import RESERVATION, ProjectSource
+from plait.docker.compose.client import Compose
 from plait.frontends.engines.labels import parse_port
 from plait.intent import PortSpec, ServiceSpec
 from plait.intent.cluster.docker import write_docker
@@ -35,9 +40,14 @@ ROUTED = {"traefik.enable": "true", "traefik.http.routers.wiki.rule": "Host(`wik
 
 @pytest.fixture(autouse=True)
 def without_threads(monkeypatch):
-    async def at_once(work):
-        return work()
+    async def at_once(work, *arguments):
+        return work(*arguments)
 
+    # The files of `Project` are as `docker compose config` prints them.
+    script = 'for word; do case $word in --file=*) exec cat "${word#*=}";; esac; done'
+    monkeypatch.setattr(updating, "find_compose", lambda folder: Compose(("sh", "-c", script, "-"), folder))
+    monkeypatch.setattr(adopting, "asyncio", SimpleNamespace(to_thread=at_once))
+    monkeypatch.setattr(adopting, "_with_kernel", lambda plan, *_, **__: asyncio.sleep(0, plan))
     monkeypatch.setattr(definitions, "to_its_end", at_once)
     monkeypatch.setattr(definitions.dockerd, "of_host", lambda: None)
 
@@ -61,13 +71,17 @@ async def read_server(server: Server) -> facts.Server:
 async def adopt(server: Server, *, update: bool = False) -> None:
     """Do what the command does, without the checks of the kernel."""
     planner = ProjectPlanner(await read_server(server), await facts.read_cluster(server.intent.store))
-    if update:
-        planner.provide("shop", {"shop": await server.call("adopted-in-files", {"network": "shop"})})
-    else:
-        planner.adopt(facts.Selection())
-    planner.plan.check()
-    for step in planner.plan.steps:
-        await server.call("adopt", step.adoption)
+
+    async def ask_agent(_, name, **request):
+        return msgspec.to_builtins(await server.call(name, request))
+
+    with patch.multiple(adopting, ask_agent=ask_agent, read_server=lambda *_, **__: read_server(server)):
+        if update:
+            plan = await adopting.plan_update("", server.intent.store, ["shop"])
+        else:
+            planner.adopt(facts.Selection())
+            plan = planner.plan
+        await adopting.carry_out("", plan, say=print)
     await server.settle()
 
 
@@ -91,7 +105,7 @@ class Project:
     def edit(self, *, internal: bool = False, subnet: str = PREFIX) -> None:
         self.bridge = replace(COMPOSED, is_internal=internal, pools=(AddressPool(subnet),))
         network = {"name": "shop", "internal": internal, "ipam": {"config": [{"subnet": subnet}]}}
-        self.file.write_text(json.dumps({"networks": {"default": network}}))
+        self.file.write_text(json.dumps({"name": "shop", "networks": {"default": network}}))
 
     def is_in_force(self) -> bool:
         shown = self.server.docker.definitions["shop"]
@@ -188,6 +202,8 @@ async def add_use(server: Server, use: str) -> None:
         case "router":
             await intent.routers.create("core")
             await intent.interfaces.add("core", (await intent.subnets.list("shop"))[0].id)
+        case "its" if "sharing" in use:
+            await intent.networks.share("shop", ["65000:1"])
         case "its" if "internal" in use:
             await intent.networks.set("shop", is_internal=True)
         case "its":
@@ -201,7 +217,7 @@ async def add_use(server: Server, use: str) -> None:
     [
         *("container 'job'", "host h2", "security group 'db'", "a rule of security group 'db'"),
         *("service 'api'", "application 'shop'", "port 'vm'", "router 'core'", "any use"),
-        *("its setting 'disabled'", "its setting 'internal'"),
+        *("its setting 'disabled'", "its setting 'internal'", "its sharing"),
     ],
 )
 @on_server
@@ -278,18 +294,22 @@ async def test_the_groups_of_running_containers_count_after_the_loss_of_the_disk
 
 
 @on_server
-async def test_an_update_opens_a_network_whose_files_were_never_seen_to_close_it(
-    server, tmp_path, monkeypatch
-):
+async def test_an_update_changes_nothing_by_a_variable_that_only_a_deployment_may_have(server, tmp_path):
+    project = await adopted_project(server, tmp_path)
+    project.file.write_text(project.file.read_text().replace("false", 'true, "x-by": "$OF_THE_SHELL"'))
+    with pytest.raises(Invalid, match="depends on OF_THE_SHELL"):
+        await adopt(server, update=True)
+    assert await codes(server) == {"adopted-network-outdated"}
+
+
+@on_server
+async def test_an_update_opens_a_network_whose_files_were_never_seen_to_close_it(server, tmp_path):
     project = Project(server, tmp_path)
     project.edit(internal=True)
     await project.up()
     project.edit()
     await adopt(server)
-    monkeypatch.setattr(adopting, "read_server", lambda *_, **__: read_server(server))
-    monkeypatch.setattr(adopting, "ask_agent", lambda _, name, **request: server.call(name, request))
-    monkeypatch.setattr(adopting, "_with_kernel", lambda plan, *_, **__: asyncio.sleep(0, plan))
-    await adopting.carry_out("", await adopting.plan_update("", server.intent.store, ["shop"]), say=print)
+    await adopt(server, update=True)
     assert (project.is_in_force(), await codes(server)) == (True, set())
 
 
@@ -307,7 +327,8 @@ async def test_a_change_in_the_files_is_a_fault_until_one_command_applies_it(
     for settings in (change, {}):
         project.edit(**settings)
         assert await codes(server) == usual | {"adopted-network-outdated"}
-        assert f"({next(iter(change))}" in server.status()
+        server.restart_agent()
+        assert await codes(server) == usual | {"adopted-network-outdated"}
         await adopt(server, update=True)
         assert (driver(server), project.is_in_force(), await codes(server)) == ("plait", True, usual)
 
@@ -328,12 +349,16 @@ async def test_files_that_cannot_be_read_are_named_until_a_move_has_others(serve
     project = await adopted_project(server, tmp_path)
     project.file.unlink()
     assert await codes(server) == {"adopted-files-unread"}
-    with pytest.raises(NotNow, match="No such file"):
+    with pytest.raises(Invalid, match="No such file"):
         await adopt(server, update=True)
     await server.call("moved", MovedProject("shop", str(tmp_path / "next"), (), "default"))
     assert await codes(server) == set()
     (tmp_path / "next").mkdir()
-    Project(server, tmp_path / "next").edit(internal=True)
+    moved = Project(server, tmp_path / "next")
+    source = ProjectSource(project="", folder=str(moved.file.parent), files=(str(moved.file),))
+    await server.call("adopted-files-read", updating.as_read(COMPOSED, ProjectFiles(Path("/"), source)))
+    assert (await server.call("adopted-in-files", {"network": "shop"})).prefixes == [PREFIX]
+    moved.edit(internal=True)
     assert await codes(server) == {"adopted-network-outdated"}
 
 
