@@ -219,8 +219,8 @@ the_shop_is_deployed_ten_times() {
     on h2 <<<'docker exec shop-mailer-1 curl -fsSm 10 http://example.com/'
     refused h2 'docker exec shop-mailer-1 curl -sSm 3 http://web/' 'curl: (28)'
     walk docs/how-to/deploy.md '^## Verify it|^## Run a job|^## Undo it'
-    on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start'
-    on h2 <<<'docker rm -f shop-mailer-1; plait application forget shop mailer'
+    on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start --remove-orphans'
+    on h2 <<<'! { docker ps -a; plait application show shop; } | grep mailer'
 }
 
 a_ci_user_deploys_with_variables() {

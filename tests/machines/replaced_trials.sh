@@ -19,7 +19,7 @@ all_trials() {
 set_up() { # $1: hosts, $2: the folder of the package. Without a registry, the API is built on its own image.
     on_each "$1" "apt-get install docker.io $2/plait_*.deb >installed 2>&1 || { cat installed; exit 1; }"
     pull_shop "$1"
-    on_each "$1" 'cp -r /usr/share/doc/plait/examples/shop .
+    on_each "$1" 'dpkg -x plait_*.deb unpacked; cp -r unpacked/usr/share/doc/plait/examples/shop .; rm -r unpacked
         docker tag shop-api shop-base; echo "FROM shop-base" >shop/app/Dockerfile'
 }
 
@@ -52,7 +52,7 @@ the_released_package_splits_the_shop() {
     pack_shop
     address_of h1 >"$place/shop-address"
     set_up 'h1 h2' ./released
-    on h1 <<<'plait cluster init; cd shop; sed -i "/labels:/d; /plait.http/d" compose.yaml; plait docker move --no-start web api cache'
+    on h1 <<<'plait cluster init; cd shop; sed -i "/labels:/d; /plait.http/d" compose.yaml; plait docker move --no-start web stamp api cache'
     on h2 <<<"plait cluster join $(token); cd shop; plait docker move db"
     on h1 <<<'cd shop; plait docker move; plait application place shop worker h1
         echo PAYMENT_URL=http://far.example/ >>.env; plait docker move'

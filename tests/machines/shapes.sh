@@ -130,7 +130,7 @@ pack_light_shop() {
     pack_shop
     sed -i '/labels:/d; /plait.http:/d' "$place/shop/compose.yaml" # No host has a proxy.
     # Five hosts share this machine's processors.
-    sed -i 's/interval: 2s/interval: 15s/; s/timeout: 5s/timeout: 30s/' "$place/shop/compose.yaml"
+    sed -i 's/interval: 2s/interval: 15s/; s/timeout: 5s/timeout: 30s/' "$place"/shop/{compose,storage}.yaml
 }
 
 create() { # $1: host

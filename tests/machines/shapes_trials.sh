@@ -62,7 +62,8 @@ plait doctor docker forwarding
 cd shop
 for service in ${*:2}; do grep "shop-\$service.tar" imports | sh >/dev/null; done
 docker tag shop-api shop-worker
-plait docker override >compose.override.yaml 2>/dev/null
+./docker-compose --profile '*' config >resolved
+plait docker override -f resolved >compose.override.yaml 2>/dev/null
 ./docker-compose --progress quiet up -d --no-deps ${*:2}
 END
 }

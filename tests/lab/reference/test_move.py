@@ -461,6 +461,29 @@ def test_a_project_keeps_its_subnet_and_its_fixed_address(folders):
         assert h1.run("curl", "-sSm10", "--noproxy", "*", "http://127.0.0.1:8001/") == "it works"
 
 
+def test_the_guide_restores_a_dump_on_another_host_and_retires_the_shop(servers, folders, tmp_path):
+    h1, h2 = folders
+    page = (EXAMPLE.parents[1] / "docs/how-to/replace-server.md").read_text().replace("h4", "h2")
+    dump, restore, down, delete = (
+        text for kind, text in re.findall(r"```(.*)\n((?s:.*?))```", page) if not kind
+    )
+    psql = "exec", "-T", "db", "psql", "-U", "shop", "-c"
+    for folder in folders:
+        shutil.copytree(EXAMPLE, folder.path, dirs_exist_ok=True)
+    h1.move("db")
+    h1.compose("up", "--wait")
+    h1.compose(*psql, "CREATE TABLE kept AS SELECT 'tea'")
+    h1.run("sh", "-ec", dump, HOME=str(tmp_path))
+    paste(h2, h1.move("--remove", "db"), code=1)
+    print(h2.run("timeout", "600", "sh", "-ec", restore, HOME=str(tmp_path)))
+    h2.compose("up", "--wait")
+    assert "tea" in h2.compose(*psql, "TABLE kept")
+    for folder, commands in ((h1, down), (h2, down), (h1, delete)):
+        folder.run("sh", "-ec", commands)
+    assert (h1.drivers(), h2.drivers(), h1.placement()) == (set(), set(), {})
+    servers.wait_until_well()
+
+
 def paste(folder, output: str, **more) -> str:
     """Run the last command that a move has printed."""
     return folder.move(*shlex.split(re.findall(r"run 'plait docker move([^']*)'", output)[-1]), **more)
