@@ -506,6 +506,7 @@ def test_a_renamed_service_and_a_renamed_folder_keep_their_volume_by_the_printed
     assert "'old', which still runs on h1" in h2.move("--add", "db", code=1)
     paste(h1, paste(h1, h1.move(), code=1))
     assert (h1.placement(), h2.note()) == ({"app": ["h2"], "db": ["h1"]}, "kept")
+    h2.move()
     h1.path = h1.path.rename(h1.path.with_name("books"))
     paste(h1, h1.move(code=1))
     h1.compose("up", "-d")

@@ -8,6 +8,7 @@ from itertools import islice
 
 from plait.docker.compose.client import Config
 from plait.model.applications import DataContents
+from plait.net import dockerd
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.objects import Volume
 
@@ -28,7 +29,10 @@ async def read_contents(config: Config, location: str, engine: DockerEngine) -> 
         return DataContents(read_at=time.time(), is_remote=True)
     if given.get("type") == "tmpfs":
         return DataContents(read_at=time.time())
-    return _contents_at(given.get("device") or volume.mountpoint)
+    path = given.get("device") or volume.mountpoint
+    if path and not os.path.exists(path) and (daemon := dockerd.of_host()):
+        path = str(daemon.path_of(path))  # Docker may have mounts of its own.
+    return _contents_at(path)
 
 
 def _contents_at(path: str) -> DataContents | None:

@@ -101,7 +101,7 @@ def advice(service: str, path: str, mount: LocalMount | None, *, has_been_there:
         return "name a volume for it and copy it, or the command below goes on without these files", word
     hint = " (a mount with ':ro' is no data)" if "/" in mount.source else ""
     if has_been_there or mount.is_in_project:
-        return f"copy it if it matters, because the command below accepts older or no files{hint}", word
+        return f"copy it first if you need it, because the command below accepts even no files{hint}", word
     return f"copy it, or add '--accept-data {shlex.quote(word)}' to start without it{hint}", ""
 
 
@@ -225,6 +225,8 @@ class _Arrival(NamedTuple):
                 state = f"the files name no volume for {path.path!r}"
             elif path.is_empty:
                 state = f"{path.mount.recorded} is empty here"
+                if word and not path.mount.is_in_project:
+                    remedy, word = f"copy it, and only then add '--accept-data {shlex.quote(word)}'", ""
             elif word:
                 state = f"{path.mount.recorded} may be an older or separate copy"
             else:

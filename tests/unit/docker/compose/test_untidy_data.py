@@ -88,6 +88,15 @@ def test_one_refusal_has_all_services_and_a_word_accepts_only_its_path():
     assert pasted(h2, raised.value).here == ["app", "worker"]
 
 
+def test_the_command_of_a_refusal_accepts_no_empty_volume():
+    h1, h2 = hosts({"orders": FILES}, db=DB)
+    leave(h1, "db")
+    h2.up("db")
+    with refused("only then add") as raised:
+        h2.plan("db")
+    assert "--accept-data" not in str(raised.value)
+
+
 def test_the_word_for_a_path_begins_no_second_copy():
     _, h2 = hosts({"orders": FILES}, db=DB)
     with refused("would get an empty copy"):
