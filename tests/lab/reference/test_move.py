@@ -552,8 +552,11 @@ def test_only_an_edit_of_a_network_is_a_problem_until_an_update_or_a_move(server
     for closed, command in (("false", update), ("true", (plait_command(), "docker", "move"))):
         h1.write({".env": f"TAG={closed}\nCLOSED={closed}"})
         h1.compose("up", "-d")
-        (problem,) = wait_until(servers.problems, "the edit is reported", timeout_s=60, every_s=1)
-        assert "an edit of the adopted network 'notes_back'" in problem
+        problem, *others = wait_until(servers.problems, "the edit is reported", timeout_s=60, every_s=1)
+        assert ("an edit of the adopted network 'notes_back'" in problem, others) == (True, []), (
+            problem,
+            others,
+        )
         assert ("which OPENS egress" in h1.run(*command)) == (closed == "false")
         assert h1.engine.docker("network", "inspect", "-f={{.Internal}}", "notes_back") == closed
         servers.wait_until_well()

@@ -83,8 +83,7 @@ class Conditions:
 
     def forget_files(self, network: str) -> None:
         """Note that a new bridge is being adopted, which Compose has made from the present files."""
-        if source := self._definitions.sources.get(network):
-            self._definitions.put(network, replace(source, fingerprint=""))
+        self._definitions.forget(network)
 
     def of_files(self, adoption: Adoption) -> Fault | None:
         return self._definitions.judge(adoption)

@@ -5,6 +5,7 @@ Rule 2: the first fingerprint counts as in force. Another one is a fault until a
 Rule 3: files that can't be read are a fault, unless `plait docker move` deploys them, which compares them.
 """
 
+import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
@@ -46,6 +47,7 @@ class Definitions:
         self.sources = records.notes(_NOTES, ProjectSource)
         self.moved: Mapping[str, MovedProject] = {}
         self._readings: dict[str, _Reading] = {}
+        self._reading = asyncio.Lock()
         self._daemon: dockerd.Dockerd | None = None
         self._tools: list[int] = []
         """The processes of the containers that may run Compose themselves, as Portainer does."""
@@ -55,8 +57,7 @@ class Definitions:
         self.moved = self._records.notes(MOVED_NOTES, MovedProject)
         self._tools = [tool.state.pid for tool in containers if tool.has_process and tool.has_dockers_socket]
         for name in self.sources.keys() - self._adoptions.by_name.keys():
-            del self.sources[name]
-            self._records.note(_NOTES, name, None)
+            self.forget(name)
         for name, adoption in self._adoptions.by_name.items():
             members = (
                 c
@@ -65,12 +66,17 @@ class Definitions:
             )
             sources, known = list(filter(None, map(_source_of, members))), self.sources.get(name)
             # Unrelated files may share a project's name.
-            alike = [source for source in sources if known and source.files[:1] == known.files[:1]]
+            alike = [source for source in sources if known and _main_name(source) == _main_name(known)]
             newest = max(alike or sources, key=lambda source: source.created_at, default=None)
             if newest and (known is None or known.created_at < newest.created_at):
-                if known and alike and not newest.env_files:  # Labels lack an `.env` in another folder.
+                # Labels lack an `.env` that is not beside the files.
+                if known and known.folder == newest.folder and not newest.env_files:
                     newest = replace(newest, env_files=known.env_files)
                 self.put(name, replace(newest, fingerprint=known.fingerprint if known else ""))
+
+    def forget(self, network: str) -> None:
+        self.sources.pop(network, None)
+        self._records.note(_NOTES, network, None)
 
     def put(self, network: str, source: ProjectSource) -> None:
         self.sources[network] = source
@@ -78,6 +84,10 @@ class Definitions:
 
     async def read(self) -> bool:
         """Read the files that have changed, and return whether there were any."""
+        async with self._reading:
+            return await self._read_changed()
+
+    async def _read_changed(self) -> bool:
         adoptions, before = self._adoptions.by_name, self._readings
         wanted = [
             (adoptions[name].bridge, source) for name, source in self.sources.items() if name in adoptions
@@ -129,6 +139,10 @@ class Definitions:
         if self._daemon is not None:
             yield self._daemon.path_of("/")  # The agent's unit hides /home, /root and /tmp.
             yield from (self._daemon.path_of("/proc") / f"{pid}/root" for pid in self._tools)
+
+
+def _main_name(source: ProjectSource) -> str:
+    return Path(*source.files[:1]).name
 
 
 def _source_of(container: Container) -> ProjectSource | None:

@@ -293,6 +293,18 @@ async def test_the_groups_of_running_containers_count_after_the_loss_of_the_disk
 # -- changes
 
 
+@pytest.mark.parametrize("internal", [False, True])
+@on_server
+async def test_a_release_in_a_new_folder_is_compared_while_an_older_container_stays(
+    server, tmp_path, internal
+):
+    await adopted_project(server, tmp_path)
+    (tmp_path / "next").mkdir()
+    (release := Project(server, tmp_path / "next")).edit(internal=internal)
+    await server.run("shop-web-2", "shop", labels=release.labels)
+    assert await codes(server) == ({"adopted-network-outdated"} if internal else set())
+
+
 @on_server
 async def test_an_update_changes_nothing_by_a_variable_that_only_a_deployment_may_have(server, tmp_path):
     project = await adopted_project(server, tmp_path)
