@@ -12,11 +12,13 @@ fetch_newest_compose() {
 }
 
 offer_newest_compose() { # $1: root
-    local package=$place/compose program=$cache/compose/bin/docker-compose
+    local package=$place/compose version
     in_turn fetch_newest_compose
-    install -D -t "$package/usr/libexec/docker/cli-plugins" "$program"
+    # The program itself says "dev".
+    version=$(basename "$cache"/compose/conda-meta/docker-compose-*.json | cut -d - -f 3)
+    install -D -t "$package/usr/libexec/docker/cli-plugins" "$cache/compose/bin/docker-compose"
     mkdir -p "$package/DEBIAN"
-    printf '%s\n' 'Package: docker-compose-v2' "Version: $("$program" version --short)" 'Architecture: all' \
+    printf '%s\n' 'Package: docker-compose-v2' "Version: $version" 'Architecture: all' \
         'Maintainer: Plait' 'Description: Compose' >"$package/DEBIAN/control"
     dpkg-deb -Znone --build "$package" "$1/var/local/packages"
     inside "$1" sh -c 'cd /var/local/packages && apt-ftparchive packages . >Packages && apt-get update'
@@ -43,7 +45,7 @@ sort --version | grep uutils
 ufw status verbose | grep 'deny (incoming)'
 networkctl list eth1 | grep -w configured
 grep -x 'nameserver 127.0.0.53' /etc/resolv.conf
-docker=$(docker version --format '{{.Server.Version}}') compose=$(docker compose version --short)
+docker=$(docker version --format '{{.Server.Version}}') compose=$(dpkg-query -Wf '${Version}' docker-compose-v2)
 echo "Docker $docker, Compose $compose"
 [ "${docker%%.*}" -ge 28 ] && [ "${compose%%.*}" -ge 5 ]
 END
