@@ -49,7 +49,7 @@ from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
 
-LAST_RELEASE = Path(__file__).parent / "d9f6a7ed"
+LAST_RELEASE = Path(__file__).parent / "edbaf66a"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
 _MAPS |= {"labels", "networks", "options", "own_addresses", "records", "silent_s"}
 """The fields whose values have any keys, so that a further key is no unknown field."""

@@ -53,6 +53,9 @@ qos set network lan --ingress 5mbit -o json
 router set-gateway branch outside --via-host h2 -o json
 publish web-2 8443:443 --name tls --network outside -o json
 http create shop.example.com --service shop -o json
+bgp add 192.0.2.50 --as 65000 -o json
+network share lan --target 65000:100 -o json
+problem accept host_dead h2 --force -q
 apply -f rules.yaml
 rule list open -o json
 apply -f colons.yaml

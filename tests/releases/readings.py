@@ -53,7 +53,27 @@ def unpacked(file: Path, scratch: Path) -> Path:
 
 
 def replica(release: Path, scratch: Path) -> Any:
-    return replica_in(unpacked(release / "host/replica.gz", scratch))
+    file = unpacked(release / "host/replica.gz", scratch)
+    return replica_in(file) | _data_alerts_and_swarm_in(file)
+
+
+def _data_alerts_and_swarm_in(file: Path) -> Any:
+    try:
+        from plait.features.alerts.model import Receivers
+    except ImportError:  # A release without these features.
+        return {}
+    from plait.docker.containers.data import HANDOVERS
+    from plait.docker.swarm.catalog import decode_catalogs
+    from plait.features.alerts.agent import _NOTE
+    from plait.model.applications import DataCopy
+
+    with closing(DiskView(file)) as disk:
+        records = ReplicaRecords("h1", disk)
+    return {
+        "handovers": records.notes(HANDOVERS, DataCopy),
+        "receivers": records.notes(_NOTE, Receivers),
+        "swarms": decode_catalogs(records.stored.get(keys.SWARM_CATALOGS, {}).values()),
+    }
 
 
 def replica_in(file: Path) -> Any:

@@ -1,10 +1,11 @@
 """Record a host with containers. A release moves a Compose project to two hosts, and the store then fails.
 
-Before that, h1 adopts the bridge `proxy` under its container, and h2 is confined.
+Before that, h1 adopts the bridge `proxy` under its container, and h2 is confined. A database's volume goes
+from h2 to h1, and h1 shares a network with a rack, runs a swarm's service, and sends a notification.
 
 folder.json     the project's folder on h1, before and after `plait docker move`
 store.json.gz   all records of the store before it fails, with those of the running agents
-answers.json    the placement of the project, and the grants of h2, as commands print them
+answers.json    placements, grants, neighbours, notifications and services, as commands print them
 NAME.gz         the files in the `state_dir` of h1, whose replica has changes that the store lacks
 """
 
@@ -13,20 +14,44 @@ import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
 from tests.lab.conftest import lab_name
 from tests.releases.inputs import PROJECT, write_files
+from tests.support.receiver import Receiver
 
+from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, COMPOSE, start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
+from plait.lab.rack import ASN, MACHINE, VNI, start_rack
+from plait.lab.swarm import Swarm
 from plait.lab.waiting import wait_until
 from plait.store import keys
 
 STATE_FILES = ("replica", "view", "mesh", "outage", "gossip-keys")
-_READING = ("application list", "application show shop", "host confine h2 --dry-run")
+_READING = (
+    *("application list", "application show shop", "application show books", "host confine h2 --dry-run"),
+    *("bgp list", "network show racks", "network foreign racks", "service list"),
+    *("notify show", "problem history"),
+)
+_BOOKS = """\
+services:
+  db: {image: lab, command: sh -c 'echo row >>/data/table; exec httpd -f', stop_signal: SIGKILL,
+    restart: always, volumes: ["rows:/data"]}
+volumes: {rows: }
+"""
+_STACK = """\
+version: "3.8"
+services:
+  queue: {image: lab, command: httpd -f, deploy: {labels: {plait.groups: servers}}}
+networks:
+  default: {driver: "plait:swarm", ipam: {driver: "plait:swarm"}}
+"""
 _PATIENCE_S = 180
 _RUN = "docker run --detach --stop-signal=KILL --network shop_back"
 # A lab has no CA, so the release's own types write what `plait cluster init` and `join` would have stored.
@@ -54,18 +79,20 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
     (plugin := scratch / "cli-plugins/docker-compose").parent.mkdir(parents=True)
     plugin.symlink_to(COMPOSE)
 
-    def run(host: LabHost, line: str) -> bytes:
+    def run(host: LabHost, line: str, project: str = "shop") -> bytes:
         words = (plait_command() if word == "plait" else word for word in line.split())
         env = os.environ | host.env | {"DOCKER_CONFIG": str(scratch)}
-        folder = scratch / host.name / "shop"
+        folder = scratch / host.name / project
         return subprocess.check_output(["ip", "netns", "exec", host.namespace, *words], env=env, cwd=folder)
 
     with (
         patch.dict(os.environ, PYTHONPATH=str(source)),
-        Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab,
+        Lab.up(lab_name(), hosts=3, provider=True, cluster=True, rack=True) as lab,
+        netns.inside(lab.provider.far, lambda: Receiver(FAR_V4)).serving() as receiver,
     ):
-        h1, h2 = lab.hosts.values()
-        for name in lab.hosts:
+        h1, h2, _ = lab.hosts.values()
+        for name in ("h1", "h2"):
+            write_files({"compose.yaml": _BOOKS}, scratch / name / "books")
             write_files(PROJECT, scratch / name / "shop")
         lab.start_agents(docker=True, timeout_s=_PATIENCE_S)
         start_engines((h1, h2), AS_INSTALLED)
@@ -78,6 +105,12 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         run(h1, "docker network create --subnet 10.50.0.0/24 --label owner=ops proxy")
         run(h1, "docker run --detach --stop-signal=KILL --network proxy --name edge lab sleep 999")
         run(h1, "plait docker adopt proxy")
+        run(h2, "plait docker move db", "books")
+        run(h2, "plait docker move --remove db", "books")
+        run(h1, "plait docker move db --accept-data db", "books")
+        _share_network(lab, partial(run, h1))
+        _run_stack(lab)
+        _notify(receiver, partial(run, h1))
 
         def is_stored() -> bool:
             routes = lab.frontend.run(lambda intent: intent.http_routes.list())
@@ -87,7 +120,7 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         (scratch / "admit.py").write_text(_ADMIT)
         run(h1, f"{sys.executable} {scratch}/admit.py")
         run(h1, "plait host confine h2 --network proxy --name probe-* --group servers")
-        lab.wait_ready(*lab.hosts, timeout_s=_PATIENCE_S)
+        lab.wait_ready("h1", "h2", timeout_s=_PATIENCE_S)
         answers = {line: json.loads(run(h1, f"plait {line} -o json")) for line in _READING}
         stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
         lab.storage.stop()
@@ -102,3 +135,43 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         "folder.json": json.dumps({"before": PROJECT, "moved": moved}, indent=1).encode() + b"\n",
         "store.json.gz": json.dumps({key: item.value.decode() for key, item in stored.items()}).encode(),
     }
+
+
+def _share_network(lab: Lab, run: Callable[[str], bytes]) -> None:
+    run(f"plait bgp add {start_rack(lab).host.address} --as {ASN} --host h1")
+    run(f"plait network create racks --vni {VNI} --subnet 10.1.0.0/24")
+    run(f"plait network share racks --target {ASN}:{VNI}")
+    run("docker network create --driver=plait --ipam-driver=plait --subnet 10.1.0.0/24 racks")
+    run("docker run --detach --stop-signal=KILL --network racks --name racked lab sleep 999")
+    machine = lab.find_endpoint(MACHINE)
+
+    def is_learned() -> bool:
+        machine.ping("10.1.0.2")
+        return machine.mac.encode() in run("plait network foreign racks")
+
+    wait_until(is_learned, "h1 knows the rack's machine", timeout_s=_PATIENCE_S)
+
+
+def _run_stack(lab: Lab) -> None:
+    swarm = Swarm(lab)
+    swarm.engines = {"h1": swarm.manager}
+    swarm.manager.docker("swarm", "init", "--advertise-addr", swarm.manager.host.address)
+    swarm.prepare()
+    swarm.deploy("jobs", _STACK)
+    swarm.tasks()
+
+
+def _notify(receiver: Receiver, run: Callable[[str], bytes]) -> None:
+    def await_message(field: str) -> None:
+        def has_arrived() -> bool:
+            messages = (json.loads(request.body) for request in receiver.requests if request.body)
+            return any("books" in row["object"] for message in messages for row in message[field])
+
+        wait_until(has_arrived, f"a problem has {field}", timeout_s=_PATIENCE_S)
+
+    run(f"plait notify set {receiver.url} --heartbeat {receiver.url}")
+    run("plait problem accept host-dead h2 --force --reason spare")
+    run("docker kill books-db-1")
+    await_message("started")
+    run("docker start books-db-1")
+    await_message("ended")

@@ -227,11 +227,19 @@ def test_its_store_with_containers_has_no_fault(release: Path, plait: Cli) -> No
 
 
 @releases_with("host/answers.json")
-def test_its_placements_and_grants_give_the_same_answers(release: Path, plait: Cli) -> None:
+def test_its_records_of_running_hosts_give_the_same_answers(release: Path, plait: Cli) -> None:
     plait.file.unlink()
     restore_store(release, plait)
     for line, was in json.loads((release / "host/answers.json").read_text()).items():
         assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+
+
+@pytest.mark.parametrize("release", [Path(__file__).parent / "edbaf66a"], ids=lambda each: each.name)
+def test_its_accepted_problem_stays_accepted(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    rows = plait.ok("problem", "list", "-o", "json").json
+    assert [(row["code"], row["object"]) for row in rows if row["reason"] == "spare"] == [("host-dead", "h2")]
 
 
 @releases_with("host/view.gz")

@@ -1,4 +1,4 @@
-"""Real moves and their undo give the answers of both releases, and leave the hosts as these did."""
+"""Real moves and their undo give the answers of the releases, and leave the hosts as these did."""
 
 from tests.releases import moves
 from tests.releases.answers import changes

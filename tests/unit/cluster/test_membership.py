@@ -21,6 +21,7 @@ ETCD = {
     "d4fc2bff": (2379, True),
     "b61fbb31": (7954, False),
     "d9f6a7ed": (7954, False),
+    "edbaf66a": (7954, False),
 }
 """The port of each release's etcd, and whether Debian's unit runs it."""
 
