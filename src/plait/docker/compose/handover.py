@@ -200,7 +200,9 @@ class _Arrival(NamedTuple):
             return
         if hosts := ", ".join(sorted(self.cluster.live_hosts(name) - {*data.service.hosts})):
             problem = f"service {name!r} still runs on {hosts}, with its data"
-            yield Finding(name, Message(problem, f"first run '{self.request.other().command()}' there"))
+            yield Finding(
+                name, Message(problem, f"first run '{self.request.other().command('--remove', name)}' there")
+            )
         for other in () if name in self.request.accepted_data else data.other_names:
             if hosts := ", ".join(sorted(self.cluster.live_hosts(other))):
                 problem = f"service {name!r} has the volumes of {other!r}, which still runs on {hosts}"
