@@ -183,3 +183,4 @@ def test_commands_change_the_port_of_a_service_and_lose_no_request(lab, stage: S
             plait(h1, "service", "set", "shop", *(f"--port={each}" for each in ports))
             assert {stage.browser.request(name, stage.h1).status for _ in range(10)} == {200}
     assert answers.keys() == {Answer(200, PAGE.decode())}
+    plait(h1, "service", "delete", "shop", "--force")  # It would keep its network.

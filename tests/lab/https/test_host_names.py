@@ -144,6 +144,7 @@ def test_a_command_and_a_file_route_to_a_service_of_ipv6(lab, stage: Stage, tmp_
     plait(h1, "http", "delete", by_command)
     wait_until(lambda: stage.browser.request(by_command, stage.h1).status == 0, "the name is gone")
     assert stage.browser.soon(by_file, stage.h1) == PAGE.decode()
+    plait(h1, "service", "delete", "shop", "--force")  # It would keep its network.
 
 
 @pytest.mark.slow
