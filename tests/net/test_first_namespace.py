@@ -13,6 +13,6 @@ UNIT = Path(__file__).parents[2] / "packaging/plait-agent.service"
 
 @pytest.mark.skipif(bool(missing_privileges()), reason=missing_privileges())
 def test_the_folder_of_namespaces_is_mounted_after_a_boot_and_stays_empty():
-    (outside_sandbox,) = re.findall(r"(?m)^ExecStartPre=-\+(.*)", UNIT.read_text())
-    script = f"mount -t tmpfs tmpfs /run; {outside_sandbox}; mountpoint -q /run/netns; ls /run/netns"
-    assert subprocess.check_output(["unshare", "--mount", "sh", "-ec", script]) == b""
+    (command,) = re.findall(r"(?m)^ExecStartPre=-\+(.*)", UNIT.read_text())
+    script = f"mount -t tmpfs tmpfs /run; unshare --mount {command}; mountpoint -q /run/netns; ls /run/netns"
+    assert subprocess.check_output(["unshare", "--pid", "--fork", "--mount-proc", "sh", "-ec", script]) == b""
