@@ -37,7 +37,7 @@ STATE_FILES = ("replica", "view", "mesh", "outage", "gossip-keys")
 _READING = (
     *("application list", "application show shop", "application show books", "host confine h2 --dry-run"),
     *("bgp list", "network show racks", "network foreign racks", "service list"),
-    *("notify show", "problem history"),
+    *("notify show", "problem history --since 36500d"),
 )
 _BOOKS = """\
 services:
