@@ -17,3 +17,6 @@ def write_database(storage: Path, containers: Mapping[str, Mapping[str, object]]
         )
         rows = [(id, f"name-{id}", json.dumps(config)) for id, config in containers.items()]
         database.executemany("INSERT OR REPLACE INTO ContainerConfig VALUES (?, ?, ?)", rows)
+        database.execute("CREATE TABLE IF NOT EXISTS ContainerDependency (ID TEXT, DependencyID TEXT)")
+        guests = [(id, config["netNsCtr"]) for id, config in containers.items() if "netNsCtr" in config]
+        database.executemany("INSERT INTO ContainerDependency VALUES (?, ?)", guests)

@@ -75,6 +75,14 @@ def test_only_admins_accept_a_problem(served, member):
     admin.ok("DELETE", path, named)
 
 
+def test_only_admins_announce_maintenance(served, member):
+    admin, path, named = served.client("admin"), "/status/maintenance", {"name": "application:blog"}
+    assert member("POST", path, named).status_code == 403
+    assert admin.ok("POST", path, named | {"for": "1h"})["object"] == "application:blog"
+    admin.ok("DELETE", path, named)
+    assert [row["state"] for row in admin.ok("GET", path)["items"]] == ["ended"]
+
+
 def test_only_admins_switch_the_host_uplink(served, member):
     admin = served.client("admin")
     assert member("PUT", "/host-uplink", {}).status_code == 403

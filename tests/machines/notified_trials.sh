@@ -5,6 +5,8 @@ all_trials() {
     only_a_manager_sets_the_urls
     a_full_disk_is_reported
     the_member_reports_its_dead_manager
+    an_announced_reboot_of_the_manager_sends_nothing
+    the_remedy_of_a_manager_from_a_snapshot_works
     the_url_is_a_secret
 }
 
@@ -53,6 +55,32 @@ the_member_reports_its_dead_manager() {
         fail "the outage has sent more than its start and its end"
     is_received ^heartbeat || fail "no heartbeat has arrived"
     eventually h1 'plait problem history | grep store-unreachable'
+}
+
+an_announced_reboot_of_the_manager_sends_nothing() {
+    : >"$place/received"
+    on h1 <<<'plait maintenance start h1 --for 20m'
+    cut_power h1
+    sleep 100
+    power_on h1
+    await_boot h1
+    eventually h1 'plait maintenance end h1'
+    sleep 90
+    ! grep ^s3cret "$place/received" || fail "the maintenance has sent a message"
+    on h1 <<<'plait status; plait problem history | grep "store-unreachable.*host:h1"'
+}
+
+the_remedy_of_a_manager_from_a_snapshot_works() {
+    take_snapshot h1
+    on h2 <<<'plait group create later; plait network create later; plait port create later --network later --host h2'
+    eventually h2 'grep -q later /var/lib/plait/standby/current.dump'
+    cut_power h1
+    : >"$place/received"
+    boot_snapshot h1
+    within 240 "the message names the newest copy" is_received "run 'plait cluster recover' on h2"
+    cat "$place/received"
+    on h1 <<<"$(on h2 <<<'plait cluster recover')"
+    on h1 <<<'plait status --wait 120; plait group show later'
 }
 
 the_url_is_a_secret() {

@@ -70,7 +70,7 @@ def test_an_application_shows_a_service_that_runs_nowhere(show, site):
     site.shop(lambda shop: shop.applications.place("pad", "mailer", ["h2"]))
     page = show(view="applications")
     cells = page.locator("main").get_by_label("pad").locator("td")
-    expect(cells).to_have_text(["mailer", "", "", "h2", "nowhere", ""])
+    expect(cells).to_have_text(["mailer", "", "", "h2", "nowhere", "", ""])
     expect(page.locator(".problems")).to_contain_text("of its services runs")
     site.shop(lambda shop: shop.applications.delete("pad"))
     verdict(page).to_have_text("All is well")

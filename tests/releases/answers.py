@@ -12,6 +12,7 @@ READING = (
     *(f"{kind} list" for kind in ("function", "chain", "mirror", "device", "controller", "api token")),
     "http list",
     "problem list",
+    "maintenance list",
     "proxy list",
     "network show web",
     "subnet show spare",

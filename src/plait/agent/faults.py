@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from plait.model import components, fault_kinds
-from plait.model.entities import Health, Problem
+from plait.model.entities import ContainerReport, Health, Problem, RunState
 from plait.model.faults import Fault
 from plait.model.messages import Message, remedy_of
 from plait.reach.refusals import Refusals
@@ -34,8 +34,8 @@ class Faults:
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
         self.reported: tuple[Problem, ...] = ()
+        self.containers = ContainerReport()
         self._host = host
-        self._deploying: tuple[str, ...] = ()
         self._by_source: dict[str, tuple[Problem, ...]] = {}
         self._by_component: dict[str, tuple[Fault, ...]] = {}
         self._watchers: list[Callable[[str], None]] = []
@@ -43,13 +43,15 @@ class Faults:
     def health(self, *, without: str = "") -> Health:
         """Return the host's record, `without` the state of one component."""
         states = {name: self.state(name) for name in sorted(self._by_component) if name != without}
+        services = self.containers.services or ()
         return Health(
             host=self._host,
             components=tuple((name, str(state)) for name, state in states.items()),
             remedies=tuple((name, state.remedy) for name, state in states.items() if state.remedy),
             problems=tuple(problem for problem in self.reported if not problem.is_notice),
             notices=tuple(problem for problem in self.reported if problem.is_notice),
-            deploying=self._deploying,
+            containers=self.containers,
+            deploying=tuple(report.workload for report in services if report.state is RunState.STARTING),
             details=tuple(
                 fault.of("host", self._host)
                 for name, faults in self._by_component.items()
@@ -58,10 +60,9 @@ class Faults:
             ),
         )
 
-    def set_deploying(self, workloads: tuple[str, ...]) -> None:
-        """Replace the services whose absence on this host is no problem at the moment."""
-        if workloads != self._deploying:
-            self._deploying = workloads
+    def set_containers(self, report: ContainerReport) -> None:
+        if report != self.containers:
+            self.containers = report
             self.on_change(self.reported)
 
     # -- components
@@ -125,7 +126,7 @@ class Faults:
         self._by_source[source] = problems
         if not problems:
             del self._by_source[source]
-        present = [problem for of_source in self._by_source.values() for problem in of_source]
+        present = dict.fromkeys(problem for of_source in self._by_source.values() for problem in of_source)
         notices = [problem for problem in present if problem.is_notice]
         reported = sorted(
             (fault for fault in present if not fault.is_notice), key=lambda fault: fault.is_warning

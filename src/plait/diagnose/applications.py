@@ -1,19 +1,30 @@
-"""The problems of applications: the store shows which services run, and agents report their health."""
+"""The problems of Compose projects: the failures that hosts report, and the placements that are not in force.
 
+Rule 1: Docker says whether a service runs. Its ports count only on a host that does not report that.
+Rule 2: a placed server that does not run is one problem. If it has failed, that problem has the reason.
+Rule 3: the problem is planned if the owner has stopped or removed the server's containers.
+"""
+
+import shlex
 from collections.abc import Iterator, Mapping, Sequence, Set
 
+from msgspec.structs import replace
+
+from plait.diagnose.containers import ContainerReports, start_remedy
 from plait.intent.cluster.applications import container_ports
 from plait.intent.cluster.host_states import HostState
-from plait.model import fault_kinds
+from plait.model import causes, fault_kinds
 from plait.model.applications import (
     Application,
     ApplicationService,
+    Machine,
     Mode,
     hosts_of,
     open_services,
     running_ports,
 )
-from plait.model.entities import Health, Port, Problem
+from plait.model.docker import DockerNetwork
+from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.policy import Group
 from plait.model.service_data import GUIDE, ServiceData
@@ -22,6 +33,7 @@ from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
 
 _RESTORE_FIRST = f"; a new machine needs the data first ({GUIDE})"
+_SERVERS = (Mode.SERVER, Mode.UNSEEN)
 
 
 async def application_problems(
@@ -31,101 +43,189 @@ async def application_problems(
 
     The store can't show which services run on a `held` host.
     """
-    applications = list(readable(Application, items))
+    applications, reports = list(readable(Application, items)), ContainerReports(hosts)
     dead = {state.host.name for state in hosts if state.is_down} - held
-    healths = {state.host.name: state.health for state in hosts if state.alive and state.health}
-    problems: list[Problem] = []
+    placed = {(application.project, application.name) for application in applications}
+    problems = [
+        failure for failure in reports.failures.values() if (failure.project, failure.name) not in placed
+    ]
     for project in {application.project for application in applications}:
         ports = [port for port in await container_ports(store, project) if port.host not in dead]
         records = await read_all(store, {keys.group(id) for port in ports for id in port.groups})
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):
-            reported = list(_reported(application, healths))
-            # A container in a crash loop has no port between its runs, which is no second problem.
-            explained = {problem.subject for problem in reported}
-            explained.update(_deploying(application, healths))
-            for host in held:
-                explained.update(f"{service}@{host}" for service in application.services_of(host))
-            problems += reported
-            problems += _stopped_replicas(application, ports, healths.keys(), explained)
-            faults = _faults(application, ports, groups, explained)
-            problems += (fault.of(Application.kind, application.name, project) for fault in faults)
+            deployment = _Deployment(application, reports, ports, held)
+            problems += deployment.problems(
+                await _retirement(store, application) if deployment.is_removed else ""
+            )
+            for name in open_services(application, ports, groups):
+                problems.append(
+                    deployment.problem(fault_kinds.SERVICE_OPEN(service=name, **deployment.named))
+                )
     return problems
 
 
-def _reported(application: Application, healths: Mapping[str, Health]) -> Iterator[Problem]:
-    """Yield the reports of the application's own hosts. Those of other hosts do not count."""
-    wanted = Application.kind, application.project, application.name
-    for host in sorted(application.hosts & healths.keys()):
-        for problem in healths[host].problems:
-            if (problem.kind, problem.project, problem.name) == wanted and problem.subject.endswith(
-                f"@{host}"
-            ):
+async def _retirement(store: Store, application: Application) -> str:
+    """Return the commands that remove an application's record and its adopted networks."""
+    commands = [f"'plait application delete {application.name}{application.project_option}'"]
+    for host in sorted(application.hosts):
+        networks = readable(DockerNetwork, (await store.snapshot(keys.docker.prefix(host))).items)
+        bridges = filter(None, (network.bridge for network in networks))
+        if names := sorted(bridge.name for bridge in bridges if bridge.compose_project == application.name):
+            commands.append(f"'plait docker adopt --delete {shlex.join(names)}' on {host}")
+    return f"; if it is gone for good, run {', then '.join(commands)}"
+
+
+class _Deployment:
+    """An application beside the containers that its hosts have."""
+
+    def __init__(
+        self, application: Application, reports: ContainerReports, ports: Sequence[Port], held: Set[str]
+    ) -> None:
+        self.named = {"application": application.name, "options": application.project_option}
+        self._application, self._reports, self._held = application, reports, held
+        self._ports = running_ports(application, ports)
+        self._services = [
+            application.service_named(name) or ApplicationService(name=name) for name in self._ports
+        ]
+        self._failures = {
+            (workload.partition("/")[2], host): failure
+            for (host, project, workload), failure in reports.failures.items()
+            if (project, failure.name) == (application.project, application.name)
+            and not (failure.code == fault_kinds.SERVICE_FAILED.code and self._is_barred(workload, host))
+        }
+        self._runs_on = {service.name: self._hosts_running(service) for service in self._services}
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether it has no container. Deleting it ends the guard of its data, so that must not be lost."""
+        hosts = self._application.hosts
+        if any(self._runs_on.values()) or any(map(self._may_lack_data, self._services)):
+            return False
+        return hosts.isdisjoint(self._reports.silent) and not any(map(self._reports_of, hosts))
+
+    def problem(self, fault: Fault, *, seen_by: str = "") -> Problem:
+        return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
+
+    def problems(self, retirement: str) -> Iterator[Problem]:
+        """`retirement`: the further remedy of an application that `is_removed`."""
+        absent = []
+        for service in self._services:
+            if problem := self._of_placement(service):
                 yield problem
-
-
-def _deploying(application: Application, healths: Mapping[str, Health]) -> Iterator[str]:
-    """Yield the replicas that Compose is replacing, as SERVICE@HOST."""
-    for service in application.services:
-        for host in service.hosts:
-            if host in healths and application.workload(service.name) in healths[host].deploying:
-                yield f"{service.name}@{host}"
-
-
-def _stopped_replicas(
-    application: Application, ports: Sequence[Port], reporting: Set[str], explained: Set[str]
-) -> Iterator[Problem]:
-    """Yield the servers that run on only some of their hosts. A host without a report is its own problem."""
-    running = running_ports(application, ports)
-    for service in application.services:
-        runs_on = hosts_of(running[service.name])
-        if service.mode is not Mode.SERVER or not (runs_on or _is_explained(service, explained)):
-            continue
-        for host in service.hosts:
-            fault = fault_kinds.REPLICA_STOPPED(service=service.name, host=host)
-            if host in reporting and host not in runs_on and fault.subject not in explained:
-                yield fault.of(Application.kind, application.name, application.project, seen_by=host)
-
-
-def _is_explained(service: ApplicationService, explained: Set[str]) -> bool:
-    """`explained` has the replicas that fail or are being replaced, as SERVICE@HOST."""
-    return any(f"{service.name}@{host}" in explained for host in service.hosts)
-
-
-def _faults(
-    application: Application, ports: Sequence[Port], groups: Sequence[Group], explained: Set[str]
-) -> Iterator[Fault]:
-    named = {"application": application.name, "options": application.project_option}
-    stopped = []
-    for name, own in running_ports(application, ports).items():
-        service = application.service_named(name) or ApplicationService(name=name)
-        data = ServiceData(application, name)
-        if data.is_left_behind and (service.hosts or (not own and service.mode is not Mode.OPTIONAL)):
-            hosts, former = ", ".join(service.hosts) or "no host", " ".join(data.hosts)
-            yield fault_kinds.DATA_LEFT_BEHIND(service=name, hosts=hosts, former=former, **named)
-        elif (
-            service.hosts
-            and service.mode is Mode.SERVER
-            and not own
-            and not _is_explained(service, explained)
-        ):
-            stopped.append(service)
-        elif not service.hosts and service.mode is not Mode.OPTIONAL:
-            runs_on = hosts_of(own)
-            if not runs_on or not {*runs_on} <= {*application.default_hosts}:
-                where = f"on {', '.join(runs_on)}" if runs_on else "nowhere"
-                yield fault_kinds.SERVICE_UNPLACED(service=name, where=where, **named)
-    if stopped and not explained and not any(running_ports(application, ports).values()):
-        # Deleting the application would end the guard of its data.
-        details = f", or run 'plait application delete {application.name}{application.project_option}'"
-        if application.data_copies:
-            details = _RESTORE_FIRST
-        yield fault_kinds.APPLICATION_DOWN(hosts=", ".join(sorted(application.hosts)), details=details)
-    else:
+            elif self._runs_on[service.name]:
+                yield from self._of_replicas(service)
+            elif self._missing_on(service):
+                absent.append(service)
+        failures = list(self._of_failures(absent))
+        yield from failures
+        stopped = [one for one in absent if not any((one.name, host) in self._failures for host in one.hosts)]
+        if stopped and not failures and not any(self._runs_on.values()):
+            hosts = sorted(self._application.hosts)
+            fault = fault_kinds.APPLICATION_DOWN(hosts=", ".join(hosts), details=retirement)
+            yield self._of_stopped(fault, stopped, hosts)
+            return
         for service in stopped:
-            details = _RESTORE_FIRST if ServiceData(application, service.name).current else ""
-            yield fault_kinds.SERVICE_STOPPED(
-                service=service.name, hosts=", ".join(service.hosts), details=details
-            )
-    for name in open_services(application, ports, groups):
-        yield fault_kinds.SERVICE_OPEN(service=name, **named)
+            fault = fault_kinds.SERVICE_STOPPED(service=service.name, hosts=", ".join(service.hosts))
+            yield self._of_stopped(fault, [service], service.hosts)
+
+    # -- rule 1
+
+    def _state(self, service: ApplicationService, host: str) -> RunState | None:
+        return self._reports.state(host, self._application.project, self._application.workload(service.name))
+
+    def _reports_of(self, host: str) -> list[ServiceReport]:
+        own = self._application.project, self._application.name
+        reports = self._reports.services.get(host, {}).values()
+        return [report for report in reports if (report.project, report.application) == own]
+
+    def _hosts_running(self, service: ApplicationService) -> list[str]:
+        with_port = hosts_of(self._ports[service.name])
+
+        def runs(host: str) -> bool:
+            if host in self._reports.services:
+                return self._state(service, host) in (RunState.RUNNING, RunState.STARTING)
+            health, failure = self._reports.healths.get(host), self._failures.get((service.name, host))
+            is_deploying = health is not None and self._application.workload(service.name) in health.deploying
+            is_looping = failure is not None and failure.code == fault_kinds.SERVICE_RESTARTS.code
+            return host in with_port or host in self._held or is_deploying or is_looping
+
+        return sorted(filter(runs, {*service.hosts, *with_port}))
+
+    def _missing_on(self, service: ApplicationService) -> list[str]:
+        """Return the hosts on which a server is known not to run."""
+        hosts = service.hosts if service.mode in _SERVERS else ()
+        known = (host for host in hosts if service.mode is Mode.SERVER or host in self._reports.services)
+        return [host for host in known if host not in self._runs_on[service.name]]
+
+    # -- rules 2 and 3
+
+    def _of_placement(self, service: ApplicationService) -> Problem | None:
+        name, runs_on = service.name, self._runs_on[service.name]
+        data, is_needed = ServiceData(self._application, name), service.mode is not Mode.OPTIONAL
+        if data.is_left_behind and (service.hosts or (is_needed and not runs_on)):
+            hosts, former = ", ".join(service.hosts) or "no host", " ".join(data.hosts)
+            fault = fault_kinds.DATA_LEFT_BEHIND(service=name, hosts=hosts, former=former, **self.named)
+            return self.problem(fault.caused_by(causes.on_hosts(*service.hosts, *data.hosts)))
+        if service.hosts or not is_needed or (runs_on and {*runs_on} <= {*self._application.default_hosts}):
+            return None
+        where = f"on {', '.join(runs_on)}" if runs_on else "nowhere"
+        return self.problem(fault_kinds.SERVICE_UNPLACED(service=name, where=where, **self.named))
+
+    def _of_replicas(self, service: ApplicationService) -> Iterator[Problem]:
+        """A host without a report is its own problem."""
+        for host in self._missing_on(service):
+            if host in self._reports.healths and (service.name, host) not in self._failures:
+                fault = fault_kinds.REPLICA_STOPPED(service=service.name, host=host)
+                yield replace(self._of_stopped(fault, [service], [host]), seen_by=host)
+
+    def _of_failures(self, absent: Sequence[ApplicationService]) -> Iterator[Problem]:
+        """A running service may fail for lack of an `absent` one, so maintenance of that host covers it."""
+        lacking = causes.on_hosts(*sorted({host for service in absent for host in service.hosts}))
+        for (name, host), failure in self._failures.items():
+            service = self._application.service_named(name) or ApplicationService(name=name)
+            if failure.code != fault_kinds.SERVICE_FAILED.code:
+                yield replace(failure, causes=(lacking,) if lacking else ())
+            elif service in absent:
+                yield replace(failure, code=fault_kinds.SERVICE_STOPPED.code, subject=name)
+            elif host in self._missing_on(service):
+                yield replace(failure, code=fault_kinds.REPLICA_STOPPED.code, is_warning=True)
+            else:
+                yield failure
+
+    def _of_stopped(
+        self, fault: Fault, services: Sequence[ApplicationService], hosts: Sequence[str]
+    ) -> Problem:
+        """Return the problem of servers that don't run on some hosts, with the remedy for their state."""
+        missing = [
+            (service, host) for service in services for host in self._missing_on(service) if host in hosts
+        ]
+        names = {(service.name, host) for service, host in missing}
+        idle = {
+            host: [report.idle for report in self._reports_of(host) if (report.service, host) in names]
+            for host in hosts
+        }
+        if any(map(self._may_lack_data, services)):
+            fault = fault.with_remedy(fault.remedy + _RESTORE_FIRST)
+        elif sum(bool(own) for of_host in idle.values() for own in of_host) == len(missing):
+            fault = fault.with_remedy(start_remedy({host: sum(idle[host], ()) for host in hosts}))
+        is_planned = all(
+            host in self._reports.services and self._state(service, host) is not RunState.ENDED
+            for service, host in missing
+        )
+        located = (causes.on_hosts(host) for host in sorted({host for _, host in missing}))
+        return replace(self.problem(fault.caused_by(*located)), is_planned=is_planned)
+
+    def _is_barred(self, workload: str, host: str) -> bool:
+        """Whether a service or its data belongs to another machine, so that nobody is to start it here."""
+        data = ServiceData(self._application, workload.partition("/")[2])
+        machine = Machine(host, self._reports.healths[host].containers.machine_id)
+        return data.service.is_refused_on(host) or data.needs_handover(machine)
+
+    def _may_lack_data(self, service: ApplicationService) -> bool:
+        """Whether a machine with the service's data does not report, or was replaced by another one."""
+        for copy in ServiceData(self._application, service.name).current:
+            health = self._reports.healths.get(copy.host)
+            if health is None or copy.machine_id not in ("", health.containers.machine_id):
+                return True
+        return False

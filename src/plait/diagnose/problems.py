@@ -13,17 +13,19 @@ from typing import Literal, NamedTuple, TypedDict
 import msgspec
 from msgspec.structs import replace
 
+from plait.diagnose.containers import ContainerReports
 from plait.intent.cluster.host_states import HostState
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
-from plait.model import fault_kinds
+from plait.model import causes, fault_kinds
 from plait.model.accepted_problems import Acceptance, object_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import (
     DEFAULT_PROJECT,
+    NO_INTERFACE,
     Contact,
     Network,
     Port,
@@ -105,12 +107,12 @@ def explained(problems: Sequence[Problem]) -> Iterator[Problem]:
     for problem in problems:
         hosts = (problem.name, problem.peer) if problem.kind in ("host", "path") else (None,)
         if problem.code:
-            causes = (
+            likely = (
                 code
                 for code in problem.explained_by
                 if code in of_others or any((code, host) in present for host in hosts)
             )
-            yield replace(problem, explained_by=tuple(causes))
+            yield replace(problem, explained_by=tuple(likely))
         else:
             yield replace(problem, code=fault_kinds.UNCODED.code, remedy=fault_kinds.UNCODED.remedy)
 
@@ -133,12 +135,16 @@ class FaultyPort(NamedTuple):
 
 @dataclass(slots=True)
 class BoundPorts:
-    """The ports that have a host. `counts` and `faulty` are by host, `hosts` and `up` by port id."""
+    """The ports that have a host. `counts` and `faulty` are by host, `hosts` and `up` by port id.
+
+    `notices`: the ports whose machines are shut off.
+    """
 
     counts: dict[str, Counter[str]] = field(default_factory=dict)
     faulty: dict[str, list[FaultyPort]] = field(default_factory=dict)
     hosts: dict[str, str] = field(default_factory=dict)
     up: set[str] = field(default_factory=set)
+    notices: list[Problem] = field(default_factory=list)
 
 
 async def bound_ports(store: Store) -> BoundPorts:
@@ -157,10 +163,17 @@ async def bound_ports(store: Store) -> BoundPorts:
             not_up.append((host, decode(Port, item.value), status))
     networks = await read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
     disabled = {network.id for network in readable(Network, networks) if not network.enabled}
+    shut_off = {port.id for _, port, status in not_up if status and status.reason.startswith(NO_INTERFACE)}
     for host, port, status in not_up:
         is_disabled = not port.enabled or port.network in disabled
-        if not (is_disabled and status is not None and status.state is PortState.DOWN):
-            ports.faulty.setdefault(host, []).append(_describe_faulty_port(host, port, status))
+        is_down = status is not None and status.state is PortState.DOWN
+        if is_down and (is_disabled or port.parent in shut_off):
+            continue
+        faulty = _describe_faulty_port(host, port, status)
+        if is_down and port.id in shut_off:
+            ports.notices.append(replace(faulty.problem, is_notice=True))
+        else:
+            ports.faulty.setdefault(host, []).append(faulty)
     return ports
 
 
@@ -195,6 +208,7 @@ def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> F
     else:
         kind = fault_kinds.PORT_ERROR if status.state is PortState.ERROR else fault_kinds.PORT_DOWN
         state, fault = status.state.value, kind(host=host, reason=status.reason)
+    fault = fault.caused_by(causes.at_port(port))
     return FaultyPort(state, fault.of("port", port.name, port.project, seen_by=host))
 
 
@@ -219,12 +233,15 @@ async def service_problems(
         record.id for of_service in healths.values() for record in of_service.values() if not record.is_alive
     }
     living = {host.host.name: host.live for host in hosts if host.live is not None and host.alive}
-    # Only the ports of dead backends are read: their names and reasons are shown.
+    # Only the ports of dead or draining backends are read: their names and reasons are shown.
     wanted = ports_of_backends(
         record
         for of_service in backends.values()
         for record in of_service
-        if record.key not in ports.up or ports.hosts[record.key] not in living or record.id in failing
+        if record.key not in ports.up
+        or ports.hosts[record.key] not in living
+        or record.id in failing
+        or record.is_draining
     )
     dead = {port.id: port for port in readable(Port, await read_all(store, set(wanted)))}
     statuses = await read_statuses(store, dead.values())
@@ -235,7 +252,8 @@ async def service_problems(
         state_of(service, backends.get(service.id, ()), healths.get(service.id, {}), dead, unready, living)
         for service in readable(Service, by_part["info"])
     ]
-    problems = [problem for state in states if (problem := _service_problem(state))]
+    reports = ContainerReports(hosts)
+    problems = [problem for state in states if (problem := _service_problem(state, reports))]
     by_address = [state for state in states if any(member.backend.port is None for member in state.backends)]
     return problems + (await _unrouted_backend_problems(store, by_address) if by_address else [])
 
@@ -269,7 +287,7 @@ async def _unrouted_backend_problems(store: Store, states: Sequence[ServiceState
     return problems
 
 
-def _service_problem(state: ServiceState) -> Problem | None:
+def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem | None:
     service, is_served = state.service, any(state.chosen)
     dead = [member for member in state.backends if not member.is_alive and not member.backend.is_draining]
     unchecked = [
@@ -286,11 +304,32 @@ def _service_problem(state: ServiceState) -> Problem | None:
         kind = fault_kinds.BACKENDS_DEAD if is_served else fault_kinds.SERVICE_DEAD
         count = f"{len(dead)} of {counted(len(state.backends), 'backend')}"
         fault = kind(count=count, reason=f"{dead[0].name}: {dead[0].reason}", **named)
+        fault = fault.caused_by(*(causes.at_port(member.port) for member in dead))
     elif unchecked:
         fault = fault_kinds.BACKEND_UNCHECKED(backend=unchecked[0], reason=UNCHECKED, **named)
+    elif state.backends:
+        ports = [member.port for member in state.backends]
+        fault = fault_kinds.SERVICE_UNREADY(**named).caused_by(*map(causes.at_port, ports))
+        problem = fault.of("service", service.name, service.project)
+        return reports.of_unready(problem, ports) if service.declared else problem
     else:
-        fault = (fault_kinds.SERVICE_UNREADY if state.backends else fault_kinds.SERVICE_EMPTY)(**named)
+        fault = fault_kinds.SERVICE_EMPTY(**named)
+        if service.declared:
+            return reports.of_empty(service, fault)
     return fault.of("service", service.name, service.project)
+
+
+async def with_backends_as_causes(store: Store, host: HostState) -> HostState:
+    """Return a host whose problems with a `service` have their causes. Its agent knows no remote workload."""
+    if host.health is None or not any(problem.service for problem in host.health.problems):
+        return host
+    problems = list(host.health.problems)
+    for index, problem in enumerate(problems):
+        if problem.service.isalnum():  # A host may have written anything.
+            backends = readable(Backend, (await store.snapshot(keys.backend.prefix(problem.service))).items)
+            ports = readable(Port, await read_all(store, set(ports_of_backends(backends))))
+            problems[index] = replace(problem, causes=tuple(sorted(map(causes.at_port, ports))))
+    return replace(host, health=replace(host.health, problems=tuple(problems)))
 
 
 def publication_problems(
@@ -310,13 +349,15 @@ def publication_problems(
         elif (
             publication.floating is None and publication.host is None and publication.network not in networks
         ):
-            fault = fault_kinds.PUBLISHED_NO_UPLINK()
+            dead = (host.host.name for host in hosts if not host.alive)
+            fault = fault_kinds.PUBLISHED_NO_UPLINK().caused_by(causes.on_hosts(*dead))
         elif (
             publication.floating is None
             and publication.host is not None
             and (publication.network, publication.host) not in uplinked
         ):
             fault = fault_kinds.PUBLISHED_NO_HOST(host=publication.host)
+            fault = fault.caused_by(causes.on_hosts(publication.host))
         else:
             continue
         yield fault.of(PUBLISHED, publication.shown_name, publication.project)
@@ -452,4 +493,6 @@ def store_problem(line: str) -> Problem:
     server = re.search(r"[\w.:\[\]-]+:\d+", line)
     if server and server[0] not in lasting:
         lasting.insert(0, server[0])
-    return replace(fault_kinds.STORE.quoting(line).of("store", ""), subject="-".join(lasting)[:140])
+    managers = re.findall(r", the manager ([^\s)]+)\)", line)
+    fault = fault_kinds.STORE.quoting(line).caused_by(*map(causes.on_hosts, managers))
+    return replace(fault.of("store", ""), subject="-".join(lasting)[:140])

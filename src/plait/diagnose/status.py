@@ -37,10 +37,11 @@ from plait.diagnose.problems import (
     reported_problems,
     service_problems,
     store_problem,
+    with_backends_as_causes,
 )
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, host_states
-from plait.intent.cluster.silent_hosts import since_text
+from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
 from plait.model import components, fault_kinds
 from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
@@ -259,7 +260,9 @@ class Overview(msgspec.Struct, frozen=True):
     def notices(self) -> list[str]:
         """Lines about objects that work as they were declared, but perhaps not as they were meant."""
         unaccepted = (notice for notice in self.coded_notices if not acceptance_of(notice, self.acceptances))
+        maintenance = (entry for entry in self.acceptances if entry.is_maintenance)
         return [
+            *(f"{entry.title} is in maintenance until {utc_text(entry.until)}" for entry in maintenance),
             *(notice for feature_object in self.of_features for notice in feature_object.notices),
             *(f"notice: {line_of(notice)}" for notice in unaccepted),
         ]
@@ -306,6 +309,7 @@ async def overview(store: Store) -> Overview:
     )
     floating, published, admitted, applications, accepted = snapshots
     acceptances = next(readable(AcceptedProblems, accepted.items), AcceptedProblems()).in_force(time.time())
+    known = [await with_backends_as_causes(store, state) for state in known]
     held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known
@@ -331,7 +335,7 @@ async def overview(store: Store) -> Overview:
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
-        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported),
+        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *ports.notices),
         copies=await _hosts_with_copy(shared, known, members),
         acceptances=acceptances,
     )

@@ -220,6 +220,13 @@ FEATURES = (
         (RECORDS, PARTS, API),
         (
             Command("problem", "List present and past problems, or accept one.", _CHECKS, "events", "audit"),
+            Command(
+                "maintenance",
+                "Announce planned work on a host or an application.",
+                _CHECKS,
+                "events",
+                "audit",
+            ),
             Command("notify", "Send problems to ntfy, Slack, Discord or a URL.", _CHECKS, "events", "audit"),
         ),
     ),

@@ -295,7 +295,12 @@ class Netavark(Part):
         domains = asked.domains | labelled.domains
         workload = labelled.workload or labels.workload_of({}, container.container_name)
         settings = msgspec.structs.replace(
-            served, groups=groups, domains=domains, workload=workload, routes=asked.routes + labelled.routes
+            served,
+            groups=groups,
+            domains=domains,
+            workload=workload,
+            routes=asked.routes + labelled.routes,
+            podman_id=labelled.podman_id,
         )
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
         end, dns = attached.config.end, attached.config.dns

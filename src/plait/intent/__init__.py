@@ -54,6 +54,7 @@ _TYPES = {
     "model.checks": "Invalid",
     "model.containers": "Egress",
     "model.entities": (
+        "ContainerReport Declarer RunState ServiceReport "
         "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
         "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "
         "TransportChoice EngineSettings"

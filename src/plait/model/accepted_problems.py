@@ -3,13 +3,19 @@
 A problem is identified by its code and its object. Its text is no part of that, because counts in it change.
 """
 
-from collections.abc import Iterable
-from typing import ClassVar
+from collections.abc import Collection
+from typing import ClassVar, Self
 
 import msgspec
+from msgspec.structs import replace
 
+from plait.model.causes import causes_of
 from plait.model.entities import DEFAULT_PROJECT, Entity, Problem
 from plait.model.fault_kinds import AGENT_SILENT, HOST_DEAD, HOST_FAILURES
+
+MAINTENANCE = "maintenance"
+"""The code of an acceptance whose object is a scope of `causes.py`. No fault has this code."""
+MAX_PAST = 100
 
 
 def object_of(problem: Problem) -> str:
@@ -35,12 +41,25 @@ def _lasting_code(code: str) -> str:
 
 
 class Acceptance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An accepted problem. `until`: seconds since 1970; None is for good."""
+    """An accepted problem. `until`: seconds since 1970; None is for good. Only maintenance has `since`."""
 
     code: str
     object: str
     until: float | None = None
     reason: str = ""
+    since: float | None = None
+
+    @property
+    def is_maintenance(self) -> bool:
+        return self.code == MAINTENANCE and self.until is not None
+
+    @property
+    def title(self) -> str:
+        """The object of maintenance, like "host h1"."""
+        return self.object.replace(":", " ", 1)
+
+    def is_in_force(self, now: float) -> bool:
+        return self.until is None or now < self.until
 
     def covers(self, problem: Problem) -> bool:
         """Whether it accepts a problem. An object without a part stands for all of its parts."""
@@ -50,16 +69,38 @@ class Acceptance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class AcceptedProblems(Entity, frozen=True, kw_only=True, gc=False):
-    """All acceptances of the cluster. An expired one stays until the next change."""
+    """All acceptances of the cluster. An expired one stays until the next change, and maintenance longer."""
 
     kind: ClassVar[str] = "list of accepted problems"
 
     acceptances: tuple[Acceptance, ...] = ()
 
     def in_force(self, now: float) -> tuple[Acceptance, ...]:
-        return tuple(entry for entry in self.acceptances if entry.until is None or now < entry.until)
+        return tuple(entry for entry in self.acceptances if entry.is_in_force(now))
+
+    @property
+    def maintenance(self) -> list[Acceptance]:
+        return [entry for entry in self.acceptances if entry.is_maintenance]
+
+    def replaced(self, in_force: Collection[Acceptance], now: float, *, kept_s: float) -> Self:
+        """Return it with exactly these in force. Maintenance that has ended stays for `kept_s`."""
+        lasting = {entry.object for entry in in_force if entry.is_maintenance}
+        past = [
+            replace(entry, until=min(now, entry.until or now))
+            for entry in self.maintenance
+            if entry.is_in_force(now - kept_s) and not (entry.is_in_force(now) and entry.object in lasting)
+        ]
+        return replace(self, acceptances=(*past[-MAX_PAST:], *in_force))
 
 
-def acceptance_of(problem: Problem, acceptances: Iterable[Acceptance]) -> Acceptance | None:
-    """Return the first acceptance that covers a problem."""
-    return next((acceptance for acceptance in acceptances if acceptance.covers(problem)), None)
+def acceptance_of(problem: Problem, acceptances: Collection[Acceptance]) -> Acceptance | None:
+    """Return the first acceptance that covers a problem, or else its maintenance."""
+    covering = (acceptance for acceptance in acceptances if acceptance.covers(problem))
+    return next(covering, None) or maintenance_of(problem, acceptances)
+
+
+def maintenance_of(problem: Problem, acceptances: Collection[Acceptance]) -> Acceptance | None:
+    """Return the maintenance of a problem's first cause, if each of its causes is in maintenance."""
+    by_scope = {entry.object: entry for entry in acceptances if entry.is_maintenance}
+    covering = [next(filter(None, map(by_scope.get, cause)), None) for cause in causes_of(problem)]
+    return covering[0] if all(covering) else None

@@ -1,6 +1,7 @@
 """The faults of the agent's components. A component's state is "ok", "starting", or an error's message."""
 
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 from plait.model.entities import Problem
 from plait.model.fault_kinds import WITHOUT_REMEDY
@@ -91,7 +92,8 @@ def faults_of(component: str, state: str, remedy: str | None, details: Iterable[
     for detail in details:
         before, found, after = state.partition(detail.text)
         if found:
-            yield Fault(kind_of(component), f"{component}: {found}", detail.remedy, detail.subject)
+            kind = replace(kind_of(component), is_planned=detail.is_planned)
+            yield Fault(kind, f"{component}: {found}", detail.remedy, detail.subject, detail.causes)
             state = (before + after.removeprefix("; ")).removesuffix("; ")
             if not state:
                 return

@@ -791,6 +791,10 @@ class PortState(StrEnum):
     ERROR = "error"
 
 
+NO_INTERFACE = "waiting for an interface"
+"""The beginning of the reason of a port whose machine is shut off. Other hosts act on it, so it must stay."""
+
+
 class PortStatus(Entity, frozen=True, kw_only=True, gc=False):
     """The status of a port, as its host's agent reports it.
 
@@ -831,6 +835,8 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     a path between two. The other fields are as in `faults.py`; an older agent's report has no `code`.
     `seen_by`: for an object of a project, the host whose agent has to run for the problem to show.
     `is_notice`: nobody has to fix it, so it changes no exit code and sends nothing.
+    `is_planned`: it is usually a step of an operator's work, so it is sent late. `causes`: see `causes.py`.
+    `service`: the id of a load balancer whose backends are its causes.
     """
 
     kind: str
@@ -846,6 +852,55 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     explained_by: tuple[str, ...] = ()
     seen_by: str = ""
     is_notice: bool = False
+    is_planned: bool = False
+    causes: tuple[tuple[str, ...], ...] = ()
+    service: str = ""
+
+
+class RunState(StrEnum):
+    """The state of a container. A service has the first of these that one of its containers has.
+
+    `ENDED`: by itself, with a failure or without. `STOPPED`: by its owner, who may also have paused it.
+    """
+
+    RUNNING = "running"
+    STARTING = "starting"
+    ENDED = "ended"
+    STOPPED = "stopped"
+
+
+class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A Compose service with containers on the host. `idle`: the names of those that have exited."""
+
+    project: str
+    application: str
+    service: str
+    state: RunState = RunState.RUNNING
+    idle: tuple[str, ...] = ()
+
+    @property
+    def workload(self) -> str:
+        return f"{self.application}/{self.service}"
+
+
+class Declarer(msgspec.Struct, frozen=True, gc=False, order=True):
+    """A container, running or not, whose labels declare the load balancer with the id `service`."""
+
+    service: str
+    container: str
+    workload: str
+
+
+class ContainerReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A host's report of its Docker containers.
+
+    `services`: in the order of their creation; None until Docker has answered about all containers.
+    `machine_id`: see `applications.Machine`.
+    """
+
+    services: tuple[ServiceReport, ...] | None = None
+    declarers: tuple[Declarer, ...] = ()
+    machine_id: str = ""
 
 
 Barriers = tuple[tuple[str, int], ...]
@@ -858,7 +913,8 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     `contacts`: the connections to hosts that it had traffic for, if this host encrypts. `problems`: all
     others that the agent has found; they don't keep it from being `ready`. `details`: the faults that
     have a subject among the components' states. `remedies`: by component, the one that ends its state.
-    `deploying`: the services whose new container waits for its start, as APPLICATION/SERVICE.
+    `deploying`: the services whose new container waits for its start, as APPLICATION/SERVICE. It repeats a
+    part of `containers` for older readers.
     `notices` are apart from the `problems`, because an older reader would count them.
     """
 
@@ -873,6 +929,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     remedies: tuple[tuple[str, str], ...] = ()
     deploying: tuple[str, ...] = ()
     notices: tuple[Problem, ...] = ()
+    containers: ContainerReport = ContainerReport()
 
     @property
     def ready(self) -> bool:

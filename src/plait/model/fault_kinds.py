@@ -255,7 +255,7 @@ ADOPTED_FILES_UNREAD = _notice(
     "keep the files and their variables on its host, or deploy by 'plait docker move'",
     subject="{network}",
 )
-ADOPTED_NETWORK_RESTORED = _warning(
+ADOPTED_NETWORK_RESTORED = _notice(
     "adopted-network-restored",
     "the adopted network {network!r} was removed, and the agent has restored it for {use}",
     "start its containers, or run 'plait docker adopt --delete {network}' on its host",
@@ -279,7 +279,7 @@ ROUTE_WITHOUT_PORT = FaultKind(
     "{remedy}",
     subject="{container}",
 )
-PORTS_UNSHOWN = _warning(
+PORTS_UNSHOWN = _notice(
     "container-ports-unshown",
     "Docker lists no ports in an adopted network: {problem}",
     "{remedy}",
@@ -307,6 +307,19 @@ INGRESS_UNFILTERED = _warning(
     "the security groups of service {service!r} don't see traffic from Docker's ingress",
     "replace its 'ports:' by the labels plait.service and plait.publish, which keep clients' addresses",
     subject="{service}",
+)
+GROUP_KEPT = FaultKind(
+    "swarm-group-kept",
+    "a task of service {service!r} is still in security group {group!r}, which its labels no longer name",
+    "run 'docker service update --force {service}' on a manager of the swarm",
+    subject="{service}",
+)
+POD_LABEL_IGNORED = FaultKind(
+    "container-label-ignored",
+    "the security groups in the labels of container {container!r} are not in force, because it uses the "
+    "network of a pod or of another container",
+    "create that pod or container again with these labels",
+    subject="{container}",
 )
 SWARM_WAITS = FaultKind(
     "swarm-waits",
@@ -386,7 +399,7 @@ FIREWALL_DROPS_PORT = _warning(
     "to open it, " + _ADD_RULE,
     subject="{traffic}",
 )
-FIREWALL_UNJUDGED = _warning(
+FIREWALL_UNJUDGED = _notice(
     "firewall-unjudged",
     _HAS_RULE + "whose verdicts Plait can't read, so it has opened nothing for {traffic}",
     "if that is blocked, " + _ADD_RULE,
@@ -606,7 +619,7 @@ APPLICATION_DOWN = _warning(
 SERVICE_STOPPED = FaultKind(
     "application-service-stopped",
     "service {service!r} runs nowhere",
-    "deploy it on {hosts}, or see 'docker compose logs {service}' there{details}",
+    "deploy it on {hosts}, or see 'docker compose logs {service}' there",
     explained_by=HOST_FAILURES,
     subject="{service}",
 )
@@ -627,10 +640,16 @@ SERVICE_RESTARTS = _of_replica(
     "service {service!r} keeps restarting on {host}",
     "see 'docker logs {container}' there",
 )
+SERVICE_FAILED = _of_replica(
+    "application-service-failed",
+    "service {service!r} has failed on {host} ({reason})",
+    "see 'docker logs {container}' there, then run 'docker start {container}' or remove the container",
+)
 SERVICE_UNPLACED = _warning(
     "application-service-unplaced",
     "service {service!r} has no host, and runs {where}",
     "run 'plait application place {application} {service} HOST{options}', and deploy it there",
+    is_planned=True,
     subject="{service}",
 )
 SERVICE_OPEN = _warning(
@@ -644,6 +663,7 @@ SERVICE_MISPLACED = FaultKind(
     "application-service-misplaced",
     "service {workload} belongs to {hosts}, and its container {container!r} {state}",
     "run 'plait docker move' in the project's folder, which removes the container and keeps its volumes",
+    is_planned=True,
     subject="{workload}",
 )
 DATA_LEFT_BEHIND = FaultKind(
@@ -651,6 +671,7 @@ DATA_LEFT_BEHIND = FaultKind(
     "service {service!r} belongs to {hosts}, but its data is on {former}",
     "bring the data along as docs/how-to/replace-server.md says, or run 'plait application place "
     "{application} {service} {former}{options}'",
+    is_planned=True,
     subject="{service}",
 )
 SERVICE_SUPERSEDED = FaultKind(

@@ -4,8 +4,9 @@ A `FaultKind` is declared once: in `fault_kinds.py`, or in its feature. Calling 
 `Fault.of` the `Problem` of one object. Status, doctor, API, metrics and the reference page follow from these.
 """
 
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 
+from plait.model.causes import Cause
 from plait.model.entities import Problem
 from plait.model.messages import Message, remedy_of
 
@@ -18,9 +19,18 @@ class Fault:
     text: str
     remedy: str
     subject: str = ""
+    causes: tuple[Cause, ...] = ()
+    service: str = ""
 
     def __str__(self) -> str:
         return self.text
+
+    def caused_by(self, *causes: Cause) -> "Fault":
+        return replace(self, causes=causes)
+
+    def with_remedy(self, remedy: str) -> "Fault":
+        """Return it with a remedy that fits its situation better than that of its kind."""
+        return replace(self, text=self.kind.layout.format(text=self.problem, remedy=remedy), remedy=remedy)
 
     @property
     def problem(self) -> str:
@@ -44,6 +54,9 @@ class Fault:
             explained_by=self.kind.explained_by,
             seen_by=seen_by,
             is_notice=self.kind.is_notice,
+            is_planned=self.kind.is_planned,
+            causes=self.causes,
+            service=self.service,
         )
 
 
@@ -55,6 +68,7 @@ class FaultKind:
     `subject`: a template for the part of the object that has the fault. It distinguishes faults of one
     kind on one object, for `plait why`, for acceptances and for notifications.
     `is_notice`: it is a state that its owner chose, or a limit of Plait's, and no part of the verdict.
+    `is_planned`: see `Problem`.
     """
 
     code: str
@@ -63,6 +77,7 @@ class FaultKind:
     _: KW_ONLY
     is_warning: bool = False
     is_notice: bool = False
+    is_planned: bool = False
     explained_by: tuple[str, ...] = ()
     check: str = ""
     subject: str = ""

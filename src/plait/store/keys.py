@@ -298,7 +298,8 @@ loss = KeyPattern[str, str]("problems/lost/{store}/{change}")
 """A change of policy in a former store that this one lacks, by a digest of its result; without a lease."""
 LOSSES = loss.prefix()
 
-ACCEPTED_PROBLEMS = ROOT + "accepted-problems/all"
+ACCEPTANCES = ROOT + "accepted-problems/"
+ACCEPTED_PROBLEMS = ACCEPTANCES + "all"
 """The problems that are no part of the verdict of health."""
 
 mesh_host = KeyPattern[str]("mesh/{name}")

@@ -120,7 +120,7 @@ def test_failing_services_are_reported_but_no_deployment_and_no_restart(lab: Lab
         cluster.deploy(f"h{number % 3 + 1}")
     cluster.plait("status", "--wait", "25")
     cluster.engines["h1"].docker("exec", "polls-db-1", "sh", "-c", ": >/broken")
-    cluster.engines["h2"].docker("stop", "polls-app-1")
+    cluster.engines["h2"].docker("kill", "polls-app-1")
     cluster.deploy("h3", work="exit 1")
     starts = cluster.next_message()
     assert starts == {

@@ -10,6 +10,7 @@ from tests.lab.frontends.pods import Pods
 from tests.lab.frontends.runtimes import Podman, configure, containerd, ctr, root_of_containers
 from tests.lab.frontends.test_plugging import nothing_is_left
 
+from plait.diagnose.status import overview
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action
@@ -45,7 +46,7 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         Podman(lab.host("h2"), folder / "h2", root, networks) as h2,
     ):
         asked = ("--network", "blue", "--ip", "10.0.0.77", "--mac-address", "02:00:00:00:00:77")
-        db = h1.run("--detach", "--name", "db", *asked, command="sleep 100")
+        db = h1.run("--detach", "--name", "db", *asked, command="sleep 300")
         assert not db.returncode, db.stderr
         has = h1("exec", "db", "sh", "-c", "ip address; cat /proc/sys/net/ipv4/conf/eth0/log_martians").stdout
         assert "10.0.0.77/24" in has
@@ -63,6 +64,13 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         labelled = ("--network", "blue", "--label", "plait.groups=closed")
         filtered = h2.run("--rm", *labelled, command="ping -c 1 -W 1 10.0.0.77")
         assert " 100% packet loss" in filtered.stdout, filtered.stdout + filtered.stderr
+        for name, group in (("open", "--label=plait.groups=closed"), ("plain", "--label=tier=web")):
+            guest = h1.run("--detach", f"--name={name}", "--network=container:db", group, command="sleep 200")
+            assert not guest.returncode, guest.stderr
+        wait_until(
+            lambda: ignored_labels(lab) == ["open"], "the status reports the label", timeout_s=60, every_s=1
+        )
+        assert not h1("rm", "--force", "--time", "0", "open", "plain").returncode
 
         refusals = {
             ("blue", "--label", "plait.grups=closed"): "did you mean plait.groups?",
@@ -77,6 +85,11 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         wait_until(lambda: nothing_is_left(lab, net) and nothing_is_left(lab, second), "nothing is left")
     lab.frontend.run(lambda intent: intent.networks.delete(second, cascade=True))
     lab.frontend.run(lambda intent: intent.groups.delete("closed"))
+
+
+def ignored_labels(lab: Lab) -> list[str]:
+    verdict = lab.frontend.run(lambda intent: overview(intent.store)).verdict
+    return [problem.subject for problem in verdict if problem.code == "container-label-ignored"]
 
 
 def test_containerd_s_containers_get_a_network_and_leave_nothing(

@@ -134,6 +134,12 @@ def test_labels_of_a_service_filter_and_publish_its_running_tasks(swarm: Swarm) 
     swarm.wait(
         lambda: "don't see traffic from Docker's ingress" in str(problems(swarm)), "status names the gap"
     )
+    kept = "run 'docker service update --force s_web'"
+    assert kept not in str(problems(swarm))
+    swarm.manager.docker("service", "update", "--detach", "--label-rm", "plait.groups", "s_web")
+    swarm.wait(lambda: kept in str(problems(swarm)), "status reports the group that the tasks keep")
+    swarm.manager.docker("service", "update", "--detach", "--force", "s_web")
+    swarm.wait(lambda: kept not in str(problems(swarm)), "the new tasks have no group")
 
 
 @pytest.mark.usefixtures("stack")

@@ -1,4 +1,4 @@
-"""The problems that follow from a series of a container's inspections."""
+"""The problems that follow from a series of a container's inspections and events."""
 
 import asyncio
 from datetime import UTC, datetime
@@ -9,29 +9,57 @@ import pytest
 
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
-from plait.docker.containers.health import DEPLOY_S, ApplicationHealth, observed, problems_of
-from plait.model.applications import Application, ApplicationService, Mode
+from plait.docker.containers.failures import DEPLOY_S, Events, Observed, fault_of, observed, state_of
+from plait.docker.containers.health import ApplicationHealth
 from plait.net.docker.containers import Container
+from plait.net.docker.objects import DockerEvent, EventActor
 
-LOOP = ["application-service-restarts"]
+LOOP, FAILED = ["application-service-restarts"], ["application-service-failed"]
+DIED = Events(died_at=20)
 
 
-def inspected(status="running", *, restarts=0, started=0, health="none", one_off="False") -> Container:
+def inspected(
+    status="running", *, id="c", restarts=0, started=10, health="none", one_off="False", policy="no", **more
+) -> Container:
     labels = {"project": "shop", "service": "db", "oneoff": one_off}
-    state = {"Running": status in ("running", "restarting"), "Status": status, "Health": {"Status": health}}
+    state = {
+        "Running": status in ("running", "restarting", "paused"),
+        "Status": status,
+        "Health": {"Status": health},
+    }
     state |= dict.fromkeys(("StartedAt", "FinishedAt"), datetime.fromtimestamp(started, UTC).isoformat())
     config = {"Labels": {f"com.docker.compose.{name}": value for name, value in labels.items()}}
-    fields = {"Id": "c", "Name": "/shop-db-1", "NetworkSettings": {"Networks": {}}, "RestartCount": restarts}
+    fields = {"Id": id, "Name": "/shop-db-1", "NetworkSettings": {"Networks": {}}, "RestartCount": restarts}
+    fields["HostConfig"] = {"RestartPolicy": {"Name": policy}}
     return msgspec.convert(
-        fields | {"Created": state["StartedAt"], "State": state, "Config": config}, Container
+        fields | {"Created": state["StartedAt"], "State": state | more, "Config": config}, Container
     )
 
 
-def codes(*inspections: Container, now: float = 0, mode: Mode = Mode.SERVER) -> list[str]:
-    shop = Application(
-        id="a", name="shop", services=(ApplicationService(name="db", hosts=("h1",), mode=mode),)
-    )
-    return [problem.code for problem in problems_of(shop, "h1", [reduce(observed, inspections, None)], now)]
+def codes(*inspections: Container, now: float = 0) -> list[str]:
+    fault = fault_of([reduce(observed, inspections, None)], "h1", now)
+    return [fault.kind.code] if fault else []
+
+
+class Host:
+    def __init__(self) -> None:
+        self.records = ReplicaRecords("h1", None)
+        self.start_agent()
+
+    def start_agent(self) -> None:
+        self.faults = Faults("h1")
+        self.health = ApplicationHealth(self.records, self.faults)
+        self.health.note_list(["c"], "machine")
+
+    def sees(
+        self, container: Container | None, *actions: str, project: str = "default", code: int = 1
+    ) -> list[str]:
+        """Return the codes after some events and an inspection."""
+        actor = EventActor(attributes={"exitCode": str(code)})
+        for action in actions:
+            self.health.note_event("c", DockerEvent(action=action, actor=actor, time_ns=20 * 10**9))
+        self.health.note("c", container, project)
+        return [problem.code for problem in self.faults.reported]
 
 
 def crashes(count: int, every_s: int) -> list[Container]:
@@ -42,7 +70,9 @@ def test_only_a_running_container_of_a_service_is_unhealthy() -> None:
     assert codes(inspected(health="unhealthy")) == ["application-service-unhealthy"]
     assert codes(inspected(health="starting")) == []
     assert codes(inspected("exited", health="unhealthy")) == []
-    assert codes(inspected(health="unhealthy", one_off="True")) == []
+    assert codes(inspected("paused", health="unhealthy")) == []
+    assert codes(inspected(Health={"Status": "unhealthy", "FailingStreak": 0})) == [], "it was paused"
+    assert Host().sees(inspected(health="unhealthy", one_off="True")) == []
 
 
 @pytest.mark.parametrize(("every_s", "stable_s"), [(1, 20), (100, 200)])
@@ -63,9 +93,9 @@ def test_a_new_agent_sees_a_present_loop_but_no_past_one() -> None:
 
 
 async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(monkeypatch) -> None:
-    faults, changed = Faults("h1"), asyncio.Event()
+    faults, changed = (host := Host()).faults, asyncio.Event()
     monkeypatch.setattr("time.time", lambda: DEPLOY_S - 0.001)
-    ApplicationHealth(ReplicaRecords("h1", None), faults).note("c", inspected("created"))
+    host.sees(inspected("created", started=0))
     assert faults.health().deploying == ("shop/db",)
     faults.on_change = lambda problems: changed.set()
     monkeypatch.setattr("time.time", lambda: DEPLOY_S)
@@ -73,20 +103,66 @@ async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(m
     assert faults.health().deploying == ()
 
 
-def test_a_finished_job_is_no_problem_but_a_stopped_server_without_a_port_is() -> None:
-    assert codes(inspected("exited", restarts=5), mode=Mode.JOB) == []
-    assert codes(inspected("exited"), mode=Mode.UNSEEN) == ["application-replica-stopped"]
+@pytest.mark.parametrize(
+    ("ending", "events", "state", "reason"),
+    [
+        ({"ExitCode": 0}, DIED, "ended", None),
+        ({"ExitCode": 1}, DIED, "ended", "exit code 1"),
+        ({"ExitCode": 137, "policy": "always"}, DIED, "ended", "exit code 137"),
+        ({"ExitCode": 1}, Events(died_at=20, stopped_at=20), "stopped", None),
+        ({"ExitCode": 1}, Events(died_at=20, stopped_at=5), "ended", "exit code 1"),
+        ({"ExitCode": 137, "OOMKilled": True}, Events(), "ended", "out of memory"),
+        ({"ExitCode": 128, "Error": "no such file"}, Events(stopped_at=20), "ended", "no such file"),
+        ({"ExitCode": 0}, Events(stopped_at=20, is_interrupted=True), "ended", "was not restarted"),
+        ({"ExitCode": 137, "Status": "removing"}, DIED, "stopped", None),
+        ({"ExitCode": 143}, Events(), "stopped", None),
+        ({"ExitCode": 1, "policy": "always"}, Events(), "stopped", None),
+        ({"ExitCode": 255}, Events(), "ended", "exit code 255"),
+        ({"ExitCode": 1}, None, "stopped", None),
+    ],
+)
+def test_the_end_of_a_container_is_judged_by_its_state_and_its_events(ending, events, state, reason) -> None:
+    replicas = [Observed(inspected("exited", **ending), 0, events=events)]
+    fault = fault_of(replicas, "h1", 100)
+    assert state_of(replicas, 100) == state
+    assert reason in str(fault) if reason else fault is None
+
+
+def test_a_newer_container_is_a_successor_but_another_replica_is_not() -> None:
+    failed = Observed(inspected("exited", ExitCode=1), 0, events=DIED)
+    assert fault_of([failed, Observed(inspected(id="replica"), 0)], "h1", 100)
+    assert not fault_of([failed, Observed(inspected(id="successor", started=30), 0)], "h1", 100)
+
+
+@pytest.mark.parametrize(("actions", "code", "expected"), [(["die"], 137, FAILED), (["stop", "die"], 1, [])])
+def test_a_kill_and_a_stop_outlast_the_agent_until_the_container_is_removed(actions, code, expected) -> None:
+    host, ended = Host(), inspected("exited", ExitCode=code)
+    assert host.sees(ended, *actions) == expected
+    host.start_agent()
+    assert host.faults.containers.services is None, "an incomplete list would look like a removal"
+    assert host.sees(ended) == expected
+    assert (host.sees(None), host.faults.containers.services) == ([], ())
+    host.start_agent()
+    assert not host.health.ids
+
+
+def test_a_container_that_had_ended_before_the_adoption_or_the_upgrade_does_not_count() -> None:
+    host, ended = Host(), inspected("exited", ExitCode=1)
+    assert host.sees(ended, "die", project="") == host.sees(ended) == Host().sees(ended) == []
+
+
+def test_a_container_that_docker_stops_at_its_own_end_has_to_return() -> None:
+    (host := Host()).sees(inspected())
+    host.health.note_silence()
+    assert (host.health.needs_docker, host.faults.containers.services) == (True, None)
+    assert host.sees(inspected("exited"), "die", "stop") == FAILED
+    assert host.sees(inspected()) == host.sees(inspected("exited"), "die", "stop") == []
 
 
 @pytest.mark.parametrize(("every_s", "exit_code", "expected"), [(300, 0, []), (300, 1, LOOP), (1, 0, LOOP)])
 async def test_a_worker_that_finishes_its_work_is_no_crash_loop(
     monkeypatch, every_s, exit_code, expected
 ) -> None:
-    shop = Application(id="a", name="shop", services=(ApplicationService(name="db", hosts=("h1",)),))
-    monkeypatch.setattr(ReplicaRecords, "find_all", lambda *_: [shop])
     monkeypatch.setattr("time.time", lambda: 5 * every_s)
-    health = ApplicationHealth(ReplicaRecords("h1", None), faults := Faults("h1"))
-    for container in crashes(5, every_s):
-        health.note_exit("c", has_succeeded=exit_code == 0)
-        health.note("c", container)
-    assert [problem.code for problem in faults.reported] == expected
+    host = Host()
+    assert [host.sees(container, "die", code=exit_code) for container in crashes(5, every_s)][-1] == expected

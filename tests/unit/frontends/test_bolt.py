@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from plait.frontends.engines.bolt import CorruptDatabase, _fnv, read
+from plait.frontends.engines.bolt import CorruptDatabase, _fnv, keys, read
 
 EMPTY_PAGE = 2
 
@@ -95,6 +95,8 @@ def test_every_value_is_found_in_a_tree_of_any_shape(seed: int) -> None:
     file = Written({b"ctr": expected, b"version": b"1"}, chance).file
     for id, container in expected.items():
         assert read(file, b"ctr", id, b"config") == container[b"config"]
+        assert keys(file, b"ctr", id) == [b"config"]
+    assert (sorted(keys(file, b"ctr")), keys(file, b"version")) == (sorted(expected), [])
     assert read(file, b"version") == b"1"
     assert read(file, b"ctr", b"nobody has this", b"config") is None
     assert read(file, b"version", b"no bucket") is None
@@ -113,6 +115,7 @@ def test_a_damaged_file_is_refused_or_read_and_never_hangs(seed: int) -> None:
         for damaged in (bytes(file), cut):
             try:
                 read(damaged, b"ctr", id, b"config")
+                keys(damaged, b"ctr")
             except CorruptDatabase:
                 continue
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.podman_database import write_database
 
-from plait.frontends.engines.podman import labels_of, storage_folders
+from plait.frontends.engines.podman import guests_of, labels_of, storage_folders
 
 
 def test_a_container_s_labels_are_found_by_its_id(tmp_path: Path) -> None:
@@ -19,6 +19,13 @@ def test_a_container_s_labels_are_found_by_its_id(tmp_path: Path) -> None:
     assert labels_of(storage, "4f3a") == {"plait.groups": "web"}
     assert labels_of(storage, "77") == {}
     assert labels_of(storage, "4f") is None
+
+
+def test_the_containers_of_a_pod_are_found_by_its_infra_container(tmp_path: Path) -> None:
+    guest = {"name": "web", "netNsCtr": "infra", "labels": {"plait.groups": "closed"}}
+    write_database(tmp_path, {"infra": {}, "4f3a": guest, "77": {}})
+    assert guests_of([tmp_path], "infra") == {"web": guest["labels"]}
+    assert guests_of([tmp_path], "77") == {}
 
 
 def test_a_database_that_can_t_be_read_is_an_error(tmp_path: Path) -> None:

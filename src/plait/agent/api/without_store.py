@@ -154,6 +154,10 @@ class WithoutStore(Part):
         """Return the hosts without a sign of life, and since when. Without gossip, none is known."""
         return {name: host.silent_since for name, host in self._notes.hosts.items() if self._is_silent(name)}
 
+    def managers(self) -> list[str]:
+        """Return the cluster's managers. Without gossip, none is known."""
+        return [member.host for member in self._notes.members if member.is_manager]
+
     def _outage_reason(self) -> str:
         state = self._engine.faults.state("store", STARTING)
         return "" if state in ("ok", STARTING) else state.problem

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.model import fault_kinds
+from plait.model import causes, fault_kinds
 from plait.model.entities import Port, Problem
 from plait.model.external import Publication
 from plait.model.policy import Protocol
@@ -136,4 +136,5 @@ def _problem(publication: Publication, port: Port, listeners: Collection[SocketE
         fault = fault_kinds.PUBLISHED_LOCAL(endpoint=endpoint, port=number, address=bound[0])
     else:
         fault = fault_kinds.PUBLISHED_CLOSED(endpoint=endpoint, port=number)
+    fault = fault.caused_by(causes.at_port(port))
     return fault.of("published", publication.shown_name, publication.project, seen_by=port.host or "")

@@ -20,7 +20,6 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart
 from plait.agent.punts.dispatch import Punted, PuntService
-from plait.agent.report.port_state import NO_INTERFACE
 from plait.flows.punt import Punt
 from plait.intent import Intent, IntentError
 from plait.intent.lookup.names import network_of_port
@@ -28,7 +27,7 @@ from plait.intent.ports.port_status import port_statuses
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.entities import LiveHost, Port, PortState
+from plait.model.entities import NO_INTERFACE, LiveHost, Port, PortState
 from plait.model.faults import Fault
 from plait.model.libvirt import port_in
 from plait.model.view.records import Arrival, Change, Key

@@ -11,12 +11,13 @@ import msgspec
 
 from plait.agent.engine import Engine
 from plait.intent.errors import counted
-from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus, Subnet
+from plait.model.entities import NO_INTERFACE, Endpoint, Network, Port, PortState, PortStatus, Subnet
 from plait.model.policy import Group, Rule
 from plait.model.segments import physical_of
 from plait.model.slots import slots_of
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Key, Tunnels, Uplinks
+from plait.net.vswitch.report import is_missing_device
 
 
 class PortVerdict(msgspec.Struct, frozen=True):
@@ -28,8 +29,6 @@ class PortVerdict(msgspec.Struct, frozen=True):
 
 
 GONE = PortVerdict(None, None)
-NO_INTERFACE = "waiting for an interface"
-"""The beginning of a reason that other hosts act on (`machines/arrivals.py`), so it must not change."""
 
 
 class PortEvaluator:
@@ -71,6 +70,8 @@ class PortEvaluator:
                 port, PortState.DOWN, _missing_parent(port.parent, view.get(Port, port.parent))
             )
         if view.get(Attachment, id) is None:
+            if reason is not None and _has_hypervisors_tap(port) and is_missing_device(reason):
+                return self._not_up(port, PortState.DOWN, f"{NO_INTERFACE}, because its machine is shut off")
             if reason is not None:
                 return self._not_up(port, PortState.ERROR, reason)
             if port.device is not None or port.has_patch_ports:
@@ -197,3 +198,9 @@ def _missing_parent(id: str, parent: Port | None) -> str:
     if parent is None:
         return f"its parent has left this host: 'plait port set {id} --host HOST' completes that move"
     return f"its parent {parent.name!r} is not plugged in, or disabled"
+
+
+def _has_hypervisors_tap(port: Port) -> bool:
+    """Whether the port's device exists only while its machine runs. Nova names it after Neutron's UUID."""
+    is_novas = len(port.name) == 36 and port.device == f"tap{port.name[:11]}"
+    return port.tap_owner is None and (port.device is None or is_novas)

@@ -11,6 +11,7 @@ import { render } from "./vendor/preact.js";
 import { useLayoutEffect, useMemo } from "./vendor/hooks.js";
 import { go, href, useAddress } from "./data/address.js";
 import { Cluster, matcher } from "./data/cluster.js";
+import { useHistory } from "./data/history.js";
 import { useLive } from "./data/live.js";
 import { problemsOf, useVerdict } from "./data/problems.js";
 import { useSession } from "./data/session.js";
@@ -49,6 +50,7 @@ function Workspace({ session }) {
   const live = useLive(session.expire);
   const project = session.user.project ?? address.project;
   const verdict = useVerdict(live.rows);
+  const history = useHistory(session.user);
   const found = JSON.stringify(verdict.value);
   const cluster = useMemo(() => new Cluster(live.rows ?? [], project, verdict.value), [live.rows, project, found]);
   const folded = useMemo(() => {
@@ -61,7 +63,7 @@ function Workspace({ session }) {
   const tab = TABS.find((each) => each.name === address.view) ?? first;
   const matches = matcher(address);
   const watcher = useWatcher(watchedProject(folded), cluster, tab.name === "traffic");
-  const shared = { address, cluster, folded, live, matches, problems, session, shown, tab, verdict, watcher };
+  const shared = { address, cluster, folded, history, live, matches, problems, session, shown, tab, verdict, watcher };
 
   useLayoutEffect(() => {
     const listener = (event) => onKey(event, TABS);

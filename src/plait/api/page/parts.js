@@ -10,6 +10,7 @@ export const html = htm.bind(h);
 
 export const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 export const clock = (time) => new Date(time).toLocaleTimeString("en-GB");
+export const dated = (time) => new Date(time).toLocaleString("sv");
 export function duration(ms) {
   const [seconds, minutes] = [Math.floor(ms / 1000), Math.floor(ms / 60_000)];
   if (minutes < 1) return `${seconds} s`;
@@ -49,9 +50,9 @@ export function useLimit(items, first) {
   return [items.slice(0, limit), more];
 }
 
-/** A message of Plait, with the 'plait …' commands in it set as code, which one click selects. */
+/** A message of Plait, with the 'plait …' and 'docker …' commands in it set as code, which one click selects. */
 export function Message({ text }) {
-  return text.split(/'(plait [^']+)'/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+  return text.split(/'((?:plait|docker) [^']+)'/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 }
 
 export const Failure = ({ error }) =>
@@ -67,4 +68,16 @@ export function Table({ heads, children }) {
     <thead><tr>${heads.map((head) => html`<th scope="col">${head}</th>`)}</tr></thead>
     <tbody>${children}</tbody>
   </table>`;
+}
+
+/** A table with a title. `cells` returns the cells of an item's row, which a phone shows below each other. */
+export function Card({ title, about, heads, items, cells, error, look = "application" }) {
+  const [shown, more] = useLimit(items, 30);
+  const row = (item) => html`<tr>${cells(item).map((cell, at) => html`<td data-head=${heads[at]}>${cell || null}</td>`)}</tr>`;
+  return html`<section class="card stacks ${look}" aria-label=${title}>
+    <div class="card-head"><h2>${title}</h2><small>${about}</small></div>
+    <${Failure} error=${error} />
+    ${shown.length > 0 && html`<${Table} heads=${heads}>${shown.map(row)}<//>`}
+    ${more}
+  </section>`;
 }

@@ -42,12 +42,12 @@ from plait.frontends.engines.labels import is_ours
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
-from plait.model.docker import MACHINE_NETWORK, MovedProject
+from plait.model.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork, MovedProject
 from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.objects import DockerEvent
 from plait.retry import Retry
@@ -60,7 +60,18 @@ log = structlog.get_logger("plait.docker")
 HUNG_AFTER_S = 45.0
 """An inspection also waits for a start, in which Docker may wait 30 s for a plugin."""
 _ENGINE = "Docker engine"
-_CHANGES = ("start", "die", "destroy", "rename", "pause", "unpause", "kill", "health_status", "update")
+_CHANGES = (
+    "start",
+    "die",
+    "stop",
+    "destroy",
+    "rename",
+    "pause",
+    "unpause",
+    "kill",
+    "health_status",
+    "update",
+)
 """Actions after which a container has another state, name or restart policy."""
 
 
@@ -115,6 +126,8 @@ class ContainerFollower:
         """The last inspection of each running container or guest."""
         self._started: set[str] = set()
         """The containers that run, as the events say. Inspections follow later."""
+        self._joining: set[str] = set()
+        """The containers that Docker has connected for a start that is not finished."""
         self._titles: dict[str, str] = {}
         """The names of containers, for those that Docker does not let the agent inspect."""
         self._signals: dict[str, set[int]] = {}
@@ -166,6 +179,12 @@ class ContainerFollower:
                     async for event in events:
                         if event is not None and (event.scope == "swarm" or event.kind == "plugin"):
                             self._swarm.survey_soon()
+                        if (
+                            event
+                            and event.action == "create"
+                            and ComposeOrigin.of(event.actor.attributes).project
+                        ):
+                            self._health.note_attempt(event.actor.id)
                         if event is None:
                             self._starting.has_started = True
                             self._swarm.note_docker(answers=True)
@@ -175,8 +194,9 @@ class ContainerFollower:
                         elif (changed := _changed_container(event)) is not None:
                             self._on_event(changed, event)
                         elif (event.kind, event.action) == ("network", "create"):
-                            self._networks.know(await self._engine.networks())
+                            await self._on_new_network(event)
                 log.info("Docker has ended, waiting for it")
+                self._health.note_silence()
             except (*TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
                 if isinstance(error, StoreError):
@@ -187,26 +207,39 @@ class ContainerFollower:
                     await self._report_silence(error)
             self._starting.has_started = False
             self._swarm.note_docker(answers=False)
+            self._joining.clear()
             self._leftovers.abandon()
             self._networks.settle()
             self._signals.clear()  # Events are missed, so their containers may start again.
 
+    async def _on_new_network(self, event: DockerEvent) -> None:
+        self._networks.know(await self._engine.networks())
+        if event.actor.attributes.get("type") == BRIDGE:
+            for id in self._health.idle:  # The adoption of its network may be undone.
+                self._inspect_later(id)
+
     async def _report_silence(self, error: Exception) -> None:
         """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
         faults = self._site.engine.faults
+        self._health.note_silence()
         with suppress(OSError):
-            if await self._attachments.keys(PREFIX):
+            if self._health.needs_docker or await self._attachments.keys(PREFIX):
                 faults.set(_ENGINE, fault_kinds.DOCKER_SILENT(error=error))
             else:
                 faults.clear(_ENGINE)
 
     def _on_event(self, id: str, event: DockerEvent) -> None:
         if event.kind == "network" and id not in self._started:
-            return  # The event of its start follows, or that of its end has come.
+            # The event of its start follows, or that of its end has come. A start that fails has neither.
+            if event.action == "connect":
+                self._joining.add(id)
+            if event.action == "connect" or id not in self._joining:
+                return
+            self._health.note_attempt(id)
+        self._joining.discard(id)
         if event.kind == "container" and "name" in event.actor.attributes:
             self._titles[id] = event.actor.attributes["name"]
-        if event.action == "die":
-            self._health.note_exit(id, has_succeeded=event.actor.attributes.get("exitCode") == "0")
+        self._health.note_event(id, event)
         if event.action == "destroy":
             self._roster.put(id, None)  # At once, because its successor may need its address.
         if event.action in ("start", "die", "destroy"):
@@ -266,6 +299,8 @@ class ContainerFollower:
         listed = await self._engine.containers()
         self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
+        of_compose = (container.id for container in listed if ComposeOrigin.of(container.labels).project)
+        self._health.note_list(of_compose, self.guard.data.machine.id)
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
@@ -335,7 +370,7 @@ class ContainerFollower:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 container = await self._engine.container(id)
             has_answered = True
-            self._health.note(id, container)
+            self._health.note(id, container, await self._project_of(container))
             self._networks.inspections.put(id, container)
             await self._leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
@@ -361,6 +396,21 @@ class ContainerFollower:
             self._titles.pop(id, None)
         # If Docker gives up a restart, it sends no event.
         return container is None or container.state.status != "restarting"
+
+    async def _project_of(self, container: Container | None) -> str:
+        """Return the project of a Compose container's first network of Plait's; "" if it has none."""
+        if (
+            container is None
+            or not container.origin.project
+            or not (owner := await self._owner_of(container))
+        ):
+            return ""
+        records = self._site.own.records
+        for name, joined in sorted(owner.networks.items()):
+            id = self._networks.names.get(name) or joined.network_id or name
+            if docker := records.find(DockerNetwork, keys.docker(records.host, id)):
+                return docker.project
+        return ""
 
     def _failure(self, id: str, reason: str) -> str:
         name = repr(self._titles[id]) if id in self._titles else id[:12]

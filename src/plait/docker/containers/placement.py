@@ -27,6 +27,7 @@ from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
 from plait.model.applications import Application
+from plait.model.causes import application_scope
 from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
 from plait.model.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
@@ -176,7 +177,8 @@ class PlacementGuard:
         if refusal:
             if self._has_only_data(origin, projects):
                 return []
-            return [SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)]
+            fault = SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)
+            return [fault.caused_by(tuple(application_scope(own, origin.project) for own in projects if own))]
         if moved and origin.service in moved.services and not take_over.has_override(origin):
             application = self._application(moved)
             if not (is_on_plait and application and origin.service in application.services_of(self._host)):

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.backends import service_names
@@ -20,7 +21,7 @@ from plait.frontends.engines.containers import Member
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
-from plait.model.entities import FixedAddress, Network
+from plait.model.entities import Declarer, FixedAddress, Network
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.net import dockerd
@@ -69,6 +70,8 @@ class Roster:
             if service.id not in after or service.is_retired:
                 self._retire_later(service)
         self._records.note(_CONTAINERS, id, entry)
+        if before or after:
+            self._report_declarers()
 
     # -- rule 1
 
@@ -124,11 +127,23 @@ class Roster:
         return any(service in self._services_of(entry) for entry in self.entries.values())
 
     def _records_changed(self, changed: Collection[str]) -> None:
-        for key in changed:
-            is_service = key.startswith(keys.SERVICES) and key.endswith("/info")
-            service = self._records.find(Service, key) if is_service else None
+        of_services = [key for key in changed if key.startswith(keys.SERVICES) and key.endswith("/info")]
+        if of_services:
+            self._report_declarers()
+        for key in of_services:
+            service = self._records.find(Service, key)
             if service is not None and service.is_retired and self._is_declared(service.id):
                 self._retire_later(service)
+
+    def _report_declarers(self) -> None:
+        faults = self._site.engine.faults
+        declarers = (
+            Declarer(service, entry.member.name, entry.workload or "")
+            for entry in self.entries.values()
+            if entry.member.swarm_service is None  # Only the swarm starts a task.
+            for service in self._services_of(entry)
+        )
+        faults.set_containers(replace(faults.containers, declarers=tuple(sorted(declarers))))
 
     def _retire_later(self, service: Service) -> None:
         self._records.note(_SERVICES, service.id, service.project)

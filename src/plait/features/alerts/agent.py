@@ -17,6 +17,7 @@ from plait.model.fault_kinds import REFUSED_RECORD
 from plait.model.grants import Confinement
 from plait.store import keys
 from plait.store.follow import Changes, Full, follow
+from plait.store.open import open_store
 from plait.store.reads import reported
 from plait.tasks import until_one_ends
 
@@ -130,5 +131,9 @@ class Alerts(Part):
             may_judge=self._may_judge,
             reports_outages=self._reports_outages,
             silent_hosts=self._without_store.silent_hosts,
+            managers=self._without_store.managers,
+            refused_store=lambda: (
+                open_store(self._driver.config.store) if self._driver.store.refusal else None
+            ),
         )
         await Watcher(host, receivers).run()

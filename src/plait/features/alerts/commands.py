@@ -58,7 +58,9 @@ def set_(session: Session, url: str | None, kind: str | None, heartbeat: str | N
     async def work(intent: Intent) -> Result[Any]:
         session.refuse_missing_store()
         await _change(intent.store)  # A host without the right must not send a test that promises messages.
-        lines = await _test(Receivers(**changes), "nothing was changed, so check the URL and try again")
+        lines = await _test(
+            session, Receivers(**changes), "nothing was changed, so check the URL and try again"
+        )
         await _change(intent.store, **changes)
         return Result(await _describe(session), lines, "receiver")
 
@@ -80,7 +82,7 @@ def test(session: Session) -> None:
         receivers, _ = await _read(intent.store)
         if not receivers.has_url:
             raise CommandError("no URL is set", "run 'plait notify set URL'")
-        lines = await _test(receivers, "check this host's egress, or set another URL")
+        lines = await _test(session, receivers, "check this host's egress, or set another URL")
         return Result(await _describe(session), lines, "receiver")
 
     session.send(session.run(work))
@@ -111,7 +113,7 @@ def _read_url(argument: str) -> str:
     return url
 
 
-async def _test(receivers: Receivers, remedy: str) -> list[str]:
+async def _test(session: Session, receivers: Receivers, remedy: str) -> list[str]:
     """Send a request to each URL, and return a line for each. Raises CommandError."""
     message = request_of(Notification(socket.gethostname()), receivers.message_format)
     lines = []
@@ -122,6 +124,9 @@ async def _test(receivers: Receivers, remedy: str) -> list[str]:
         if url:
             try:
                 await webhook.send(url, request)
+            except webhook.UnknownCheck as error:
+                session.warn(f"the {what} to {_host_of(url)} has no effect, because {error}: correct its URL")
+                continue
             except webhook.Undelivered as error:
                 raise CommandError(f"the {what} to {_host_of(url)} has failed ({error})", remedy) from None
             lines.append(f"{what} sent to {_host_of(url)}")

@@ -5,6 +5,8 @@ Rule 2: a due event takes along all that are half as old, so a failure and its c
 Rule 3: the more often a problem has returned, the later its end is due. That bounds its messages.
 Rule 4: a problem does not end while the host that has reported it is silent.
 Rule 5: beyond `MAX_OPEN` incidents, muted ones give way. If that is not enough, one more incident says so.
+Rule 6: a planned problem is due after `PLANNED_S`, unless it has outlasted maintenance. If a problem that is
+planned or in maintenance gets another cause, that has to last `HOLD_S`, too.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Set
@@ -19,6 +21,7 @@ from plait.model.entities import Problem
 RECORD_S = 10.0
 """A shorter problem leaves no record."""
 HOLD_S = 60.0
+PLANNED_S = 600.0
 DAY_S = 86400.0
 END_HOLDS_S = (HOLD_S, HOLD_S, 3600.0, 6 * 3600.0)
 """The hold of an end, by the number of that problem's ends in the day before."""
@@ -43,11 +46,16 @@ class Journal:
         *,
         silent: Set[str] = frozenset(),
         is_muted: Callable[[Problem], bool] = lambda problem: False,
+        maintenance: Callable[[Problem], str] = lambda problem: "",
     ) -> None:
-        """Start and end incidents by the present problems. `silent`: the hosts that report nothing."""
+        """Start and end incidents by the present problems. `silent`: the hosts that report nothing.
+
+        `maintenance` returns the object whose maintenance covers a problem, or "".
+        """
         present: dict[tuple[str, str], Problem] = {}
         for bounded in map(_bounded, problems):
-            present.setdefault(identity_of(bounded), bounded)
+            if (twin := present.get(identity_of(bounded))) is None or is_muted(twin):
+                present[identity_of(bounded)] = bounded
         left_out = self._make_room(present, is_muted)
         for unfollowed in left_out:
             del present[identity_of(unfollowed)]
@@ -57,10 +65,12 @@ class Journal:
             if _is_closed(incident):
                 continue
             if problem := present.pop(identity_of(incident.problem), None):
-                self.incidents[index] = _continued(incident, problem, now)
+                self.incidents[index] = _continued(incident, problem, now, maintenance)
             elif incident.ended is None and not _is_hidden(incident, silent):
                 self.incidents[index] = replace(incident, ended=max(now, incident.started))
-        self.incidents += [Incident(problem=new, started=now) for new in present.values()]
+        self.incidents += [
+            Incident(problem=new, started=now, maintenance=maintenance(new)) for new in present.values()
+        ]
         self._forget(now)
 
     def announce(self, now: float, is_muted: Callable[[Problem], bool]) -> None:
@@ -68,7 +78,7 @@ class Journal:
         waits_s: dict[int, float] = {}
         for index, incident in enumerate(self.incidents):
             if incident.ended is None and incident.due is Stage.NONE and not is_muted(incident.problem):
-                waits_s[index] = incident.started + self._start_hold_s(incident, now) - now
+                waits_s[index] = self._start_due_at(incident, now) - now
             elif incident.ended is not None and incident.due is Stage.START:
                 waits_s[index] = incident.ended + self._end_hold_s(incident) - now
         if all(wait_s > 0 for wait_s in waits_s.values()):
@@ -94,12 +104,13 @@ class Journal:
         self.incidents = [replace(incident, due=Stage.NONE, sent=Stage.NONE) for incident in self.incidents]
 
     def recorded(self, now: float) -> tuple[Incident, ...]:
-        """Return the incidents that are worth saving."""
-        return tuple(incident for incident in self.incidents if not _is_brief(incident, now))
+        """Return the incidents that are worth saving. Their causes may be many, and each verdict has them."""
+        lasting = (incident for incident in self.incidents if not _is_brief(incident, now))
+        return tuple(replace(incident, problem=replace(incident.problem, causes=())) for incident in lasting)
 
     def is_settled(self, now: float) -> bool:
         """Whether the last start or end is so old that rule 1 has decided on it."""
-        events = (incident.ended or incident.started for incident in self.incidents)
+        events = (incident.ended or incident.worsened or incident.started for incident in self.incidents)
         return all(abs(now - event) > 2 * HOLD_S for event in events)
 
     @property
@@ -132,12 +143,18 @@ class Journal:
         identity = identity_of(incident.problem)
         return [other for other in self.incidents if identity_of(other.problem) == identity]
 
-    def _start_hold_s(self, incident: Incident, now: float) -> float:
+    def _start_due_at(self, incident: Incident, now: float) -> float:
+        if incident.problem.is_planned and not incident.maintenance:
+            return incident.started + PLANNED_S
+        if incident.worsened is not None:
+            return incident.worsened + HOLD_S
         present_s = 0.0
         for other in self._of_same_problem(incident):
-            if other.due is Stage.NONE:
+            if other.due is Stage.NONE and not (
+                other.problem.is_planned or other.maintenance or other.worsened
+            ):
                 present_s += max(0, (other.ended or now) - max(other.started, now - BRIEF_WINDOW_S))
-        return 0 if present_s >= BRIEF_SUM_S else HOLD_S
+        return incident.started + (0 if present_s >= BRIEF_SUM_S else HOLD_S)
 
     def _end_hold_s(self, incident: Incident) -> float:
         ends = [other.ended or 0 for other in self._of_same_problem(incident) if other.due is Stage.END]
@@ -170,13 +187,26 @@ def _is_hidden(incident: Incident, silent: Set[str]) -> bool:
     return incident.due is Stage.START and not silent.isdisjoint(reporters)
 
 
-def _continued(incident: Incident, problem: Problem, now: float) -> Incident:
+def _continued(
+    incident: Incident, problem: Problem, now: float, maintenance: Callable[[Problem], str]
+) -> Incident:
     if incident.ended is not None:
         return replace(incident, ended=None)
-    if now - incident.started > HOLD_S:
+    before, is_changed = incident.problem, False
+    if incident.due is Stage.NONE:
+        is_changed = _situation(before) != _situation(problem)
+        if covering := maintenance(problem):
+            incident = replace(incident, maintenance=covering)
+        elif maintenance(before) or (before.is_planned and not problem.is_planned):
+            incident = replace(incident, worsened=now)
+    if now - incident.started > HOLD_S and not is_changed:
         return incident  # A count in its text must not cause a write for each change.
     # The clock may have been set back.
     return replace(incident, problem=problem, started=min(now, incident.started))
+
+
+def _situation(problem: Problem) -> object:
+    return problem.code, problem.remedy, problem.seen_by, problem.is_planned, problem.causes
 
 
 def _bounded(problem: Problem) -> Problem:
@@ -192,6 +222,8 @@ def _bounded(problem: Problem) -> Problem:
         text=one_line(problem.text, _TEXT_BYTES),
         remedy=one_line(problem.remedy, _TEXT_BYTES),
         is_warning=problem.is_warning,
+        is_planned=problem.is_planned,
+        causes=problem.causes,
     )
 
 

@@ -15,13 +15,17 @@ from plait.intent.errors import counted
 from plait.model.accepted_problems import object_of
 from plait.model.messages import Message
 
-HEARTBEAT = Request("GET")
+HEARTBEAT = Request("GET", refusals=(b"OK (not found)",))
+"""Healthchecks answers so, with status 200, for a check that does not exist."""
 _JSON = {"Content-Type": "application/json"}
 _LINE_BYTES = 1500
 
 
 class IncidentRow(TypedDict):
-    """A problem with its start and its end, which is null while it lasts."""
+    """A problem with its start and its end, which is null while it lasts.
+
+    `maintenance`: the host or application whose maintenance has covered it, at least for a time.
+    """
 
     started: str | None
     ended: str | None
@@ -30,6 +34,7 @@ class IncidentRow(TypedDict):
     severity: Literal["error", "warning"]
     text: str
     remedy: str
+    maintenance: str | None
 
 
 def incident_row(incident: Incident) -> IncidentRow:
@@ -42,6 +47,7 @@ def incident_row(incident: Incident) -> IncidentRow:
         "severity": "warning" if problem.is_warning else "error",
         "text": Message.ending_in(line_of(problem), problem.remedy).problem,
         "remedy": problem.remedy,
+        "maintenance": incident.maintenance or None,
     }
 
 

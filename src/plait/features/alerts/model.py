@@ -48,7 +48,8 @@ class Stage(IntEnum):
 class Incident(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A problem from its start to its end. The receiver is to get `due`, and has got `sent`.
 
-    A problem that returns before its end is due continues its incident.
+    A problem that returns before its end is due continues its incident. `maintenance`: the last one that
+    has covered it. `worsened`: when it got a cause that was neither planned nor in maintenance.
     """
 
     problem: Problem
@@ -56,6 +57,8 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ended: Time | None = None
     due: Stage = Stage.NONE
     sent: Stage = Stage.NONE
+    maintenance: str = ""
+    worsened: Time | None = None
 
 
 class JournalRecord(Entity, frozen=True, kw_only=True, gc=False):

@@ -1,7 +1,7 @@
 """`plait problem`: the present problems, the accepted ones, and the past ones."""
 
 import time
-from collections.abc import Callable
+from difflib import get_close_matches
 from typing import Literal, TypedDict
 
 import click
@@ -11,24 +11,22 @@ from plait.api.resource import ApiExtension, Resource
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import overview, settled_overview
 from plait.features.alerts import commands
+from plait.features.alerts.acceptances import InForce, change, check_texts
 from plait.features.alerts.journal import MAX_AGE_S
+from plait.features.alerts.maintenance import maintenance
 from plait.features.alerts.messages import IncidentRow, incident_row
 from plait.features.alerts.model import JournalRecord
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.intent.commit.transactions import Failed, Plan, carry_out
-from plait.intent.errors import IntentError, NotFound
-from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of, object_of
-from plait.model.codec import encode
+from plait.intent.errors import NotFound
+from plait.model.accepted_problems import Acceptance, acceptance_of, object_of
 from plait.model.entities import Problem
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
 from plait.store import keys
-from plait.store.api import Delete, Put, Store
-from plait.store.reads import read_all, read_object, readable
+from plait.store.reads import read_all, readable
 
-MAX_ACCEPTED, MAX_TEXT = 200, 300
 _LONGEST_S = 3650 * 86400
 _SEE_LIST = "'plait problem list' shows the codes and objects"
 
@@ -54,7 +52,8 @@ async def list_(context: Context) -> Result[list[ListedProblem]]:
     seen = await settled_overview(context.store)
     present = (*seen.present, *seen.coded_notices)
     rows = [_problem_row(found, acceptance_of(found, seen.acceptances)) for found in present]
-    rows += [_acceptance_row(entry) for entry in seen.acceptances if not any(map(entry.covers, present))]
+    accepted = (entry for entry in seen.acceptances if not entry.is_maintenance)
+    rows += [_acceptance_row(entry) for entry in accepted if not any(map(entry.covers, present))]
     columns = Columns(("code", "object", "state"), if_any=("until", "reason"), wide=("text",))
     return tabulated(rows, columns, of="code object")
 
@@ -68,7 +67,7 @@ async def list_(context: Context) -> Result[list[ListedProblem]]:
 @click.argument("object")
 @click.option("--for", "for_s", type=SECONDS, help="How long, like 2h or 30d [default: for good].")
 @click.option("--reason", default="", metavar="TEXT", help="A note for the list.")
-@click.option("--force", is_flag=True, help="Accept it although it is not present, as before maintenance.")
+@click.option("--force", is_flag=True, help="Accept it although it is not present.")
 async def accept(
     context: Context, code: str, object: str, *, for_s: float | None, reason: str, force: bool
 ) -> Result[ListedProblem]:
@@ -78,11 +77,7 @@ async def accept(
     """
     if for_s is not None and not 0 < for_s <= _LONGEST_S:
         raise UsageError(f"an acceptance can't last {for_s:g} s", "choose 1s to 3650d, or leave --for out")
-    for text in (code, object, reason or "none"):
-        if not (0 < len(text) <= MAX_TEXT and text.isprintable()):
-            raise UsageError(
-                f"{text[:40]!r} can't be stored", f"write one line of 1 to {MAX_TEXT} characters"
-            )
+    check_texts(code, object, reason or "none")
     new = Acceptance(code=code, object=object, until=for_s and time.time() + for_s, reason=reason)
     seen = await overview(context.store)
     covered = list(filter(new.covers, (*seen.present, *seen.coded_notices)))
@@ -90,14 +85,14 @@ async def accept(
         raise NotFound(
             f"{object!r} has no problem {code!r}", f"{_SEE_LIST}, and --force accepts a future one"
         )
+    if not covered:
+        _warn_if_unknown(context, code)
 
-    def add(acceptances: dict[tuple[str, str], Acceptance]) -> Acceptance:
+    def add(acceptances: InForce) -> Acceptance:
         acceptances[code, object] = new
-        if len(acceptances) > MAX_ACCEPTED:
-            raise IntentError(f"{MAX_ACCEPTED} problems are accepted", "run 'plait problem unaccept' first")
         return new
 
-    await _change(context.store, add)
+    await change(context.store, add)
     row = _problem_row(covered[0], new) if covered else _acceptance_row(new)
     until = f"until {row['until']}" if for_s else "for good"
     return Result(row, [f"{code} of {object} is accepted {until}"], "code object")
@@ -109,12 +104,12 @@ async def accept(
 async def unaccept(context: Context, code: str, object: str) -> Result[ListedProblem]:
     """Remove an acceptance, so that its problem counts again."""
 
-    def remove(acceptances: dict[tuple[str, str], Acceptance]) -> Acceptance:
+    def remove(acceptances: InForce) -> Acceptance:
         if (code, object) not in acceptances:
             raise NotFound(f"problem {code!r} of {object!r} is not accepted", _SEE_LIST)
         return acceptances.pop((code, object))
 
-    removed = await _change(context.store, remove)
+    removed = await change(context.store, remove)
     return Result(_acceptance_row(removed), [f"{code} of {object} counts again"], "code object")
 
 
@@ -133,29 +128,26 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
     incidents = [incident for record in readable(JournalRecord, items) for incident in record.incidents]
     incidents.sort(key=lambda incident: incident.started)
     rows = [incident_row(past) for past in incidents if past.ended is None or past.ended >= earliest]
-    return tabulated(rows, Columns(("started", "ended", "code", "object"), wide=("text",)), of="code object")
+    columns = Columns(("started", "ended", "code", "object"), if_any=("maintenance",), wide=("text",))
+    return tabulated(rows, columns, of="code object")
 
 
-async def _change(
-    store: Store, edit: Callable[[dict[tuple[str, str], Acceptance]], Acceptance]
-) -> Acceptance:
-    """Let `edit` change the acceptances in force, which it gets by code and object. Return its result."""
-    key = keys.ACCEPTED_PROBLEMS
+def _warn_if_unknown(context: Context, code: str) -> None:
+    """This is no refusal, because a newer agent may report the code."""
+    from plait.doctor.document import declared  # It imports every module that has a fault.
 
-    async def plan(failed: Failed) -> Plan[Acceptance]:
-        stored, unchanged = await read_object(store, AcceptedProblems, key)
-        before = stored or AcceptedProblems()
-        acceptances = {(entry.code, entry.object): entry for entry in before.in_force(time.time())}
-        result = edit(acceptances)
-        after = replace(before, acceptances=tuple(acceptances.values()))
-        return Plan(result, [unchanged], [Put(key, encode(after)) if acceptances else Delete(key)])
-
-    return await carry_out(store, plan, "the list of accepted problems")
+    if code not in (codes := [kind.code for kind in declared()]):
+        nearest = get_close_matches(code.lower(), codes, n=1)
+        remedy = f"did you mean {nearest[0]!r}?" if nearest else _SEE_LIST
+        context.warn(f"no fault has the code {code!r}, so this accepts nothing: {remedy}")
 
 
 def _problem_row(present: Problem, acceptance: Acceptance | None) -> ListedProblem:
     """An accepted problem has the code and the object of its acceptance, which `unaccept` takes."""
     if acceptance is not None:
+        if acceptance.is_maintenance:
+            reason = f"maintenance of {acceptance.title}"
+            acceptance = replace(acceptance, code=present.code, object=object_of(present), reason=reason)
         return {**_acceptance_row(acceptance), "state": "accepted", "text": line_of(present)}
     return {
         "code": present.code,
@@ -184,6 +176,9 @@ API = ApiExtension(
         Resource("GET", "/status/history", problem["history"]),
         Resource("POST", "/status/accepted", problem["accept"]),
         Resource("DELETE", "/status/accepted", problem["unaccept"]),
+        Resource("GET", "/status/maintenance", maintenance["list"]),
+        Resource("POST", "/status/maintenance", maintenance["start"]),
+        Resource("DELETE", "/status/maintenance", maintenance["end"]),
     ],
     "flows",
 )

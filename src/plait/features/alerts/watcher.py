@@ -5,13 +5,17 @@ takes the journal by a compare-and-swap, and so knows which messages were sent.
 Rule 2: an outage of the store is one problem, in a journal on the disk of the host that reports it.
 Rule 3: a store that refuses writes, such as a full one, stops no message.
 Rule 4: without a URL, only a change starts a round.
+Rule 5: each watcher has the acceptances on its disk, because a manager's maintenance takes the store away.
+Nobody judges then, so each watcher sends the new failures of its own containers.
 """
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable, Iterator, Set
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+
+from msgspec.structs import replace
 
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
@@ -21,18 +25,22 @@ from plait.features.alerts import webhook
 from plait.features.alerts.delivery import Delivery, Send
 from plait.features.alerts.faults import NO_VERDICT, STORE_UNREACHABLE, UNDELIVERED
 from plait.features.alerts.journal import Journal
-from plait.features.alerts.model import JournalRecord, Receivers
+from plait.features.alerts.model import JournalRecord, Receivers, Stage
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.errors import some
-from plait.model.accepted_problems import AcceptedProblems, acceptance_of
+from plait.model import fault_kinds
+from plait.model.accepted_problems import AcceptedProblems, acceptance_of, identity_of, maintenance_of
+from plait.model.applications import Application
+from plait.model.causes import on_hosts
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Problem
 from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, Put, Revision, Store, StoreDenied, StoreError
-from plait.store.reads import Items, as_read, below, read_item, readable
-from plait.tasks import until_one_ends, wait_at_most
+from plait.store.follow import Changes, Full, follow
+from plait.store.reads import Items, as_read, below, read_item, readable, reported
+from plait.tasks import closed_after, until_one_ends, wait_at_most
 
 ROUND_S = 5.0
 """The shortest pause between two rounds."""
@@ -40,8 +48,10 @@ IDLE_S = 30.0
 """The longest one while a URL is set, because acceptances and certificates expire without a change."""
 REST_PER_CPU_S = 20
 STORE_TIMEOUT_S = 10.0
-_OUTAGES = "outages of the store"
-"""The topic of a note."""
+RECOVERY_S = 30.0
+"""The time after maintenance in which nothing is sent, because a script ends it right after a start."""
+_OUTAGES, _ACCEPTED = "outages of the store", "accepted problems"
+"""The topics of notes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +68,9 @@ class WatchingHost:
     """Whether a host is among those that can keep the stored journal."""
     reports_outages: Callable[[], bool]
     silent_hosts: Callable[[], Collection[str]]
+    managers: Callable[[], Collection[str]]
+    refused_store: Callable[[], Store | None]
+    """Opens the store if it answers, but the agent does not follow it."""
     now: Callable[[], float] = time.time
     send: Send = webhook.send
 
@@ -74,13 +87,35 @@ class Watcher:
         """Empty unless this host judges."""
         self._is_judge = False
         self._loaded_at = ABSENT
-        self._accepted = AcceptedProblems()
+        self._accepted = host.disk.notes(_ACCEPTED, AcceptedProblems).get("", AcceptedProblems())
+        self._has_acceptances = asyncio.Event()
+        self._sent: set[tuple[str, str]] = set()
+        """The names and texts of the open problems that the judge has sent."""
 
     async def run(self) -> None:
         """Run until cancelled."""
         await until_one_ends(
-            self._repeat(), self._delivery.run((self._outages, self._journal), self._on_sent)
+            self._repeat(),
+            self._follow_acceptances(),
+            self._delivery.run((self._outages, self._journal), self._on_sent),
         )
+
+    async def _follow_acceptances(self) -> None:
+        """A manager may shut down right after the announcement of its maintenance, before the next round."""
+        async with aclosing(follow(self._store, keys.ACCEPTANCES)) as events:
+            async for event in events:
+                if isinstance(event, Full):
+                    self._note_acceptances(event.items.get(keys.ACCEPTED_PROBLEMS))
+                elif isinstance(event, Changes):
+                    for change in event.changes:
+                        if change.key == keys.ACCEPTED_PROBLEMS:
+                            self._note_acceptances(change.value)
+
+    def _note_acceptances(self, value: bytes | None) -> None:
+        accepted = reported(AcceptedProblems, keys.ACCEPTED_PROBLEMS, value)
+        self._host.disk.note(_ACCEPTED, "", accepted)
+        self._accepted = accepted or AcceptedProblems()
+        self._has_acceptances.set()
 
     def _on_sent(self) -> None:
         self._note_outages()
@@ -109,16 +144,17 @@ class Watcher:
         own_key = outages_key(self._host.name)
         try:
             async with asyncio.timeout(STORE_TIMEOUT_S):
-                stored = await self._store.get([JOURNAL, own_key, keys.ACCEPTED_PROBLEMS])
-            accepted = readable(AcceptedProblems, below(stored.items, keys.ACCEPTED_PROBLEMS))
-            self._accepted = next(accepted, AcceptedProblems())
+                stored = await self._store.get([JOURNAL, own_key])
+                await self._has_acceptances.wait()
             await self._keep_journal(stored.items)
         except (StoreError, TimeoutError) as error:
+            outage = await self._outage(error)
             is_on_duty = self._outages.has_open or self._host.reports_outages()
-            self._observe_outage([self._outage(error)] if is_on_duty else [])
+            self._observe_outage([*([outage] if is_on_duty else ()), *self._own_failures(outage)])
             # The heartbeat of a removed host would hide the death of its former cluster.
             self._delivery.after_round(is_on_duty=is_on_duty and not isinstance(error, StoreDenied))
             return None
+        self._leave_failures_to_judge()
         self._observe_outage([])
         self._delivery.after_round(is_on_duty=self._is_judge)
         if self._outages.recorded(self._host.now()):
@@ -130,6 +166,8 @@ class Watcher:
     async def _keep_journal(self, items: Items) -> None:
         """Apply rule 1. Raises StoreError."""
         record = next(readable(JournalRecord, below(items, JOURNAL)), JournalRecord())
+        sent = (incident.problem for incident in record.incidents if incident.sent is Stage.START)
+        self._sent = {(problem.name, problem.text) for problem in sent}
         if not self._host.may_judge(self._host.name) or await self._is_other_judge(record.host):
             self._resign()
             return
@@ -157,29 +195,71 @@ class Watcher:
             seen = await overview(self._store)
         except Invalid as error:
             lasting = [incident.problem for incident in self._journal.incidents if incident.ended is None]
-            self._journal.observe(
-                [NO_VERDICT(error=error).of("cluster", ""), *lasting],
-                self._host.now(),
-                is_muted=self._is_muted,
-            )
+            self._observe(self._journal, [NO_VERDICT(error=error).of("cluster", ""), *lasting])
             return
         states = [host.state for host in seen.hosts]
         silent = {state.host.name for state in states if state.health is None or state.lost_by}
-        self._journal.observe(seen.present, self._host.now(), silent=silent, is_muted=self._is_muted)
+        self._observe(self._journal, seen.present, silent)
 
     # -- outages
 
-    def _outage(self, error: Exception) -> Problem:
+    async def _outage(self, error: Exception) -> Problem:
+        if refusal := await self._refusal():
+            return refusal
         message = Message.quoting(error)
         details = f" ({message.problem or 'it gives no answer'})"
         remedy = message.remedy or RECOVERY
         if silent := sorted(self._host.silent_hosts()):
             details = f", and has lost contact with {some('host', silent)}"
             remedy = CLUSTER_RECOVERY if self._host.is_cluster else RECOVERY
-        return STORE_UNREACHABLE(host=self._host.name, details=details, remedy=remedy).of("store", "")
+        for problem in self._host.faults.reported:
+            if problem.code == fault_kinds.OTHER_MANAGER.code:
+                remedy = problem.text
+        fault = STORE_UNREACHABLE(host=self._host.name, details=details, remedy=remedy)
+        managers = self._host.managers()
+        suspects = silent if any(host in managers for host in silent) else sorted({*silent, *managers})
+        # A host that has lost several others is probably cut off itself. Of two hosts, either may be.
+        own = self._host.name if len(silent) != 1 else ""
+        return fault.caused_by(*map(on_hosts, suspects)).of("store", "", seen_by=own)
+
+    async def _refusal(self) -> Problem | None:
+        """Return this host's line of `plait status`, if the store answers but is not the known one."""
+        with suppress(StoreError, Invalid, TimeoutError):
+            if (store := self._host.refused_store()) is None:
+                return None
+            async with closed_after(store), asyncio.timeout(STORE_TIMEOUT_S):
+                for host in (await overview(store)).hosts:
+                    if host.held and host.held.host == self._host.name:
+                        return host.own_problems[0]
+        return None
+
+    def _own_failures(self, outage: Problem) -> Iterator[Problem]:
+        """Yield the failures of rule 5, with the silent hosts of their applications as possible causes."""
+        followed = {
+            identity_of(incident.problem) for incident in self._outages.incidents if not incident.ended
+        }
+        applications = self._host.disk.find_all(Application, keys.placement.prefix())
+        hosts = {(application.project, application.name): application.hosts for application in applications}
+        for failure in self._host.faults.reported:
+            is_new = self._maintenance(outage) and (failure.name, failure.text) not in self._sent
+            if failure.kind == Application.kind and (is_new or identity_of(failure) in followed):
+                lacking = hosts.get((failure.project or "", failure.name), set()) & {
+                    *self._host.silent_hosts()
+                }
+                has_ended = failure.code == fault_kinds.SERVICE_FAILED.code
+                yield failure if has_ended else replace(failure, causes=(on_hosts(*sorted(lacking)),))
+
+    def _leave_failures_to_judge(self) -> None:
+        """Forget the failures of rule 5 that last, or their ends would be sent."""
+        lasting = set(map(identity_of, self._host.faults.reported))
+        self._outages.incidents = [
+            incident
+            for incident in self._outages.incidents
+            if incident.ended or identity_of(incident.problem) not in lasting
+        ]
 
     def _observe_outage(self, problems: list[Problem]) -> None:
-        self._outages.observe(problems, self._host.now())
+        self._observe(self._outages, problems)
         self._announce(self._outages)
         self._note_outages()
 
@@ -189,10 +269,19 @@ class Watcher:
 
     # -- both journals
 
+    def _observe(self, journal: Journal, problems: Iterable[Problem], silent: Set[str] = frozenset()) -> None:
+        now = self._host.now()
+        journal.observe(problems, now, silent=silent, is_muted=self._is_muted, maintenance=self._maintenance)
+
+    def _maintenance(self, problem: Problem) -> str:
+        covering = maintenance_of(problem, self._accepted.in_force(self._host.now() - RECOVERY_S))
+        return covering.object if covering else ""
+
     def _is_muted(self, problem: Problem) -> bool:
+        if problem.code == UNDELIVERED.code:
+            return True  # The news of a failed delivery could arrive only when it is outdated.
         acceptances = self._accepted.in_force(self._host.now())
-        # The news of a failed delivery could arrive only when it is outdated.
-        return problem.code == UNDELIVERED.code or acceptance_of(problem, acceptances) is not None
+        return bool(acceptance_of(problem, acceptances) or self._maintenance(problem))
 
     def _announce(self, journal: Journal) -> None:
         if self._receivers.url:

@@ -20,22 +20,24 @@ import h11
 
 from plait import __version__
 from plait.model.checks import Invalid
-from plait.net.http_stream import HttpStream
+from plait.net.http_stream import HttpStream, TooLong
 
 TIMEOUT_S = 15.0
 MAX_URL = 2000
 MAX_RETRY_AFTER_S = 3600.0
+_BODY_S, _BODY_BYTES = 2.0, 100
 _PORTS = {"http": 80, "https": 443}
 _AS_WRITTEN = "%/?:@!$&'()*+,;=[]"
 
 
 class Request(NamedTuple):
-    """`query` is added to that of the URL."""
+    """`query` is added to that of the URL. `refusals`: short bodies that mean a failure."""
 
     method: str
     headers: Mapping[str, str] = {}
     body: bytes = b""
     query: str = ""
+    refusals: tuple[bytes, ...] = ()
 
 
 class Undelivered(Exception):
@@ -44,6 +46,10 @@ class Undelivered(Exception):
     def __init__(self, reason: str, retry_after_s: float = 0) -> None:
         super().__init__(reason)
         self.retry_after_s = retry_after_s
+
+
+class UnknownCheck(Undelivered):
+    """The receiver has answered with one of the request's `refusals`."""
 
 
 def parse(url: str) -> SplitResult:
@@ -103,9 +109,20 @@ async def _exchange(url: SplitResult, request: Request) -> h11.Response | None:
     try:
         stream = HttpStream(h11.CLIENT, reader, writer)
         stream.send(_head(url, request), h11.Data(request.body), h11.EndOfMessage())
-        return await stream.response()
+        response = await stream.response()
+        if response and request.refusals and await _short_body(stream) in request.refusals:
+            raise UnknownCheck("the receiver does not know this check")
+        return response
     finally:
         writer.transport.abort()
+
+
+async def _short_body(stream: HttpStream) -> bytes:
+    """Return b"" for a body that is long, late or cut off, because the status then decides."""
+    with suppress(TooLong, OSError, h11.ProtocolError):
+        async with asyncio.timeout(_BODY_S):
+            return (await stream.body(_BODY_BYTES)).strip()
+    return b""
 
 
 def _head(url: SplitResult, request: Request) -> h11.Request:

@@ -11,7 +11,7 @@ from plait.features.chains.records import CHAIN, FUNCTION, function_healths, por
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.lookup.names import record_key
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model import fault_kinds
+from plait.model import causes, fault_kinds
 from plait.model.entities import Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
@@ -158,8 +158,8 @@ def _overview(
             function=function.name,
             project=function.project,
             effect="is bypassed" if condition == "bypassed" else "drops all packets",
-        )
-        for (function, _), condition in zip(steps, conditions, strict=True)
+        ).caused_by(*(causes.on_hosts(member.host) for member in members))
+        for (function, members), condition in zip(steps, conditions, strict=True)
         if condition != "passing"
     )
     return ObjectOverview(

@@ -63,6 +63,7 @@ BACKEND_SILENT = FaultKind(
     "{site} answers 502, because its backends accept no connection at port {port}",
     "name the port at which the server listens, like plait.http={host}:3000, and bind it to all addresses",
     explained_by=(DENIED.code, "service-dead"),
+    subject="{site}",
 )
 BACKEND_NO_TLS = FaultKind(
     "site-backend-no-tls",

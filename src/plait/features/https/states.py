@@ -17,6 +17,7 @@ from plait.features.https.records import REPORT, ROUTE
 from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
+from plait.model.causes import on_hosts
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.faults import Fault
@@ -102,7 +103,8 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     living = not_lost(await screened.live_hosts(store))
     held = (await store.snapshot(keys.HELD)).items  # Such a host serves, but does not report.
     lost = (each for each in hosts if each not in living and keys.held(each) not in held)
-    return [ObjectOverview("proxy", each, PROXY_PROJECT, "failing", (faults.PROXY_LOST(),)) for each in lost]
+    by_host = {host: faults.PROXY_LOST().caused_by(on_hosts(host)) for host in lost}
+    return [ObjectOverview("proxy", host, PROXY_PROJECT, "failing", (by_host[host],)) for host in by_host]
 
 
 async def _filtered(store: Store, services: Sequence[str]) -> set[str]:

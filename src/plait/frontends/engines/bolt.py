@@ -8,6 +8,8 @@ Source: github.com/etcd-io/bbolt, internal/common: meta.go, page.go, bucket.go.
 
 import mmap
 import struct
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from functools import reduce
 
 _HEADER = struct.Struct("=QHHI")  # page number, flags, elements, further pages that belong to it
@@ -30,17 +32,50 @@ class CorruptDatabase(ValueError):
 
 def read(file: bytes | mmap.mmap, *path: bytes) -> bytes | None:
     """Return the value at a path of buckets and a key; None if there is none. Raises Damaged."""
+    with _pages(file) as data:
+        entry = _at(data, path)
+        return None if entry is None or entry[0] else entry[1]
+
+
+def keys(file: bytes | mmap.mmap, *path: bytes) -> list[bytes]:
+    """Return the keys of the bucket at a path; none if there is no such bucket. Raises CorruptDatabase."""
+    with _pages(file) as data:
+        entry = _at(data, path)
+        return list(_keys(data, _root(data)[0], entry[1])) if entry and entry[0] else []
+
+
+@contextmanager
+def _pages(file: bytes | mmap.mmap) -> Iterator[memoryview]:
     with memoryview(file) as data:
         try:
-            page_size, bucket = _root(data)
-            for step, name in enumerate(path, 1):
-                entry = _find(data, page_size, bucket, name)
-                if entry is None or entry[0] != (step < len(path)):
-                    return None
-                bucket = entry[1]
+            yield data
         except struct.error:
             raise CorruptDatabase("a page is cut off") from None
-    return bucket
+
+
+def _at(data: memoryview, path: Iterable[bytes]) -> tuple[bool, bytes] | None:
+    """As `_find`, for a path from the root bucket."""
+    page_size, root = _root(data)
+    entry: tuple[bool, bytes] | None = True, root
+    for name in path:
+        entry = _find(data, page_size, entry[1], name) if entry and entry[0] else None
+    return entry
+
+
+def _keys(data: memoryview, page_size: int, bucket: bytes) -> Iterator[bytes]:
+    waiting, seen = [_BUCKET.unpack_from(bucket)[0]], set()
+    while waiting:
+        if (number := waiting.pop()) in seen:
+            raise CorruptDatabase("its pages form a loop")
+        seen.add(number)
+        source, start = (data, number * page_size) if number else (memoryview(bucket), _BUCKET.size)
+        _, flags, count, _ = _HEADER.unpack_from(source, min(start, len(source)))
+        for at in range(start + _HEADER.size, start + _HEADER.size + count * _LEAF.size, _LEAF.size):
+            if flags & _IS_LEAF:
+                _, position, key_size, _ = _LEAF.unpack_from(source, at)
+                yield bytes(source[at + position : at + position + min(key_size, page_size)])
+            else:
+                waiting.append(_BRANCH.unpack_from(source, at)[2])
 
 
 def _root(data: memoryview) -> tuple[int, bytes]:

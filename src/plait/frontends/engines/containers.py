@@ -199,6 +199,13 @@ def common_groups(candidates: Iterable[tuple[Member, str | None]], network: Netw
     return None
 
 
+def is_filtered_as_asked(member: Member, groups: Collection[str], network: NetworkFacts) -> bool:
+    """Whether a port with these groups (ids) has all that a container's labels ask for."""
+    with suppress(IntentError):
+        return not member.unknown_filter and network.groups_asked(member.settings).issubset(groups)
+    return False
+
+
 def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSettings) -> tuple[str, ...]:
     """Return a container's names without those of services, which keep theirs."""
     taken = {*network.services, *((settings.service or "").lower() for settings in asked)}

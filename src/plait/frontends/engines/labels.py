@@ -56,7 +56,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     `addresses`: those of the service; empty: Plait chooses them. `is_auxiliary`: as in `Service`.
     `of_features`: the features' labels with their texts, and `options` their further labels.
-    `exposed`: the TCP ports that its image names.
+    `exposed`: the TCP ports that its image names. `podman_id`: its id, if it is a container of podman.
     """
 
     service: str | None = None
@@ -73,6 +73,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     workload: str | None = None
     routes: tuple[str, ...] = ()
     traefik_port: int | None = None
+    podman_id: str = ""
 
 
 Join = Callable[[Port, ContainerSettings], Awaitable[Service]]

@@ -10,8 +10,8 @@ Source: github.com/containers/podman, libpod: sqlite_state.go, boltdb_state.go, 
 import fcntl
 import mmap
 import tomllib
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
@@ -34,9 +34,11 @@ _WAY_OUT = "Set the agent's option podman_storage to the graphRoot of 'podman in
 
 
 class _Config(msgspec.Struct):
-    """A container's configuration in the database."""
+    """A container's configuration in the database. `owner`: the container whose network namespace it uses."""
 
     labels: dict[str, str] | None = None
+    name: str = ""
+    owner: str = msgspec.field(name="netNsCtr", default="")
 
 
 class PodmanLabels:
@@ -67,7 +69,7 @@ class PodmanLabels:
         settings = labels.read_without_docker(stored)
         if self._site.engine.view.members("ports of namespace", namespace):
             settings = ContainerSettings(groups=settings.groups, domains=settings.domains)
-        return msgspec.structs.replace(settings, workload=labels.workload_of(stored))
+        return msgspec.structs.replace(settings, workload=labels.workload_of(stored), podman_id=container)
 
     def _report_problem(self, problem: str | None) -> None:
         """Show in the host's status that labels can't be read."""
@@ -112,20 +114,47 @@ def labels_of(storage: Path, container: str) -> Mapping[str, str] | None:
     return None
 
 
+def guests_of(folders: Iterable[Path], container: str) -> dict[str, Mapping[str, str]]:
+    """Return the labels of the containers in the network namespace of one (an id), by name.
+
+    A pod's containers are the guests of its infra container. Raises as `labels_of`.
+    """
+    stored: list[str | bytes | None] = []
+    for folder in folders:
+        if (path := folder / _SQLITE).exists():
+            dependants = "SELECT ID FROM ContainerDependency WHERE DependencyID = ?"
+            stored += _query(path, f"SELECT JSON FROM ContainerConfig WHERE ID IN ({dependants})", container)
+        if (path := folder / _BOLT).exists():
+            with _mapped(path) as data:
+                ids = bolt.keys(data, b"ctr", container.encode(), b"dependencies")
+                stored += (bolt.read(data, b"ctr", id, b"config") for id in ids)
+    configs = (msgspec.json.decode(text, type=_Config) for text in stored if text is not None)
+    return {config.name: config.labels or {} for config in configs if config.owner == container}
+
+
 def _in_sqlite(path: Path, container: str) -> str | bytes | None:
+    return next(iter(_query(path, "SELECT JSON FROM ContainerConfig WHERE ID = ?", container)), None)
+
+
+def _query(path: Path, statement: str, container: str) -> list[str | bytes]:
     import sqlite3  # Here, because hosts without podman don't need it.
 
     try:
         with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True)) as database:
-            row = database.execute("SELECT JSON FROM ContainerConfig WHERE ID = ?", (container,)).fetchone()
+            return [row[0] for row in database.execute(statement, (container,))]
     except sqlite3.Error as error:
         raise OSError(str(error)) from None
-    return None if row is None else row[0]
 
 
 def _in_bolt(path: Path, container: str) -> str | bytes | None:
+    with _mapped(path) as data:
+        return bolt.read(data, b"ctr", container.encode(), b"config")
+
+
+@contextmanager
+def _mapped(path: Path) -> Iterator[mmap.mmap]:
     with path.open("rb") as file:
         # podman opens the file for moments only, and locks it meanwhile.
         fcntl.flock(file, fcntl.LOCK_SH)
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-            return bolt.read(data, b"ctr", container.encode(), b"config")
+            yield data

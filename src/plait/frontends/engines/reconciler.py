@@ -17,15 +17,17 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.engines import backends, labels, serving
+from plait.frontends.engines import backends, labels, podman, serving
 from plait.frontends.engines.backends import Refusals, StoredBackends, port_of
 from plait.frontends.engines.containers import (
     Container,
     ContainerPlan,
     NetworkFacts,
     PortPlan,
+    is_filtered_as_asked,
     plan,
     problem_of,
+    read_member,
 )
 from plait.frontends.engines.foreign_interfaces import foreign_interfaces
 from plait.frontends.engines.labels import ContainerSettings
@@ -34,17 +36,18 @@ from plait.intent import Intent, IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import PortSettings
-from plait.model import fault_kinds
+from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import AddressPair, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, Group
 from plait.model.services import Service
+from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import StoreError
 
 _NOTES = "container"
-_MIXED = "foreign networks of"
+_MIXED, _KEPT, _GUESTS = "foreign networks of", "kept groups of", "guests of"
 _INGRESS = "ingress"
 _CAUSES = (keys.GROUPS, keys.NETWORKS, keys.ROUTERS, keys.DOCKER)
 """A change below these prefixes may end a container's problem."""
@@ -141,8 +144,8 @@ class ContainerReconciler(Part):
         self._records.note(_NOTES, id, None)
         self.queue.report(id, self._apply, ())
         self.queue.report(id, self._share, ())
-        self._site.engine.faults.clear(f"labels of {id}")
-        self._site.engine.faults.clear(f"{_MIXED} {id}")
+        for source in ("labels of", _MIXED, _KEPT, _GUESTS):
+            self._site.engine.faults.clear(f"{source} {id}")
 
     def forget_port(self, port: str) -> None:
         """Drop an endpoint that its engine has removed."""
@@ -179,6 +182,39 @@ class ContainerReconciler(Part):
         if faults and container.members[0].swarm_service and container.foreign_networks == (_INGRESS,):
             faults = [fault_kinds.INGRESS_UNFILTERED(service=container.workload)]
         self._site.engine.faults.set(f"{_MIXED} {container.id}", *faults[:1])
+
+    def _report_kept_groups(self, container: Container) -> None:
+        """Report a task's groups whose label is gone. They stay, because a port without groups is open."""
+        kept = set[str]()
+        for wanted in self._tracked[container.id].plan.ports if container.members[0].swarm_service else ():
+            if not wanted.is_closed and (port := self._records.port(wanted.endpoint.port)):
+                kept |= set(port.labelled).intersection(port.groups) - wanted.groups
+        groups = filter(None, (self._records.find(Group, keys.group(id)) for id in sorted(kept)))
+        faults = [fault_kinds.GROUP_KEPT(service=container.workload, group=group.name) for group in groups]
+        self._site.engine.faults.set(f"{_KEPT} {container.id}", *faults[:1])
+
+    async def _report_guests(self, container: Container) -> None:
+        """Report a podman container's guests that lack their groups. podman calls no plugin for them."""
+        if not (id := max((endpoint.options.podman_id for endpoint in container.endpoints), default="")):
+            return
+        option = self._site.config.podman_storage
+        try:
+            guests = await to_its_end(lambda: podman.guests_of(podman.storage_folders(option), id))
+        except (OSError, ValueError) as error:
+            faults = [components.fault_of("podman", f"the labels of pods can't be read ({error})")]
+        else:
+            ports = list(
+                filter(None, (self._records.port(endpoint.port) for endpoint in container.endpoints))
+            )
+            faults = [
+                fault_kinds.POD_LABEL_IGNORED(container=guest.name)
+                for guest in (read_member(name, own, {}) for name, own in sorted(guests.items()))
+                if not all(
+                    is_filtered_as_asked(guest, at.groups, self.facts(at.project, at.network)) for at in ports
+                )
+            ]
+        if container.id in self._tracked:
+            self._site.engine.faults.set(f"{_GUESTS} {container.id}", *faults)
 
     # -- the replica
 
@@ -228,7 +264,7 @@ class ContainerReconciler(Part):
         return not problems and not refusals
 
     async def _follow_namespace(self, id: str) -> bool:
-        """Note a container's other networks. This is never done, because no event reports them."""
+        """Note a container's other networks and guests. This is never done, as no event reports them."""
         if (container := self.record(id)) is None or not os.path.exists(container.namespace):
             self.forget(id)
             return True
@@ -239,6 +275,7 @@ class ContainerReconciler(Part):
             )
             if self.record(id) == container != now:
                 self.put_later(now)
+        await self._report_guests(container)
         return False
 
     async def _set_groups(self, wanted: PortPlan, before: ContainerPlan) -> str:
@@ -337,6 +374,7 @@ class ContainerReconciler(Part):
         if self.record(applied.id) == applied:
             self.queue.report(applied.id, step, problems)
             self._warn_if_partly_filtered(applied)
+            self._report_kept_groups(applied)
 
     # -- the queue
 
@@ -361,7 +399,7 @@ class ContainerReconciler(Part):
                     port = records.find(Port, key)
                     if port is None or (key in records.pending and self._is_closed(port)):
                         ports.add(id)
-                    elif port.foreign_networks:
+                    elif port.foreign_networks or port.labelled:
                         mixed.add(id)
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
@@ -371,6 +409,7 @@ class ContainerReconciler(Part):
                     ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
         for container in self.at_ports(mixed):
             self._warn_if_partly_filtered(container)
+            self._report_kept_groups(container)
         for container in self.at_ports(ports):
             self.queue.add(container.id, self._apply)
 

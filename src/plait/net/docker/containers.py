@@ -86,6 +86,7 @@ class EndpointSettings(EngineObject, frozen=True, kw_only=True):
 
 class Health(EngineObject, frozen=True, kw_only=True):
     status: str = ""
+    failing_streak: int | None = None
 
 
 class ContainerState(EngineObject, frozen=True, kw_only=True):
@@ -101,6 +102,7 @@ class ContainerState(EngineObject, frozen=True, kw_only=True):
     finished_at: str = _NEVER
     pid: int = 0
     exit_code: int = 0
+    oom_killed: bool = msgspec.field(name="OOMKilled", default=False)
 
     @property
     def started_at_s(self) -> float:
@@ -283,6 +285,11 @@ class Container(EngineObject, frozen=True, kw_only=True):
     def restarts(self) -> bool:
         """Whether Docker is to start it by itself."""
         return self.host_config.restart_policy.name in ("always", "unless-stopped", "on-failure")
+
+    @property
+    def always_restarts(self) -> bool:
+        """Whether only a user's command can end it."""
+        return self.host_config.restart_policy.name in ("always", "unless-stopped")
 
     @property
     def has_dockers_socket(self) -> bool:

@@ -70,6 +70,7 @@ class DockerEvent(msgspec.Struct, frozen=True, kw_only=True):
     action: str = msgspec.field(name="Action", default="")
     actor: EventActor = msgspec.field(name="Actor", default_factory=EventActor)
     scope: str = ""
+    time_ns: int = msgspec.field(name="timeNano", default=0)
 
     @property
     def signal(self) -> int | None:

@@ -239,3 +239,8 @@ def _number_too_large(name: str, ofport: int) -> str:
         f"OpenFlow port number {ofport} is too large for an endpoint: choose a free one up to {LAST_PORT}, "
         f"ovs-vsctl set interface {name} ofport_request=NUMBER"
     )
+
+
+def is_missing_device(reason: str) -> bool:
+    """Whether an interface's problem is that its device does not exist. Open vSwitch quotes ENODEV."""
+    return _DELETED in reason or "No such device" in reason

@@ -130,7 +130,7 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
 
     All is well when every declared object is in force, and was seen to work as far as Plait can see. A port
     or service that is not ready gets 3 seconds to come up or to be deleted before it counts as a problem.
-    One that 'plait problem accept' has accepted is listed, and does not count.
+    A notice is listed and does not count, and so is a problem that is accepted or in maintenance.
 
     Exit code 0: all is well. 3: something is not, or no host is known. 1: the store gives no answer; the
     command then shows the view of this host's agent, if one runs.
@@ -155,14 +155,15 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
 async def _from_agent(context: Context, view: AgentView) -> Result[StatusFromAgent]:
     """Report only the problems that the agent sees: an object may look broken because a view lacks parts."""
     seen = await overview(context.store)
-    reported = {each for host in seen.hosts if host.state.health for each in host.state.health.problems}
+    healths = filter(None, (host.state.health for host in seen.hosts))
+    reported = {(problem.name, problem.text) for health in healths for problem in health.problems}
     hosts = tuple(replace(each, has_store=False) for each in seen.hosts)
     seen = replace(
         seen,
         hosts=hosts,
         of_features=(),
         copies=(),
-        others=tuple(each for each in seen.others if each in reported),
+        others=tuple(each for each in seen.others if (each.name, each.text) in reported),
     )
     answer: StatusFromAgent = {
         **_answer(context, seen),
@@ -301,7 +302,8 @@ def _accepted(seen: Overview) -> Iterator[str]:
     accepted = seen.accepted
     for problem, acceptance in accepted[:PROBLEMS_SHOWN]:
         until = f" until {utc_text(acceptance.until)}" if acceptance.until else ""
-        yield f"accepted{until}: {Message.ending_in(line_of(problem), problem.remedy).problem}"
+        state = "in maintenance" if acceptance.is_maintenance else f"accepted{until}"
+        yield f"{state}: {Message.ending_in(line_of(problem), problem.remedy).problem}"
     if more := len(accepted[PROBLEMS_SHOWN:]):
         yield f"{counted(more, 'more accepted problem')} ('plait problem list' lists all)"
 

@@ -241,6 +241,23 @@ async def test_a_device_that_cannot_be_used_is_an_error_with_its_reason() -> Non
         assert "eth7" in status.reason
 
 
+@pytest.mark.parametrize(
+    ("device", "reason", "state"),
+    [
+        ("tap0a1b2c3d-4e", "could not open network device (No such device)", PortState.DOWN),
+        (None, "could not open network device (No such device)", PortState.DOWN),
+        ("tap0a1b2c3d-4e", "Device or resource busy", PortState.ERROR),
+        ("tap0", "could not open network device (No such device)", PortState.ERROR),
+    ],
+)
+async def test_a_missing_tap_is_no_error_if_a_hypervisor_creates_it(device, reason, state) -> None:
+    world, name = World(), "0a1b2c3d-4e5f-4000-8000-000000000000"
+    async with world.running():
+        world.plugs.problems[name] = reason
+        await world.bind(name, None, device=device)
+        assert await world.until(name, state, is_announced=False)
+
+
 async def test_flows_that_the_switch_refuses_are_an_error_of_the_port() -> None:
     world = World()
     async with world.running():

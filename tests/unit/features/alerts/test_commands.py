@@ -168,3 +168,17 @@ def test_the_url_is_in_no_answer_and_only_managers_write_it(plait, receiver) -> 
 def test_a_recovery_keeps_the_urls_and_the_acceptances() -> None:
     assert is_copied(RECEIVERS)
     assert is_copied(keys.ACCEPTED_PROBLEMS)
+
+
+def test_a_heartbeat_that_the_receiver_does_not_know_gets_a_warning(plait, receiver) -> None:
+    receiver.answer, receiver.body = (200, {}), b"OK (not found)"
+    answer = plait("notify", "set", "--heartbeat", receiver.url)
+    assert (answer.code, "does not know this check" in answer.err, "sent" in answer.out) == (0, True, False)
+    for receiver.body in (b"OK", b"x" * 5000):
+        assert "heartbeat sent" in plait.ok("notify", "test").out
+
+
+@pytest.mark.ci
+def test_an_unknown_code_gets_a_warning_with_the_nearest_one(plait) -> None:
+    assert "did you mean 'host-dead'?" in plait("problem", "accept", "host_dead", "h1", "--force").err
+    assert not plait.ok("problem", "accept", "host-dead", "h1", "--force").err

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 
 from plait.features.alerts.journal import DAY_S, MAX_AGE_S, MAX_INCIDENTS, MAX_OPEN, Journal
 from plait.features.alerts.model import JournalRecord, Stage
@@ -38,6 +39,14 @@ def during(*spans: tuple[Problem, int, int]) -> Callable[[int], list[Problem]]:
 
 def test_a_start_and_an_end_are_each_sent_once_after_a_minute() -> None:
     assert messages(during((DB, 0, 300)), 900) == {60: "+db", 360: "-db"}
+
+
+def test_a_planned_problem_is_sent_after_ten_minutes_or_a_minute_after_it_became_a_failure() -> None:
+    stopped = replace(DB, is_planned=True)
+    assert messages(during((stopped, 0, 900)), 900) == {600: "+db"}
+    assert messages(during((stopped, 0, 550), (DEAD, 100, 900), (DB, 600, 620)), 900) == {160: "+h1"}
+    assert messages(during((stopped, 0, 200), (DB, 200, 900)), 900) == {260: "+db"}
+    assert messages(during((stopped, 0, 200), (DB, 200, 220), (stopped, 220, 400)), 900) == {}
 
 
 def test_ten_slow_deployments_in_a_row_send_nothing() -> None:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 from tests.histories.test_stores import rush
 from tests.support.receiver import news
 from tests.support.stores import FaultyStore
@@ -15,11 +16,13 @@ from plait.features.alerts.records import JOURNAL, outages_key
 from plait.features.alerts.watcher import Watcher, WatchingHost
 from plait.features.alerts.webhook import Request, Undelivered
 from plait.model import fault_kinds
-from plait.model.accepted_problems import Acceptance, AcceptedProblems
+from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
 from plait.model.codec import decode, encode
+from plait.model.copy_age import CopyAge
 from plait.model.entities import Health, Host, LiveHost
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied, StoreError
+from plait.store.identity import HeldHost
 from plait.store.memory import MemoryStore
 
 pytestmark = pytest.mark.ci
@@ -38,6 +41,11 @@ def now() -> float:
     return T0 + asyncio.get_running_loop().time()
 
 
+class Connection(FaultyStore):
+    async def close(self) -> None:
+        """The data outlasts it."""
+
+
 class Cluster:
     def __init__(self, receivers: Receivers) -> None:
         self.receivers, self.data = receivers, MemoryStore()
@@ -47,6 +55,7 @@ class Cluster:
         self.running: dict[str, asyncio.Task[None]] = {}
         self.messages: list[set[str]] = []
         self.attempts = self.heartbeats = 0
+        self.is_refused = False
         self.failure: Undelivered | None = None
 
     async def start(self, name: str) -> None:
@@ -63,6 +72,8 @@ class Cluster:
             may_judge=lambda host: True,
             reports_outages=lambda: name == min(self.running),
             silent_hosts=lambda: self.disks.keys() - self.running.keys(),
+            managers=lambda: ["h1"],
+            refused_store=lambda: Connection(self.data) if self.is_refused else None,
             now=now,
             send=self._receive,
         )
@@ -79,6 +90,11 @@ class Cluster:
     async def fail(self) -> None:
         problem = fault_kinds.DOCKER_SILENT(error="refused").of("host", "h2")
         await self.put(keys.health("h2"), Health(host="h2", problems=(problem,)))
+
+    async def announce(self, scope: str, lasts_s: float) -> None:
+        maintenance = Acceptance(code=MAINTENANCE, object=scope, since=now(), until=now() + lasts_s)
+        await self.put(keys.ACCEPTED_PROBLEMS, AcceptedProblems(acceptances=(maintenance,)))
+        await asyncio.sleep(0.1)
 
     async def repair(self) -> None:
         await self.put(keys.health("h2"), Health(host="h2"))
@@ -100,6 +116,7 @@ class Cluster:
         if failure := self.failure:
             await asyncio.sleep(15)
             raise failure
+        self.last = request.body.decode()
         self.messages.append(news(request.body))
 
 
@@ -221,3 +238,49 @@ async def test_without_a_url_the_history_is_kept_and_no_timer_runs_at_rest(clust
     await cluster.within(10)
     assert await cluster.history() == [("docker-silent", True)]
     assert (cluster.attempts, cluster.heartbeats) == (0, 0)
+
+
+@scenario()
+async def test_a_planned_problem_that_outlasts_maintenance_is_sent_at_its_end(cluster: Cluster) -> None:
+    await cluster.announce("host:h2", 200)
+    problem = replace(fault_kinds.DOCKER_SILENT(error="refused").of("host", "h2"), is_planned=True)
+    await cluster.put(keys.health("h2"), Health(host="h2", problems=(problem,)))
+    assert await cluster.within(220) == []
+    assert await cluster.within(45) == [START]
+
+
+@scenario()
+async def test_the_maintenance_of_the_manager_covers_the_store_but_no_failure(cluster: Cluster) -> None:
+    await cluster.announce("host:h1", 3600)
+    cluster.store.lose()
+    await cluster.stop("h1")
+    await cluster.stop("h2")
+    await cluster.start("h2")
+    assert await cluster.within(200) == []
+    failed = fault_kinds.SERVICE_FAILED(service="db", host="h2", container="c", reason="exit code 1")
+    cluster.faults["h2"].replace("shop", [failed.of("application", "shop", "default", seen_by="h2")])
+    start = {"+application-service-failed shop:db@h2"}
+    assert await cluster.within() == [start]
+    await cluster.put(keys.health("h2"), cluster.faults["h2"].health())
+    cluster.store.find()
+    assert await cluster.within(200) == [start], "the judge repeats it, and nobody sends an end"
+
+
+@scenario()
+async def test_the_maintenance_of_a_member_does_not_cover_the_store(cluster: Cluster) -> None:
+    await cluster.announce("host:h2", 3600)
+    await cluster.stop("h1")
+    cluster.store.lose()
+    assert await cluster.within() == [{"+store-unreachable store"}]
+
+
+@scenario()
+async def test_a_manager_from_a_snapshot_sends_the_line_of_the_status(cluster: Cluster) -> None:
+    await cluster.put(keys.held("h1"), HeldHost(host="h1", reason="it was restored"))
+    await cluster.put(
+        keys.held("h2"), HeldHost(host="h2", reason="it was restored", copy=CopyAge(is_ahead=True))
+    )
+    cluster.is_refused = True
+    cluster.store.lose()
+    assert await cluster.within() == [{"+store-not-accepted h1"}]
+    assert "run 'plait cluster recover' on h2" in cluster.last

@@ -13,7 +13,7 @@ export function useVerdict(rows) {
   return useResource(rows ? "problems" : null, version);
 }
 
-/** Return problems as `{state, title, subject, rows, reasons}`, the worst first. */
+/** Return problems as `{state, title, subject, rows, reasons, own}`, the worst first. */
 export function problemsOf(cluster, verdict) {
   const isHere = (problem) => cluster.covers(problem) && problem.kind !== "cluster";
   const groups = Map.groupBy((verdict?.problems ?? []).filter(isHere), (each) =>
@@ -21,6 +21,7 @@ export function problemsOf(cluster, verdict) {
   );
   const describe = (own) => ({
     state: own.some((each) => each.severity === "error") ? "error" : "degraded",
+    own,
     rows: [],
     reasons: [...new Set(own.map((each) => each.text))],
     ...(KINDS[own[0].kind] ?? ofOther)(cluster, own),

@@ -2,8 +2,9 @@
 
 import { href } from "../data/address.js";
 import { shownName } from "../data/cluster.js";
+import { startOf, titleOf } from "../data/history.js";
 import { columnsOf, placer } from "../data/layout.js";
-import { Links, Mark, Message, html, joined, question, selection, useLimit } from "../parts.js";
+import { Links, Mark, Message, dated, html, joined, question, selection, useLimit } from "../parts.js";
 import { Facts, factsOf } from "./facts.js";
 import { Foreign } from "./foreign.js";
 import { Traffic } from "./traffic.js";
@@ -19,10 +20,10 @@ const KEYS = [
   ["Esc", "clear"],
 ];
 
-export function Panel({ address, cluster, live, problems, verdict }) {
+export function Panel({ address, cluster, history, live, problems, verdict }) {
   if (!address.select) {
     const isUnknown = live.outage || !verdict.value;
-    return html`<${Attention} problems=${problems} accepted=${cluster.accepted} isUnknown=${isUnknown} />`;
+    return html`<${Attention} ...${{ problems, history, isUnknown }} accepted=${cluster.accepted} />`;
   }
   const row = cluster.selectable(address.select);
   const { caption, name, facts } = row
@@ -68,27 +69,33 @@ function cellOf(cluster, { select, by }) {
   };
 }
 
-function Attention({ problems, accepted, isUnknown }) {
+function Attention({ problems, accepted, history, isUnknown }) {
+  const maintenance = history.maintenance?.filter(({ state }) => state === "active") ?? [];
   const [shown, more] = useLimit(problems, 20);
   const calm = isUnknown ? "New problems are not visible" : "Nothing needs attention";
-  return html`<aside class="card" aria-label="Problems">
+  return html`<aside class="card" aria-label="Problems" data-first=${problems.length + maintenance.length > 0}>
     <h2>${problems.length ? "Needs attention" : calm}</h2>
     ${!problems.length && html`<p class="quiet">${HINT}</p>`}
     <ul class="problems">
       ${shown.map(
-        ({ state, title, subject, rows, reasons }) => html`<li>
+        ({ state, title, subject, rows, reasons, own }) => html`<li>
           <h3 class="named">
             <${Mark} state=${state} />${subject ? html`<a href=${href(selection(subject))}>${title}</a>` : title}
           </h3>
+          ${startOf(history, own) && html`<small>since ${dated(startOf(history, own))}</small>`}
           ${reasons.map((text) => html`<p class="quiet"><${Message} text=${text} /></p>`)}
           <${Links} rows=${rows} limit=${6} />
         </li>`,
       )}
     </ul>
     ${more}
+    ${maintenance.map(
+      ({ object, until, reason }) =>
+        html`<p>${joined(`Maintenance of ${titleOf(object)}`, until && `until ${dated(until)}`, reason)}</p>`,
+    )}
     ${accepted.map(
       ({ code, object, until, reason, text }) => html`<p class="quiet" title=${text}>
-        ${joined(`Accepted: ${code} of ${object}`, until && `until ${new Date(until).toLocaleString("sv")}`, reason)}
+        ${joined(`Accepted: ${code} of ${object}`, until && `until ${dated(until)}`, reason)}
       </p>`,
     )}
     <p class="keys">${KEYS.map(([key, effect]) => html`<span><kbd>${key}</kbd> ${effect}</span>`)}</p>

@@ -2,7 +2,7 @@
 
 import { projectPath, useResource, useTicks } from "../data/api.js";
 import { compare, unitsOf } from "../data/cluster.js";
-import { Empty, Failure, Link, Links, Mark, NoMatch, Table, counted, html, joined, useLimit } from "../parts.js";
+import { Card, Empty, Link, Links, Mark, NoMatch, counted, dated, html, joined, useLimit } from "../parts.js";
 
 const INTERVAL_MS = 5000;
 const MARKS = { ok: "up", connected: "up", idle: "silent", expired: "deny", down: "down", unknown: "unknown" };
@@ -13,14 +13,23 @@ const placementsOf = (cluster) =>
   cluster.all("application").flatMap(({ name, project, placement }) =>
     Object.keys(placement).map((service) => ({ project, workload: `${name}/${service}` })),
   );
+/** Return the service of an application's problem, whose object ends in ":SERVICE[@HOST]". */
+const serviceOf = ({ kind, object }) => kind === "application" && object.split(/[:@]/)[1];
+/** Return a row for each service with a problem, because a container that has ended has no port. */
+const failingOf = (cluster) =>
+  cluster.problems
+    .filter((problem) => serviceOf(problem) && cluster.covers(problem))
+    .map((problem) => ({ project: problem.project, workload: `${problem.name}/${serviceOf(problem)}` }));
 const distinct = (values) => [...new Set(values)].sort(compare);
 
 export const hasApplications = (cluster) =>
-  containersOf(cluster).length > 0 || ["application", "http-route", "device"].some((kind) => cluster.all(kind).length);
+  containersOf(cluster).length + failingOf(cluster).length > 0 ||
+  ["application", "http-route", "device"].some((kind) => cluster.all(kind).length);
 
 export function Applications({ cluster, folded, matches }) {
   const isFound = (port) => [port, ...cluster.sitesOf(port)].some(matches);
-  const members = [...unitsOf(containersOf(cluster).filter(isFound)), ...placementsOf(cluster).filter(matches)];
+  const named = [...placementsOf(cluster), ...failingOf(cluster)];
+  const members = [...unitsOf(containersOf(cluster).filter(isFound)), ...named.filter(matches)];
   const cards = (Card, rows, titleOf) =>
     [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
       ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} />`,
@@ -41,19 +50,6 @@ export function Applications({ cluster, folded, matches }) {
 
 const composeOf = (port) => port.workload?.match(/^(.*)\//)?.[1];
 
-/** `cells` returns the cells of an item's row. */
-function Card({ title, about, heads, items, cells, error }) {
-  const [shown, more] = useLimit(items, 30);
-  return html`<section class="card application" aria-label=${title}>
-    <div class="card-head"><h2>${title}</h2><small>${about}</small></div>
-    <${Failure} error=${error} />
-    <${Table} heads=${heads}>
-      ${shown.map((item) => html`<tr>${cells(item).map((cell) => html`<td>${cell}</td>`)}</tr>`)}
-    <//>
-    ${more}
-  </section>`;
-}
-
 const networkLinks = (cluster, names, project) =>
   html`<${Links} rows=${names.flatMap((name) => cluster.named("network", name, project) ?? [])} />`;
 
@@ -64,21 +60,22 @@ function placementCells({ placement, modes }, service, running) {
   return [hosts.join(", ") || "no host", running.join(", ") || idle];
 }
 
-/** Return a service's name, with a mark for each of its problems. Their objects end in ":SERVICE[@HOST]". */
-function serviceCell(cluster, application, service) {
-  const isOwn = ({ kind, name, project, object }) =>
-    kind === "application" &&
-    cluster.named(kind, name, project) === application &&
-    object.split(/[:@]/)[1] === service;
+/** Return a service's name, with a mark for each of its problems. */
+function serviceCell(cluster, row, service) {
+  const isOwn = (problem) =>
+    serviceOf(problem) === service && problem.name === composeOf(row) && problem.project === row.project;
   const mark = ({ severity, text }) =>
     html`<span class="named" title=${text}><${Mark} state=${severity === "error" ? "error" : "degraded"} /></span>`;
-  return html`<span class="named"><b>${service}</b>${application && cluster.problems.filter(isOwn).map(mark)}</span>`;
+  return html`<span class="named"><b>${service}</b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
 }
 
 function Application({ cluster, rows, title }) {
   const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
   const [{ project }] = rows;
   const application = cluster.named("application", composeOf(rows[0]), project);
+  const path = application && projectPath(project, `applications/${encodeURIComponent(application.name)}`);
+  const listed = useResource(path, useTicks(INTERVAL_MS)).value?.services ?? [];
+  const dataOn = (name) => listed.find(({ service }) => service === name)?.data_on.join(", ");
   function cells([name, members]) {
     const containers = members.filter((row) => row.container);
     const ports = containers.flatMap((port) => [port, ...cluster.beside(port)]);
@@ -87,16 +84,16 @@ function Application({ cluster, rows, title }) {
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
     return [
-      serviceCell(cluster, application, name),
+      serviceCell(cluster, rows[0], name),
       html`<${Links} rows=${containers} limit=${4} />`,
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
-      ...(application ? placementCells(application, name, hosts) : [hosts.join(", ")]),
+      ...(application ? [...placementCells(application, name, hosts), dataOn(name)] : [hosts.join(", ")]),
       joined(distinct(sites), distinct(targets.flatMap((row) => row?.outside ?? []))),
     ];
   }
   return html`<${Card} title=${title} items=${services} cells=${cells}
     about=${joined(composeOf(rows[0]) && "Compose project", counted(rows.filter((row) => row.container).length, "container"))}
-    heads=${["Service", "Containers", "Networks", ...(application ? ["Belongs to", "Runs on"] : ["Hosts"]), "Open at"]} />`;
+    heads=${["Service", "Containers", "Networks", ...(application ? ["Belongs to", "Runs on", "Data on"] : ["Hosts"]), "Open at"]} />`;
 }
 
 /** Return the rows with the fields of their listing, whose states come from reports that cause no events. */
@@ -128,7 +125,7 @@ function Devices({ cluster, rows, title }) {
     device.groups?.join(", "),
     networkLinks(cluster, [device.network, ...device.other_networks], device.project),
     stateOf(device),
-    device.expires ? new Date(device.expires).toLocaleString("sv") : "never",
+    device.expires ? dated(device.expires) : "never",
   ];
   return html`<${Card} title=${title} about="laptops and phones" cells=${cells} ...${useListed(rows, "devices")}
     heads=${["Name", "Security groups", "Networks", "State", "Expires"]} />`;

@@ -1,10 +1,14 @@
-// The changes since the web UI was opened, the newest first.
+// Past problems and maintenance, and then the changes since the web UI was opened, the newest first.
 
 import { href } from "../data/address.js";
 import { keyOf } from "../data/cluster.js";
 import { Empty, NoMatch, State, Table, clock, html, joined, selection, useLimit } from "../parts.js";
+import { History } from "./history.js";
 
-export function Events({ cluster, live, matches }) {
+export const Events = (shared) =>
+  html`<${History} history=${shared.history} search=${shared.address.q} /><${Changes} ...${shared} />`;
+
+function Changes({ cluster, live, matches }) {
   const events = live.events.filter(({ row }) => cluster.covers(row));
   const [shown, more] = useLimit(
     events.filter(({ row }) => matches(row)),
@@ -17,7 +21,7 @@ export function Events({ cluster, live, matches }) {
     <//>`;
   }
   if (!shown.length) return html`<${NoMatch} />`;
-  return html`<div class="card scrolls">
+  return html`<div class="card scrolls changes">
     <${Table} heads=${["Received", "Change", "Name", "State", "Details"]}>
       ${shown.map(
         ({ time, revision, action, changed, row }) => html`<tr key="${revision} ${keyOf(row)}">

@@ -71,6 +71,7 @@ export function Health({ address, cluster, live: { outage }, problems, verdict: 
     <h2 class="named"><i class="mark ${state}"></i><span role="status">${verdict}</span></h2>
     <p class="quiet"><${Message} text=${detail} /></p>
     <div class="states">
+      <small>Endpoints</small>
       ${Object.entries(STATES).map(([name, meaning]) => {
         const count = ports.get(name)?.length ?? 0;
         const isChosen = address.state === name;
@@ -85,6 +86,8 @@ export function Health({ address, cluster, live: { outage }, problems, verdict: 
 function verdictOf(hosts, problems, outage, { value, error }) {
   if (outage) return ["unknown", outage.title];
   if (!value) return ["unknown", error ? "No verdict" : "Checking …"];
-  if (problems.length) return [problems[0].state, counted(problems.length, "problem")];
+  // An application has one entry for all its services.
+  const count = problems.reduce((sum, { own }) => sum + (own[0].kind === "application" ? own.length : 1), 0);
+  if (count) return [problems[0].state, counted(count, "problem")];
   return hosts.length ? ["allow", "All is well"] : ["silent", "No hosts yet"];
 }

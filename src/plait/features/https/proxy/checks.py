@@ -9,6 +9,7 @@ import socket
 import ssl
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from time import monotonic
 
@@ -73,7 +74,7 @@ class BackendChecks:
     async def _connect(self, name: str, probe: Probe) -> Fault | None:
         loop, host = asyncio.get_running_loop(), split_name(name)[0]
         create = partial(socket.socket, socket.AF_INET6 if ":" in probe.target.alias else socket.AF_INET)
-        fault = BACKEND_SILENT(site=name, host=host, port=probe.port)
+        fault = replace(BACKEND_SILENT(site=name, host=host, port=probe.port), service=probe.service)
         with (
             suppress(OSError, namespaces.NamespaceUnusable),
             await to_its_end(partial(namespaces.inside, self._namespace, create)) as client,

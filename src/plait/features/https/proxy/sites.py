@@ -20,11 +20,12 @@ from plait.model.view.lens import Lens
 
 
 class Probe(NamedTuple):
-    """The connection that checks a route. `port` is the backends' own."""
+    """The connection that checks a route. `port` is the backends' own, and `service` is an id."""
 
     target: Target
     port: int
     protocol: BackendProtocol
+    service: str = ""
 
 
 class SitePlan:
@@ -106,7 +107,7 @@ class SitePlan:
             self.ports[target], port = number, tcp_port(service, number)
             if any(is_living(self._lens, service, backend) for backend in taking):
                 self.probes[route.name] = Probe(
-                    target, taking[0].target(port) or port.target, options.backend
+                    target, taking[0].target(port) or port.target, options.backend, service.id
                 )
             if options.picks_backend and any(backend.network != service.network for backend in backends):
                 self.unpicked.add(route.name)

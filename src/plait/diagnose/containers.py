@@ -1,0 +1,82 @@
+"""The hosts' reports of their containers, and their meaning for the load balancers that labels declare."""
+
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from plait.intent.cluster.host_states import HostState
+from plait.model import causes
+from plait.model.applications import Application
+from plait.model.entities import Declarer, Port, Problem, RunState, ServiceReport
+from plait.model.faults import Fault
+from plait.model.services import Service
+
+
+class ContainerReports:
+    """The reports of the live hosts. Each speaks only for itself. `silent`: all other hosts.
+
+    `services`: by host, and then by project and workload. A host is missing if its agent is older, or can't
+    ask Docker. `failures`: by host, project and workload.
+    """
+
+    def __init__(self, hosts: Sequence[HostState]) -> None:
+        self.healths = {state.host.name: state.health for state in hosts if state.alive and state.health}
+        self.silent = [state.host.name for state in hosts if state.host.name not in self.healths]
+        self.services: dict[str, dict[tuple[str, str], ServiceReport]] = {}
+        self.failures: dict[tuple[str, str, str], Problem] = {}
+        self._declarers: dict[str, list[tuple[str, Declarer]]] = {}
+        for host, health in self.healths.items():
+            if (services := health.containers.services) is not None:
+                self.services[host] = {(report.project, report.workload): report for report in services}
+            for declarer in health.containers.declarers:
+                self._declarers.setdefault(declarer.service, []).append((host, declarer))
+            for problem in health.problems:
+                service, _, subjects_host = problem.subject.rpartition("@")
+                if problem.kind == Application.kind and problem.project and subjects_host == host:
+                    self.failures[host, problem.project, f"{problem.name}/{service}"] = problem
+
+    def state(self, host: str, project: str, workload: str) -> RunState | None:
+        """Return None for a service that the host does not report."""
+        report = self.services.get(host, {}).get((project, workload))
+        return report.state if report else None
+
+    def of_empty(self, service: Service, fault: Fault) -> Problem:
+        """Return the problem of a label's service without backends.
+
+        It is a notice if each of its containers was stopped, or is reported as a failure.
+        """
+        declarers = self._declarers.get(service.id, [])
+        names: dict[str, list[str]] = {}
+        for host, declarer in declarers:
+            names.setdefault(host, []).append(declarer.container)
+        remedy = start_remedy(names) or "start the containers whose labels declare it"
+        problem = fault.with_remedy(remedy).of(Service.kind, service.name, service.project)
+        if not declarers:
+            return replace(problem, causes=(causes.on_hosts(*self.silent),))
+        located = [(host, service.project, declarer.workload) for host, declarer in declarers]
+        at_rest = RunState.STOPPED, RunState.STARTING
+        return replace(
+            problem,
+            is_notice=all(key in self.failures or self.state(*key) in at_rest for key in located),
+            causes=tuple(causes.in_workload(project, workload, host) for host, project, workload in located),
+        )
+
+    def of_unready(self, problem: Problem, ports: Iterable[Port | None]) -> Problem:
+        """Return the problem of a service whose backends wait for Docker's health check, or are paused."""
+        located = [
+            (port.host or "", port.project, port.workload or "") if port else ("", "", "") for port in ports
+        ]
+        return replace(
+            problem,
+            is_notice=all(key in self.failures or self.state(*key) is RunState.STOPPED for key in located),
+            is_planned=all(self.state(*key) for key in located),
+        )
+
+
+def start_remedy(containers: Mapping[str, Sequence[str]]) -> str:
+    """Return the commands that start some containers, given by host; "" if there are none."""
+    commands = [
+        f"'docker start {shlex.join(names)}' on {host}" for host, names in containers.items() if names
+    ]
+    return f"run {' and '.join(commands)}" if commands else ""

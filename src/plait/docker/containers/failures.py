@@ -1,0 +1,166 @@
+"""The one rule by which a Compose container is a problem, from Docker's inspections and events. Pure.
+
+Rule 1: a container is a problem if it is unhealthy, in a crash loop, or has failed and has no successor. The
+fault belongs to its service on this host, so it lasts while one failing container replaces another.
+Rule 2: `RESTARTS` restarts, each within `STREAK_S` of the last, are a crash loop. It ends when the container
+has run twice as long as the last time, and at least `STABLE_S`, or exits with 0 after `WORK_S`.
+Rule 3: no exit code after `docker stop` is a failure. Only the event `stop` shows that, and `docker kill`
+sends none (moby, daemon/stop.go). If the agent has missed the events, a stop signal's code counts as one.
+Rule 4: a container that had ended before the agent saw it in Plait's networks counts as stopped.
+Rule 5: Compose replaces all containers before it starts the first, so a new one has `DEPLOY_S` for its start.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+import msgspec
+
+from plait.model import fault_kinds
+from plait.model.entities import RunState
+from plait.model.faults import Fault
+from plait.net.docker.containers import Container
+
+RESTARTS = 3
+STREAK_S = 600.0
+STABLE_S = 20.0
+WORK_S = 10.0
+DEPLOY_S = 45.0
+_SIGNALLED = 128
+"""A process that a signal ends has this exit code, plus the signal's number."""
+_ERROR_SHOWN = 200
+
+
+class Events(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The part of a container's past that no inspection shows. Times are Docker's, in seconds since 1970.
+
+    `runs`: at its last inspection. `is_interrupted`: it ran when Docker ended, and has not run since.
+    """
+
+    runs: bool = False
+    is_interrupted: bool = False
+    died_at: float = 0
+    stopped_at: float = 0
+
+
+class Observed(NamedTuple):
+    """A container's last inspection, its restarts in a row, and its last whole run's duration and result."""
+
+    container: Container
+    streak: int
+    ran_s: float = 0
+    has_succeeded: bool = False
+    events: Events | None = None
+    """None for a container of rule 4."""
+
+    @property
+    def stable_at(self) -> float:
+        """The time at which its present run ends a crash loop."""
+        return _seconds(self.container.state.started_at) + min(STREAK_S, max(STABLE_S, 2 * self.ran_s))
+
+    @property
+    def start_due_at(self) -> float:
+        """The time until which it counts as being deployed; 0 after the first attempt to start it."""
+        state = self.container.state
+        if state.status != "created" or state.error:
+            return 0
+        return _seconds(self.container.created) + DEPLOY_S
+
+    def is_looping(self, now: float) -> bool:
+        state = self.container.state
+        if self.streak < RESTARTS or not state.running:
+            return False
+        return state.status == "restarting" or now < self.stable_at
+
+
+def observed(before: Observed | None, container: Container) -> Observed:
+    """Return the state after an inspection. Docker counts restarts by the policy until a user's start."""
+    if before is None or container.restart_count < before.container.restart_count:
+        # The times of earlier restarts are unknown. They count, so that a loop outlasts the agent's restart.
+        return Observed(container, container.restart_count)
+    restarts = container.restart_count - before.container.restart_count
+    if not restarts:
+        return before._replace(container=container)
+    ran_s = _seconds(container.state.finished_at) - _seconds(before.container.state.started_at)
+    if before.has_succeeded and ran_s >= WORK_S and restarts == 1:
+        return Observed(container, 0)
+    earlier = before.streak if ran_s < STREAK_S else 0
+    # If inspections have missed a run, that time includes Docker's pauses.
+    return Observed(container, earlier + restarts, ran_s if restarts == 1 else 0)
+
+
+def _seconds(moment: str) -> float:
+    return msgspec.convert(moment, datetime).timestamp()
+
+
+def state_of(replicas: Sequence[Observed], now: float) -> RunState:
+    """Return the state of a service that has these containers on a host."""
+    return min((_state(replica, now) for replica in replicas), key=list(RunState).index)
+
+
+def fault_of(replicas: Sequence[Observed], host: str, now: float) -> Fault | None:
+    """Return the fault of a service that has these containers on a host, by rule 1."""
+    named = {"service": replicas[0].container.origin.service, "host": host}
+    for replica in replicas:
+        if replica.is_looping(now):
+            return fault_kinds.SERVICE_RESTARTS(container=replica.container.name, **named)
+    for container in (replica.container for replica in replicas):
+        if _is_unhealthy(container):
+            return fault_kinds.SERVICE_UNHEALTHY(container=container.name, **named)
+    for replica in replicas:
+        if (reason := _failure(replica, now)) and not _has_successor(replica.container, replicas):
+            return fault_kinds.SERVICE_FAILED(container=replica.container.name, reason=reason, **named)
+    return None
+
+
+def _is_unhealthy(container: Container) -> bool:
+    """Docker also calls a container unhealthy while it is stopped or paused, and until its next check."""
+    health = container.state.health
+    if container.state.status != "running" or health is None:
+        return False
+    return health.status == "unhealthy" and health.failing_streak != 0
+
+
+def _state(replica: Observed, now: float) -> RunState:
+    container = replica.container
+    if container.state.running:
+        return RunState.STOPPED if container.state.status == "paused" else RunState.RUNNING
+    if now < replica.start_due_at:
+        return RunState.STARTING
+    is_stopped = replica.events is None or _was_stopped(container, replica.events)
+    return RunState.STOPPED if is_stopped else RunState.ENDED
+
+
+def _was_stopped(container: Container, events: Events) -> bool:
+    """Whether a container's owner has stopped it by rule 3, is removing it, or has never started it."""
+    state = container.state
+    if state.status == "removing":
+        return True
+    if container.has_failed_start or events.is_interrupted:
+        return False
+    if not container.has_run or not state.has_started_after(events.stopped_at):
+        return True
+    if state.oom_killed or not state.has_started_after(events.died_at):
+        return False
+    return container.always_restarts or state.exit_code - _SIGNALLED in container.stop_signals
+
+
+def _failure(replica: Observed, now: float) -> str:
+    """Return how a container has failed; "" if it has not."""
+    state = replica.container.state
+    if replica.events is None or _state(replica, now) is not RunState.ENDED:
+        return ""
+    if state.error:
+        return f"it can't start: {' '.join(state.error.split())[-_ERROR_SHOWN:]}"
+    if replica.events.is_interrupted:
+        return "it ended with Docker or its host, and was not restarted"
+    if state.oom_killed:
+        return "out of memory"
+    return f"exit code {state.exit_code}" if state.exit_code else ""
+
+
+def _has_successor(failed: Container, replicas: Sequence[Observed]) -> bool:
+    """Whether its service has got a new container since its end. An older one is only another replica."""
+    ended_at = _seconds(failed.state.finished_at)
+    others = (replica.container for replica in replicas if replica.container.id != failed.id)
+    return failed.has_run and any(_seconds(other.created) > ended_at for other in others)

@@ -1,0 +1,100 @@
+"""The status beside real containers that end in different ways, and its remedies when they are pasted."""
+
+import json
+import re
+import shlex
+import signal
+from contextlib import suppress
+
+import pytest
+from tests.lab.adoption.server import Server
+from tests.lab.alerts.projects import Project
+
+from plait.lab.engine import AS_INSTALLED
+from plait.lab.errors import CommandError
+from plait.lab.waiting import WaitedInVain, wait_until
+
+
+def texts(server: Server, *wanted: str) -> list[str]:
+    """Wait until exactly these problems are listed, each as "STATE CODE OBJECT", and return their texts."""
+    rows = {}
+
+    def are_listed() -> bool:
+        rows.clear()
+        for row in json.loads(server.plait("problem", "list", "-o", "json")):
+            rows["{state} {code} {object}".format(**row)] = row["text"]
+        return rows.keys() == set(wanted)
+
+    with suppress(WaitedInVain):
+        wait_until(are_listed, "the problems are listed", timeout_s=60, every_s=1)
+    assert rows.keys() == set(wanted), rows
+    return [rows[name] for name in wanted]
+
+
+def paste(server: Server, text: str) -> None:
+    for program, arguments in re.findall(r"'(plait|docker) ([^']+)'", text):
+        getattr(server, program)(*shlex.split(arguments))
+
+
+def test_a_killed_container_is_a_problem_but_no_stopped_one_and_none_from_before(h1: Server, tmp_path):
+    stubborn = {"command": ["sh", "-c", "trap 'exit 1' TERM; httpd -f & wait"], "stop_signal": "SIGTERM"}
+    services = {
+        "web": {},
+        "db": stubborn,
+        "old": {},
+        "side": {"network_mode": "service:web", "command": ["httpd", "-f", "-p", "81"]},
+    }
+    file = h1.project(tmp_path / "blog", services)
+    h1.docker("kill", "blog-old-1")
+    h1.adopt("--all")
+    h1.engine.compose(file, "stop", "db")
+    h1.docker("kill", "blog-side-1")
+    failed = "error application-service-failed blog:side@h1"
+    texts(h1, failed)
+    h1.engine.host.kill_agent(signal.SIGTERM)
+    h1.start_agent()
+    (text,) = texts(h1, failed)
+    assert "(exit code 137)" in text
+    paste(h1, text)
+    texts(h1)
+
+
+@pytest.mark.slow
+def test_a_failed_start_and_the_end_of_docker_are_problems(h1: Server, tmp_path):
+    services = {"web": {"restart": "always"}, "db": {}}
+    h1.project(tmp_path / "blog", services)
+    h1.adopt("--all")
+    with pytest.raises(CommandError):
+        h1.project(tmp_path / "blog", services | {"new": {"command": ["/missing"]}})
+    assert "it can't start" in texts(h1, "error application-service-failed blog:new@h1")[0]
+    h1.docker("rm", "blog-new-1")
+    h1.engine.kill_dockerd(signal.SIGTERM)
+    try:
+        texts(h1, "error docker-silent h1")
+    finally:
+        h1.engine.start_dockerd(AS_INSTALLED)
+    assert "was not restarted" in texts(h1, "error application-service-failed blog:db@h1")[0]
+    h1.adopt("--undo", "--all")
+    texts(h1)
+
+
+@pytest.mark.slow
+def test_each_remedy_of_a_moved_project_works_when_it_is_pasted(h1: Server, tmp_path):
+    project, empty = Project(h1, "moved", tmp_path), "notice service-empty moved-h1-site"
+    project.compose("stop", "web")
+    paste(h1, texts(h1, empty, "error application-service-stopped moved-h1:web")[0])
+    texts(h1)
+    project.compose("run", "--detach", "--name=console", "db")
+    project.compose("stop", "db")
+    (text,) = texts(h1, "error application-service-stopped moved-h1:db")
+    assert "new machine" not in text
+    paste(h1, text)
+    texts(h1)
+    h1.docker("rm", "--force", "console")
+    project.compose("stop")
+    paste(h1, texts(h1, "warning application-down moved-h1", empty)[0])
+    texts(h1)
+    project.compose("down", "--volumes")
+    paste(h1, texts(h1, "warning application-down moved-h1")[0])
+    texts(h1)
+    assert (h1.networks(), h1.in_plait()) == ({}, {})
