@@ -15,6 +15,7 @@ from plait.store.api import StoreError
 from plait.store.frozen import UnlessFrozen
 from plait.store.open import open_store
 from plait_neutron import sync
+from plait_neutron.l3.floating import unserved_warnings
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.report import differences, reason
@@ -63,6 +64,7 @@ async def _sync(*, check: bool, strict: bool) -> int:
         differing = await audit.differing()
         warnings = [f"{ref.kind} {ref.id}: {note.text}" for ref, note in audit.left_out.items()]
         warnings += await settler.neutron.call(unsupported)
+        warnings += await unserved_warnings(settler.plait)
         for line in warnings:
             click.echo(f"warning: {line}", err=True)
         count = 0

@@ -9,6 +9,7 @@ from plait.model.routers import StaticRoute
 from plait.store.memory import MemoryStore
 from plait_neutron.sync.problems import Problems
 from tests.l3.followed import Followed
+from tests.unit.neutron_case import appear
 
 
 @pytest.mark.slow
@@ -35,6 +36,7 @@ class TestGateways(Followed):
         place: dict[str, Any] = {"provider:network_type": "vlan", "provider:physical_network": "physnet2"}
         partner = self.cloud.create("network", name="partner", **{"router:external": True}, **place)["id"]
         self.add_subnet(partner, "198.51.100")
+        self.do(appear(self.plait, "host1", "physnet2"))
         router = self.add_router()
         self.gateways("add", router, partner)
         assert self.routes_in_plait() == [["198.51.100.0/24 peer"], []]
@@ -80,6 +82,8 @@ class TestGateways(Followed):
         self.l3.add_router_interface(admin, inner, {"port_id": link["id"]})
         fields = {"floating_network_id": self.outside, "port_id": self.machine(network_id=deep)}
         floating = self.cloud.create("floatingip", router_id=outer, **fields)["id"]
+
+        self.do(appear(self.plait, "host1", "physnet1"))
 
         def state() -> tuple[int, str]:
             return len(self.agree()), self.l3.get_floatingip(admin, floating)["status"]

@@ -27,7 +27,7 @@ from plait_neutron.sync.kind import Ref
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.settler import Settler
 from tests.l3.followed import Told
-from tests.unit.neutron_case import Cloud, WithPlait, with_settler
+from tests.unit.neutron_case import Cloud, WithPlait, appear, with_settler
 from tests.unit.test_histories import Inline
 
 
@@ -194,6 +194,8 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
             )
             macs = {port["mac_address"] for port in ports}
             assert {each.mac for each in await plait.floating.list()} == macs
+            for host in self.hosts:
+                await appear(plait, host, "physnet1")
             for port in (machine["id"], other):
                 self.cloud.update("port", port, **{"binding:host_id": "host1"})
             await settled()

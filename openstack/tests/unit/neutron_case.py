@@ -12,8 +12,13 @@ from neutron_lib.context import get_admin_context
 from neutron_lib.plugins import directory
 from oslo_config import cfg
 
+from plait.intent import Intent
 from plait.intent.cluster.host_states import HostState
+from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost
+from plait.model.uplinks import RELAYS_FLOATING
+from plait.store import keys
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
 from plait_neutron import sync
 from plait_neutron.config import project_types_option
@@ -30,6 +35,12 @@ def agent(host: str, *uplinks: str) -> dict[str, Any]:
     """Return the agent, as Neutron gets it, of a host with these uplinks."""
     live = LiveHost(name=host, vtep="192.0.2.1", uplinks=uplinks)
     return agent_of(HostState(host=Host(name=host), live=live))
+
+
+async def appear(plait: Intent, host: str, *uplinks: str) -> None:
+    """Write the record of a running agent with these uplinks."""
+    live = LiveHost(name=host, vtep="192.0.2.1", uplinks=uplinks, abilities=(RELAYS_FLOATING,))
+    await plait.store.commit((), [Put(keys.host(host), encode(live))])
 
 
 class WithPlait:

@@ -19,8 +19,9 @@ from plait.agent.feeds.known_store import LateWrites
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.feeds.store_acceptance import StoreAcceptance
 from plait.agent.frontend import Site
+from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.hosts import FollowedHosts
-from plait.agent.health.paths import GatewayProbes, PathProbes, UnheardHosts
+from plait.agent.health.paths import PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machines.arrivals import Arrivals
 from plait.agent.machines.taps import MachineTaps
@@ -57,6 +58,7 @@ from plait.model.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
+from plait.model.uplinks import RELAYS_FLOATING
 from plait.model.view.records import Key
 from plait.net import build
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
@@ -77,6 +79,7 @@ _ABILITIES = (
     RETURNS_ECHOES,
     GROUPS_CONTAINERS,
     HAS_BORDER,
+    RELAYS_FLOATING,
 )
 
 Extension = Callable[["Driver"], Iterable[Part]]
@@ -256,7 +259,8 @@ class Driver:
 
     def _wire_self_checks(self) -> None:
         """Probes of paths, gateways and gossip. A controller has none, because it would pay for each host."""
-        self.parts.add(GatewayProbes(self.engine, self.switch), PathProbes(self.engine, self.switch))
+        self.parts.add(GatewayProbes(self.engine, self.switch, on_change=self.appear_again))
+        self.parts.add(PathProbes(self.engine, self.switch))
         if (gossip := self.planes.gossip) is not None:
             port = self.config.gossip_port
             self.parts.add(UnheardHosts(self.engine, gossip.heard, leased=self._hosts.leased, port=port))

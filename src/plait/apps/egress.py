@@ -8,7 +8,7 @@
 
 Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
 that have no egress themselves. Floating IPs and IPv6 without translation leave by the endpoint's own host,
-even if the router has gateway hosts; IPv6 takes those only from a host without an uplink.
+even if the router has gateway hosts; they take those only from a host without an uplink.
 """
 
 from collections.abc import Container, Iterator

@@ -6,6 +6,8 @@ RESOLVE    ARP or ND --> ANSWER, with a MAC of its own, so that it is the same w
 ENTER      to it --> ENTER_FIT: the endpoint's own address, in its own zone
 EXIT_NEW   a new connection of the endpoint's --> from it, in the same zone --> LEAVE
 
+If that host has no working uplink, gateway hosts answer and pass the packets on (`floating_relay.py`).
+
 A floating IP whose ports are forwarded to several endpoints: the router's gateway hosts have it.
 
 On each gateway host       as a host's SNAT address (`snat.py`); its ports are forwarded (`published.py`)
@@ -25,6 +27,7 @@ from typing import NamedTuple
 from plait.apps import nat_exceptions
 from plait.apps.egress import outside
 from plait.apps.external import from_beside, here_too
+from plait.apps.floating_relay import RELAYED_MAC, is_first_relay, relayed_here, relaying_routers
 from plait.apps.gateway_hosts import answers, hairpin
 from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
 from plait.apps.qos import through
@@ -34,13 +37,14 @@ from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import NEW
 from plait.flows.pipeline import Table
-from plait.flows.registers import NETWORK
+from plait.flows.registers import NETWORK, ROUTER
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
 from plait.model.qos import TrafficDirection
+from plait.model.routers import Router
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, ct, goto, nat, output, resubmit, set_field
+from plait.wire.openflow.actions import apply, ct, goto, instructions, nat, output, resubmit, set_field
 from plait.wire.openflow.oxm import match
 
 
@@ -52,6 +56,8 @@ class FloatingHere(NamedTuple):
     inside: str
     """The endpoint's own address."""
     to: IngressTarget
+    relayed_by: list[Router]
+    """The routers whose gateway hosts relay it; none if it uses this host's uplink."""
 
 
 def floating_here(lens: Lens, id: str) -> FloatingHere | None:
@@ -60,10 +66,21 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
     if floating is None or floating.port_network is None or floating.inside is None:
         return None
     external, endpoint = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
-    if external is None or lens.uplink(external) is None:
+    if external is None or endpoint is None:
         return None
-    to = None if endpoint is None else inside(lens, endpoint, floating.inside, external)
-    return None if to is None else FloatingHere(floating, external, floating.inside, to)
+    to = inside(lens, endpoint, floating.inside, external)
+    routers = relaying_routers(lens, floating, external)
+    if to is None or (lens.uplink(external) is None and not routers):
+        return None
+    return FloatingHere(floating, external, floating.inside, to, routers)
+
+
+def is_answered_here(lens: Lens, floating: FloatingAddress) -> bool:
+    """Return whether this host answers ARP or ND for a floating IP."""
+    if (here := floating_here(lens, floating.id)) is not None:
+        return not here.relayed_by
+    relayed = relayed_here(lens, floating.id)
+    return has_it(lens, floating) if relayed is None else is_first_relay(lens, relayed)
 
 
 def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
@@ -77,10 +94,11 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     here = floating_here(lens, id)
     if here is None:
         return
-    floating, external, own, to = here
+    floating, external, own, to, relayed_by = here
     mac = mac_number(floating.mac)
     of_network, zone = NETWORK.is_(external.vni), nat_zone(to.ofport)
-    yield from answered(external.vni, floating.address, mac)
+    if not relayed_by:
+        yield from answered(external.vni, floating.address, mac)
     yield here_too(external, prefix_match(floating.address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
@@ -100,7 +118,15 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.EXIT_NEW, 120, new, apply(as_floating))
     sender = {**port, **prefix_match(floating.address, "src")}
     yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
-    yield leaving(sender, mac, bounded=through(lens, id, TrafficDirection.EGRESS))
+    limit = through(lens, id, TrafficDirection.EGRESS)
+    if not relayed_by:
+        yield leaving(sender, mac, bounded=limit)
+    for router in relayed_by:
+        to_relay = apply(ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC))
+        # The first router also takes the packets of those that have no relay.
+        priority, routed = (100, {}) if router is relayed_by[0] else (101, ROUTER.is_(router.vni))
+        onward = instructions(limit, to_relay, goto(Table.OUTSIDE))
+        yield flow(Table.LEAVE, priority, match(**sender, **routed), onward)
 
 
 def by_router(lens: Lens, id: str) -> Iterator[Flow]:
@@ -116,7 +142,7 @@ def by_router(lens: Lens, id: str) -> Iterator[Flow]:
             continue
         mac, to_floating = mac_number(gateway.mac), set_field("eth_dst", mac_number(floating.mac))
         routed = match(**NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst"))
-        if holder is not None or floating_here(lens, id) is not None:
+        if holder is not None or floating_here(lens, id) or relayed_here(lens, id):
             yield flow(Table.ENTER, 200, routed, apply(to_floating, resubmit(Table.ENTER)))
         elif answers(lens, gateway, external):
             back_out = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)

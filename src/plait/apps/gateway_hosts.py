@@ -19,7 +19,7 @@ translate them to the same port. Addresses inside one router are unique: one pas
 come back knows nothing of what began meanwhile, and is where the outside sends it: the other one knows.
 """
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from plait.apps import gateway_routes, nat_exceptions
@@ -32,9 +32,10 @@ from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
-from plait.model.entities import Network
+from plait.model.entities import LiveHost, Network
 from plait.model.external import UNIQUE_LOCAL, RouterGateway, V6Egress
 from plait.model.routers import Router
+from plait.model.uplinks import by_preference
 from plait.model.view.lens import Lens
 from plait.model.view.router_peers import first_living, in_order
 from plait.wire.openflow.actions import (
@@ -106,18 +107,26 @@ def hairpin(lens: Lens, external: Network, address: str, networks: Container[str
 
 def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
     """Whether this host is the first that lives, and so has the router's addresses outside."""
+    return lens.uplink(external) is not None and is_first(lens, _preferred(lens, gateway, external))
+
+
+def is_first(lens: Lens, hosts: Sequence[str]) -> bool:
+    """Return whether this host is the first of these gateway hosts that lives."""
     states, here = lens.peer_states(), lens.here_is()
-    if lens.uplink(external) is None:
-        return False
     # A standby whose sessions are still starting must not draw the active host's traffic to itself.
-    presumed = [host for host in gateway.hosts if lens.host(host) is not None and not states.is_down(host)]
-    up = {*states.up, *presumed}
-    return first_living(_preferred(lens, gateway), up=up, here=here, leads_out=states.leads_out) == here
+    presumed = [host for host in hosts if lens.host(host) is not None and not states.is_down(host)]
+    return first_living(hosts, up={*states.up, *presumed}, here=here, leads_out=states.leads_out) == here
 
 
-def _preferred(lens: Lens, gateway: RouterGateway) -> list[str]:
-    """Return the gateway hosts, those whose agent is down last."""
-    return sorted(gateway.hosts, key=lens.is_unattended)
+def live_hosts(lens: Lens, names: Sequence[str]) -> list[LiveHost]:
+    """Return the records of those of the hosts that are alive."""
+    return [host for name in names if (host := lens.host(name)) is not None]
+
+
+def _preferred(lens: Lens, gateway: RouterGateway, external: Network) -> list[str]:
+    """Return the gateway hosts by preference. One without a record keeps its place, as this host may."""
+    live = iter(by_preference(live_hosts(lens, gateway.hosts), external))
+    return [name if lens.host(name) is None else next(live).name for name in gateway.hosts]
 
 
 def _sources(gateway: RouterGateway, version: int) -> Iterator[_Sources]:
@@ -134,7 +143,8 @@ def _sources(gateway: RouterGateway, version: int) -> Iterator[_Sources]:
 def _to_a_host(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, sources: _Sources
 ) -> Iterator[Flow | Group]:
-    hosts = in_order(_preferred(lens, gateway), here=lens.here_is(), leads_out=lens.peer_states().leads_out)
+    preferred = _preferred(lens, gateway, external)
+    hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
     out = resubmit(Table.LEAVE) if sources.is_routed else _as_router(lens, router, gateway, version)
     buckets = [made for host in hosts if (made := _bucket(lens, router, external, host, out)) is not None]
     if not buckets:
@@ -151,10 +161,10 @@ def _bucket(lens: Lens, router: Router, external: Network, host: str, out: bytes
     if host == lens.here_is():
         uplink = lens.uplink(external)
         return None if uplink is None or out is None else bucket(out, watch_port=uplink)
-    return _there(lens, external, host, router.vni)
+    return bucket_to(lens, external, host, router.vni)
 
 
-def _there(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
+def bucket_to(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
     """The tunnel to another gateway host, with a VNI that selects its task."""
     living, watched = lens.host(host), lens.peer_port(host)
     tunnel = None if living is None else lens.tunnel_to(living, external.transport)
@@ -231,7 +241,7 @@ def _of_others(
     """Send packets of connections that another gateway host knows to that host, and receive them there."""
     zone = lens.shared_zone(f"router/{router.id}")
     others = [each for each in gateway.hosts if each != lens.here_is()]
-    buckets = [made for each in others if (made := _there(lens, external, each, external.vni)) is not None]
+    buckets = [made for each in others if (made := bucket_to(lens, external, each, external.vni)) is not None]
     if zone is None or not buckets:
         return
     number = _GROUPS_OF_OTHERS[version] | router.vni

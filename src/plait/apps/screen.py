@@ -3,6 +3,7 @@
     CLASSIFY   from a confined host's address, unless it is a probe --> SCREEN
     SCREEN     from an address that it holds, into that network or one that routers join to it --> L2
                the same, to a router whose gateway host this is --> EXIT
+               from a floating IP that this host relays for an endpoint there --> EXIT
                an answer from a port that this host publishes for an endpoint there --> EXIT
                BFD --> PEERS
                all else --> dropped, and shown to the agent
@@ -12,6 +13,7 @@ Packets of other hosts never enter SCREEN, which is empty unless a host is confi
 
 from collections.abc import Iterator
 from ipaddress import IPv6Address
+from itertools import chain
 from typing import NamedTuple
 
 from plait.apps import gateway_hosts, transport
@@ -19,6 +21,7 @@ from plait.apps.address_backends import network_for
 from plait.apps.assignment import DHCPV6
 from plait.apps.external import ANSWERED_MAC
 from plait.apps.floating_ips import public_address
+from plait.apps.floating_relay import RELAYED_MAC, relayed_here
 from plait.apps.switch import OF_ROUTERS_ONLY
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
@@ -79,7 +82,8 @@ def host(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
     """Yield all that this host admits from a confined one, which has an address."""
     sender = {**from_vtep(confinement.mesh_address), "vlan_vid": 0}
-    for vni, source, fields, onward in (*_of_endpoints(lens, confinement), *_answers(lens, confinement)):
+    kinds = _of_endpoints(lens, confinement), _relayed(lens, confinement), _answers(lens, confinement)
+    for vni, source, fields, onward in chain(*kinds):
         admitted = match(**sender, tun_id=vni, **prefix_match(source, "src") | fields)
         yield Permit(vni, source, flow(Table.SCREEN, 100, admitted, onward))
 
@@ -111,6 +115,16 @@ def _destinations(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
             is_here = router.enabled and router.gateway and lens.here_is() in router.gateway.hosts
             if is_here and any(interface.network == id for interface in lens.served_by(router.id)):
                 yield router.vni, gateway_hosts.arrival(router, external)
+
+
+def _relayed(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
+    for network in sorted(confinement.networks):
+        for id in sorted(lens.members("floating of network", network)):
+            if (relayed := relayed_here(lens, id)) is None or relayed.host.name != confinement.host:
+                continue
+            for router in relayed.routers:
+                onward = gateway_hosts.arrival(router, relayed.external)
+                yield router.vni, relayed.floating.address, {"eth_dst": RELAYED_MAC}, onward
 
 
 def _answers(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:

@@ -1,6 +1,6 @@
 """A connection from outside: the endpoint behind an external address and port, and the rules that apply.
 
-a floating IP            its endpoint, at that endpoint's own host; or a port of it that is published, at a
+a floating IP            its endpoint, at its own host or a relay; or a port of it that is published, at a
                          gateway host
 a host's address         on an uplink, or its own: a port that is published there, at an endpoint or a service
 an endpoint's own        on a physical network; or one that a router routes without NAT, at a gateway host
@@ -20,10 +20,12 @@ from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import (
     external_subnet,
+    live_gateway_hosts,
     missing_link,
     no_return_route,
     no_uplink,
     not_on_wire,
+    relay_of,
     route_back,
     route_in,
     same_family,
@@ -158,8 +160,7 @@ class _IngressCheck:
         """Let a connection enter at the router's first gateway host that is alive."""
         if not router.enabled:
             return disabled_router(router)
-        hosts = () if router.gateway is None else router.gateway.hosts
-        self._entering.host = next((host for host in hosts if host in self._stored.hosts), "")
+        self._entering.host = next((host.name for host in live_gateway_hosts(self._stored, router)), "")
         return "" if self._entering.host else f"no gateway host of router {router.name!r} is alive"
 
     async def _to_floating_ip(self, network: Network, floating: FloatingAddress) -> str:
@@ -176,6 +177,8 @@ class _IngressCheck:
             await records.read_ports(ports)
             if not (ports := await records.holders(floating.port_network, floating.inside)):
                 return f"{description} is assigned to {floating.inside}, which no port announces"
+        await records.read_ports(ports[:1])
+        self._entering.host = relay_of(self._stored, floating, ports[0])
         return await self._to_port(network, ports[0], floating.inside, self._entering.number)
 
     async def _to_router_floating_ip(

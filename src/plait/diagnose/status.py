@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from plait.diagnose.applications import application_problems
 from plait.diagnose.confinement import confinement_problems
 from plait.diagnose.extension import ObjectOverview
+from plait.diagnose.floating import floating_problems
 from plait.diagnose.hooks import FEATURE_STATUS
 from plait.diagnose.problems import (
     PUBLISHED,
@@ -321,6 +322,7 @@ async def overview(store: Store) -> Overview:
         *await group_problems(store, known),
         *await application_problems(store, applications.items, known, held.keys()),
         *await service_problems(store, known, ports, held.keys()),
+        *await floating_problems(store, floating.items, known, held.keys()),
         *publication_problems(published.items, known, ports, held.keys()),
     )
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)

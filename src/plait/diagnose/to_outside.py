@@ -1,6 +1,6 @@
 """The path of a packet to an external network: its host, and its source address outside. Pure.
 
-a floating IP        its port's packets leave as it, by their own host
+a floating IP        its port's packets leave as it, by their own host or a gateway host that relays it
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
 other routed ones    IPv4, and IPv6 that its own host can't send: as they are, by a gateway host; but
                      IPv4 to a floating IP that leads back inside as the router
@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.docker import GATEWAY_BRIDGE
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.host_address import METADATA_V4
 from plait.model.host_uplink import (
@@ -29,8 +29,8 @@ from plait.model.host_uplink import (
 )
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.segments import physical_of
 from plait.model.topology import Route, Topology, span
+from plait.model.uplinks import by_preference, has_uplink, relays_of, routers_of
 from plait.model.verdict import Attempt
 from plait.model.view.packet_path import external_routes, inward_routes, longest_route, no_router_on
 from plait.model.view.records import PeerStates
@@ -89,7 +89,8 @@ def leave(
         return replace(leaving, source=source, whose="its own address", note=note)
     floating = _floating_ip_of(stored, sender, source, external)
     if floating is not None:
-        translation = (sender.host or "", floating.address, f"floating IP {floating.name!r}", "")
+        host = relay_of(stored, floating, sender) or sender.host or ""
+        translation = (host, floating.address, f"floating IP {floating.name!r}", "")
     elif reason := _explain_not_served(stored, router, sender, source):
         translation = (sender.host or "", "", "", reason)
     elif _is_translated_to_ours(stored, gateway, sender, source, target):
@@ -162,7 +163,7 @@ def leave_directly(stored: Stored, sender: Port, source: str, next_hop: str) -> 
 def not_on_wire(stored: Stored, network: Network, host: str) -> str:
     """Return why the endpoints that a host has on a physical network are cut off from it; "" if not."""
     live = stored.hosts.get(host)
-    if live is None or any(physical_of(segment) in live.uplinks for segment in network.segments):
+    if live is None or has_uplink(live, network):
         return ""
     segments = " or ".join(map(repr, network.segments))
     return f"host {host!r} has no uplink to {segments}: add one to its bridge_mappings"
@@ -370,11 +371,31 @@ def _by_host_uplink(
     )
 
 
+def live_gateway_hosts(stored: Stored, router: Router) -> list[LiveHost]:
+    """Return a router's live gateway hosts by preference."""
+    live = [stored.hosts[name] for name in gateway_hosts(router) if name in stored.hosts]
+    external = None if router.gateway is None else stored.networks.get(router.gateway.network)
+    return live if external is None else by_preference(live, external)
+
+
+def relay_of(stored: Stored, floating: FloatingAddress, port: Port) -> str:
+    """Return the gateway host that relays a floating IP for a port's host; "" if none does."""
+    host, external = stored.hosts.get(port.host or ""), stored.networks.get(floating.network)
+    if host is None or external is None:
+        return ""
+    seen = stored.peers.get(host.name)
+    for router in routers_of(topology_of(stored), floating):
+        for relay in relays_of(host, live_gateway_hosts(stored, router), external):
+            if seen is None or relay in seen.up:
+                return relay
+    return ""
+
+
 def _by_gateway_host(
     stored: Stored, gateway: RouterGateway, router: Router, sender: Port, source: str
 ) -> _Translation:
     here, listed = sender.host or "", ", ".join(gateway.hosts)
-    known = [host for host in gateway.hosts if host in stored.hosts]
+    known = [host.name for host in live_gateway_hosts(stored, router)]
     if not known:
         return "", "", "", f"no gateway host of router {router.name!r} is alive ({listed}): start an agent"
     # Each host monitors its peers: the store learns of a dead host later, and of a broken path never.

@@ -460,7 +460,7 @@ PIPELINE: tuple[Declaration, ...] = (
         "out of its networks, or back from another host: by its connection",
         f"reg0 reg2 reg9 metadata in_port tun_id eth_dst ip_frag tcp_flags"
         f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.EXIT_NEW, Table.LEAVE, Table.ENTER, Table.ENTER_BACKEND, Table.TRANSPORT),
+        (Table.EXIT_NEW, Table.LEAVE, Table.OUTSIDE, Table.ENTER, Table.ENTER_BACKEND, Table.TRANSPORT),
         "drop: this host has no egress to the external network",
     ),
     _declare(
@@ -481,7 +481,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.OUTSIDE,
         "where to on the external network? Back in, if the address is here",
-        f"reg0 reg9 metadata {_ADDRESSES} {_IP_FIELDS}",
+        f"reg0 reg9 metadata eth_dst {_ADDRESSES} {_IP_FIELDS}",
         (Table.UPLINK, Table.ENTER),
         "drop: the external network has no route to the destination",
     ),

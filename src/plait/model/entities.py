@@ -709,6 +709,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """The commit that its agent was built from. Agents before 0.3.0 report none."""
     border: str = ""
     """Its address for BGP and plain VXLAN, if it has a BGP neighbour."""
+    answering_uplinks: tuple[str, ...] = ()
+    """The segments whose gateway answers it, of the networks with gateway hosts (`uplinks.py`)."""
 
     @property
     def needs_schema(self) -> int:

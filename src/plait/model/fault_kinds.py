@@ -588,6 +588,19 @@ BACKEND_UNROUTED = _warning("backend-unrouted", "no route leads to a backend by 
 PUBLISHED_UNBOUND = FaultKind(
     "published-unbound", "its port is on no host", "'plait port set PORT --host HOST' puts it on one"
 )
+FLOATING_UNSERVED = FaultKind(
+    "floating-unserved",
+    "no host serves {address}, because its router has no live gateway host with an uplink to {physical!r}",
+    "give the router such a host ('plait router set-gateway --via-host'; option bridge_mappings), "
+    "and upgrade agents older than 0.4.0",
+    explained_by=HOST_FAILURES,
+)
+FLOATING_HOST_DOWN = FaultKind(
+    "floating-host-down",
+    "no host serves {address}, because host {host} of its port is down",
+    "start that host, or move the port",
+    explained_by=HOST_FAILURES,
+)
 PUBLISHED_NO_UPLINK = FaultKind(
     "published-no-uplink",
     "no living host has an address on its network",

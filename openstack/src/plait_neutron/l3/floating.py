@@ -1,5 +1,6 @@
 """Floating IPs."""
 
+import asyncio
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import NamedTuple
 
@@ -11,15 +12,21 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from neutron_lib.plugins import constants as plugins
 from neutron_lib.plugins import directory
+from oslo_utils.uuidutils import is_uuid_like
 
 from plait.intent import Intent
+from plait.intent.cluster.unserved_floating import unserved_floating
+from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import QosTarget
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
+from plait.model.faults import Fault
 from plait.model.qos import Qos
+from plait_neutron import sync
 from plait_neutron.kinds.entities import named, neutron_ids
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.l3 import load_balancers
+from plait_neutron.l3.gateway_hosts import LOOK_AGAIN_S
 from plait_neutron.l3.indirect import indirect, is_served
 from plait_neutron.l3.leading_in import LeadsIn
 from plait_neutron.sync.kind import Ref, Row
@@ -66,7 +73,9 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         return {id: (each, macs.get(id), fresh.get(id)) for id, each in super().versions(context).items()}
 
     def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
-        return indirect(context) if kind == "router" else super().depending(context, kind, rows)
+        if kind == "router":
+            return {*indirect(context), *_ids(context, self.model.router_id.in_(list(rows)))}
+        return super().depending(context, kind, rows)
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
         """Return floating IPs, each with its MAC, the ports that may have its address (`leads_to`), and
@@ -150,17 +159,66 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         await plait.floating.delete(id)
 
     async def settled(self, plait: Intent, neutron: Neutron, rows: Mapping[str, Row]) -> None:
-        """Write the status to Neutron: ACTIVE while the floating IP has a port, or forwards some ports."""
+        """Write the status to Neutron: ACTIVE while the floating IP is in use, and a host serves it."""
+        faults = await unserved(plait, rows.keys()) if rows else {}
         balanced = await load_balancers.balanced(
             plait, [id for id, row in rows.items() if self.wanted(row).kept_for]
         )
         for id, row in rows.items():
-            is_active = (
+            is_active = id not in faults and (
                 self.wanted(row).port is not None or bool(row.get("port_forwardings")) or id in balanced
             )
             status = constants.FLOATINGIP_STATUS_ACTIVE if is_active else constants.FLOATINGIP_STATUS_DOWN
             if row["status"] != status:
                 await neutron.call(_update_status, id, status)
+
+    async def unreported(self, plait: Intent, neutron: Neutron) -> Iterable[str]:
+        """Return the floating IPs whose status may be wrong, because hosts or gateway hosts have changed."""
+        used = [floating for floating in await plait.floating.list() if floating.port or floating.router]
+        faults = await unserved_floating(plait.store, used, await plait.hosts.list())
+        active = await neutron.call(_active)
+        wrong = (floating for floating in used if (floating in faults) == (floating.name in active))
+        # A router keeps an address after its last forwarding, and that address is rightly DOWN.
+        return [
+            floating.name
+            for floating in wrong
+            if is_uuid_like(floating.name)
+            if floating.port or floating in faults or (await uses_of(plait.store, floating.id)).publications
+        ]
+
+
+async def unserved(plait: Intent, ids: Collection[str] | None = None) -> dict[str, Fault]:
+    """Return why no host serves them, for those of these floating IPs, or of all, that are in use."""
+    addresses = await plait.floating.list() if ids is None else await named(plait, FloatingAddress, ids)
+    faults = await unserved_floating(plait.store, addresses, await plait.hosts.list())
+    return {floating.name: fault for floating, fault in faults.items()}
+
+
+async def unserved_warnings(plait: Intent) -> list[str]:
+    """Return a line for each floating IP that no host serves; none before a migration starts the agents."""
+    if not any(host.alive for host in await plait.hosts.list()):
+        return []
+    return [f"floatingip {id}: {fault}" for id, fault in (await unserved(plait)).items()]
+
+
+async def follow_serving_hosts(plait: Intent, neutron: Neutron) -> None:
+    """Queue the floating IPs whose status changes with a host or its uplinks. Never returns."""
+    known = None
+    while True:
+        now = [(host.host.name, host.is_down, host.live) for host in await plait.hosts.list()]
+        if now != known:
+            sync.changed(FloatingKind.name, *await FloatingKind().unreported(plait, neutron))
+            known = now
+        await asyncio.sleep(LOOK_AGAIN_S)
+
+
+def _active(context: Context) -> set[str]:
+    return _ids(context, models.FloatingIP.status == constants.FLOATINGIP_STATUS_ACTIVE)
+
+
+def _ids(context: Context, condition: object) -> set[str]:
+    with db_api.CONTEXT_READER.using(context):
+        return {id for (id,) in context.session.query(models.FloatingIP.id).filter(condition)}
 
 
 def _macs(context: Context, ids: Collection[str] | None = None) -> dict[str, str]:

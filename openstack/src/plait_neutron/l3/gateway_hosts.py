@@ -11,8 +11,9 @@ from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory
 
 from plait.intent import Intent
+from plait.model.segments import physical_of
 from plait_neutron import sync
-from plait_neutron.ml2.agents import AGENT_TYPE, uplinks_of
+from plait_neutron.ml2.agents import AGENT_TYPE, ANSWERING, uplinks_of
 from plait_neutron.sync.neutron import Neutron
 
 GATEWAY_HOSTS = 3
@@ -29,6 +30,9 @@ class Uplinks(NamedTuple):
     host: str
     zone: str
     physical: frozenset[str]
+    answering: frozenset[str] = frozenset()
+    """The segments whose gateway answers the host."""
+    is_alive: bool = True
 
 
 def read_uplinks(context: Context) -> frozenset[Uplinks]:
@@ -36,22 +40,33 @@ def read_uplinks(context: Context) -> frozenset[Uplinks]:
     filters = {"agent_type": [AGENT_TYPE], "admin_state_up": [True]}
     agents = directory.get_plugin().get_agents(context, filters=filters)
     return frozenset(
-        Uplinks(agent["host"], agent["availability_zone"], frozenset(physical))
+        Uplinks(
+            agent["host"],
+            agent["availability_zone"],
+            frozenset(physical),
+            frozenset(agent["configurations"].get(ANSWERING, ())),
+            agent["alive"],
+        )
         for agent in agents
         if (physical := uplinks_of(agent))
     )
 
 
 def gateway_hosts(
-    router: str, physical: Collection[str], *, zones: Collection[str], among: Iterable[Uplinks]
+    router: str, segments: Collection[str], *, zones: Collection[str], among: Iterable[Uplinks]
 ) -> tuple[str, ...]:
-    """Return a router's gateway hosts: hosts with an uplink to one of `physical`, within `zones` if any.
+    """Return a router's gateway hosts: hosts with an uplink to one of `segments`, within `zones` if any.
 
     Rendezvous hashing spreads the routers over the hosts, so a new host takes over only its own part of them.
+    Hosts that are known to work get all places but one. That one ignores the hosts' state, because a host
+    probes only the networks of its routers and machines, and the agents pass over a silent or dead host.
     """
-    there = (each for each in among if not each.physical.isdisjoint(physical))
-    fit = (each.host for each in there if not zones or each.zone in zones)
-    return tuple(sorted(fit, key=lambda host: sha256(f"{router}/{host}".encode()).digest())[:GATEWAY_HOSTS])
+    there = (each for each in among if not each.physical.isdisjoint(map(physical_of, segments)))
+    fit = (each for each in there if not zones or each.zone in zones)
+    ranked = sorted(fit, key=lambda each: sha256(f"{router}/{each.host}".encode()).digest())
+    working_first = sorted(ranked, key=lambda each: (not each.is_alive, each.answering.isdisjoint(segments)))
+    chosen = list(dict.fromkeys((*working_first[: GATEWAY_HOSTS - 1], *ranked)))[:GATEWAY_HOSTS]
+    return tuple(each.host for each in ranked if each in chosen)
 
 
 async def follow_uplinks(_: Intent, neutron: Neutron) -> None:

@@ -46,7 +46,7 @@ from plait.model.topology import span
 from plait_neutron import sync
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
-from plait_neutron.l3.floating import FloatingKind
+from plait_neutron.l3.floating import FloatingKind, follow_serving_hosts
 from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
 from plait_neutron.l3.gateway_hosts import follow_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
@@ -105,6 +105,7 @@ class PlaitRouterPlugin(
         sync.register(GatewayKind())
         sync.register(FloatingKind())
         sync.register_duty(follow_uplinks)
+        sync.register_duty(follow_serving_hosts)
         sync.register_duty(follow_load_balancers)
 
     @property

@@ -18,6 +18,7 @@ from plait.model import checks
 from plait.model.entities import Network, Subnet
 from plait.model.external import V6Egress
 from plait.model.routers import Router, StaticRoute
+from plait.model.segments import segment_of
 from plait.model.topology import span
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.entities import changes, named, neutron_ids, title
@@ -93,8 +94,12 @@ class RouterKind(Kind[RouterSpec]):
             subnets.setdefault(subnet["network_id"], []).append(subnet)
         hops = router_hops(context, {route["nexthop"] for each in routers for route in each["routes"]})
         outside = {port["network_id"] for each in ports.values() for port in exits.gateway_ports(each)}
-        physical = {
-            each["id"]: [on["provider:physical_network"] for on in each.get("segments") or [each]]
+        segments = {
+            each["id"]: [
+                segment_of(on["provider:physical_network"], on["provider:segmentation_id"])
+                for on in each.get("segments") or [each]
+                if on["provider:physical_network"]
+            ]
             for each in (core.get_networks(context, filters={"id": list(outside)}) if outside else ())
         }
         uplinks = read_uplinks(context) if outside else ()
@@ -103,7 +108,7 @@ class RouterKind(Kind[RouterSpec]):
             zones = router.get("availability_zone_hints") or ()
             own = ports[router["id"]]
             hosts = {
-                id: gateway_hosts(router["id"], physical.get(id, ()), zones=zones, among=uplinks)
+                id: gateway_hosts(router["id"], segments.get(id, ()), zones=zones, among=uplinks)
                 for id in (port["network_id"] for port in exits.gateway_ports(own))
             }
             near = {each["id"]: each for port in own for each in subnets.get(port["network_id"], ())}

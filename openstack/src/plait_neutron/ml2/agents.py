@@ -24,6 +24,12 @@ ZONE_LABEL = "zone"
 DEFAULT_ZONE = "nova"
 """As of Neutron's own agents."""
 
+ANSWERING = "answering_uplinks"
+"""In an agent's configurations: the segments whose gateway answers that host."""
+
+_MAX_SEGMENTS = 40
+"""Neutron stores 4,095 characters of an agent's configurations."""
+
 _HEARTBEAT_S = 30.0
 """Neutron considers an agent dead after 75 s by default (`agent_down_time`)."""
 
@@ -61,13 +67,14 @@ async def report_hosts(plait: Intent, neutron: Neutron) -> None:
 def agent_of(host: HostState) -> dict[str, Any]:
     """Return a host as Neutron's agents describe themselves."""
     uplinks = () if host.live is None else host.live.uplinks
+    answering = () if host.live is None else host.live.answering_uplinks[:_MAX_SEGMENTS]
     return {
         "agent_type": AGENT_TYPE,
         "binary": "plait-agent",
         "host": host.host.name,
         "topic": "N/A",
         "availability_zone": host.host.labels.get(ZONE_LABEL, DEFAULT_ZONE),
-        "configurations": {"bridge_mappings": dict.fromkeys(uplinks, "")},
+        "configurations": {"bridge_mappings": dict.fromkeys(uplinks, ""), ANSWERING: list(answering)},
     }
 
 

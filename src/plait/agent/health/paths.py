@@ -1,4 +1,4 @@
-"""Probes of paths and gateways, for the verdict of health. They withdraw no host, as `hosts.py` does.
+"""Probes of paths and gossip, for the verdict of health. They withdraw no host, as `hosts.py` does.
 
 Each transport that this host's networks use carries a small echo, and one as large as their largest packet.
 
@@ -20,18 +20,14 @@ from plait.agent.switch.access import SwitchLink
 from plait.apps.transport import way_to
 from plait.flows.punt import Punt
 from plait.model import fault_kinds
-from plait.model.entities import LiveHost, Network, Port, Problem, Subnet, Transport
-from plait.model.external import HostSnatAddresses
-from plait.model.host_uplink import is_host_uplink
+from plait.model.entities import LiveHost, Network, Port, Problem, Transport
 from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
-from plait.model.view.records import Key, WithheldAddress
+from plait.model.view.records import Key
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.protocols.host_probes import next_on_ring
 from plait.protocols.unanswered_probes import UnansweredProbes
 from plait.tasks import next_tick, wait_at_most
-from plait.wire.openflow.actions import output
-from plait.wire.resolution import Sender, decode_answer, encode_question
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
 
 REST_S = 2.0
@@ -44,10 +40,6 @@ MAX_SUSPECTS = 8
 GOSSIP_ROUND_S = 1.0
 GOSSIP_ROUNDS = 3
 """A host that starts is in the store a moment before gossip knows it."""
-GATEWAY_REST_S = 4.0
-GATEWAY_ROUND_S = 1.0
-"""RFC 1122, 2.3.2.1: at most one request a second for an address."""
-GATEWAY_ROUNDS = 4
 
 
 class _Echo(NamedTuple):
@@ -180,83 +172,3 @@ class UnheardHosts(Part):
             silent = sorted(self._unheard.silent)
             faults.replace("gossip", (faults.problem(self._fault, peer=host) for host in silent))
             await next_tick(GOSSIP_ROUND_S)
-
-
-class _Gateway(NamedTuple):
-    vni: int
-    address: str
-
-
-class _GatewayProbe(NamedTuple):
-    network: str
-    sender: Sender
-    uplink: int
-
-
-class GatewayProbes(Part):
-    """Probes the gateways on physical networks.
-
-    A probe is an ARP request or a neighbour solicitation from this host's own address and MAC there, as the
-    packets of endpoints leave: so a provider's switch that drops unknown MACs drops the probe, too.
-    """
-
-    only_observes = True
-
-    def __init__(self, engine: Engine, switch: SwitchLink) -> None:
-        self._engine = engine
-        self._switch = switch
-        self._probes = UnansweredProbes[_Gateway](GATEWAY_ROUNDS)
-        self._macs: dict[_Gateway, str | None] = {}
-        """The MACs of gateways that answered the last probe, so that the next probe is unicast."""
-
-    def punts(self) -> Mapping[Punt, PuntService]:
-        return {Punt.NEIGHBOUR: self.receive}
-
-    def receive(self, punted: Punted) -> None:
-        """Take a neighbour's answer. Raises MalformedMessage."""
-        answer = decode_answer(punted.frame)
-        gateway = _Gateway(punted.vni, answer.address)
-        # An announcement shows only that one direction works.
-        if answer.is_solicited and gateway in self._probes.suspects:
-            self._probes.answered(gateway)
-            self._macs[gateway] = punted.frame[6:12].hex(":")
-
-    async def run(self) -> None:
-        """Run for ever."""
-        await self._engine.gate.opened()
-        while True:
-            probes = dict(self._wanted_probes()) if self._switch.connection is not None else {}
-            self._probes.sent(probes)
-            macs, self._macs = self._macs, {}
-            for gateway, probe in probes.items():
-                frame = encode_question(probe.sender, gateway.address, to_mac=macs.get(gateway))
-                await self._switch.put_out(frame, output(probe.uplink))
-            if probes:
-                await asyncio.sleep(GATEWAY_ROUND_S)
-            silent = self._probes.silent
-            self._engine.faults.replace(
-                "gateways", (self._problem(gateway, probes[gateway]) for gateway in silent)
-            )
-            if self._probes.suspects == silent:
-                await next_tick(GATEWAY_REST_S)
-
-    def _wanted_probes(self) -> Iterator[tuple[_Gateway, _GatewayProbe]]:
-        view = self._engine.view
-        lens = Lens(view)
-        for exit in (snat for snat in view.all(HostSnatAddresses) if snat.host == view.host):
-            network = lens.network(exit.network)
-            if network is None or is_host_uplink(network) or not network.enabled:
-                continue
-            for snat in exit.addresses:
-                subnet, uplink = view.get(Subnet, snat.subnet), lens.uplink(network)
-                is_withheld = view.get(WithheldAddress, f"{network.id}/{snat.address}") is not None
-                if subnet is not None and subnet.gateway and uplink is not None and not is_withheld:
-                    probe = _GatewayProbe(network.name, Sender(exit.mac, snat.address), uplink)
-                    yield _Gateway(network.vni, subnet.gateway), probe
-
-    def _problem(self, gateway: _Gateway, probe: _GatewayProbe) -> Problem:
-        return self._engine.faults.problem(
-            fault_kinds.GATEWAY_SILENT(
-                gateway=gateway.address, network=probe.network, address=probe.sender.address
-            )
-        )

@@ -88,7 +88,8 @@ class ClusterOptions:
         Option(
             "Probe the tunnels to other hosts and the gateways of uplinks every few seconds, and repeat "
             "the checks of `plait doctor` that concern only this host. `plait status` shows the findings. "
-            "Without this option, a closed firewall or an unreachable gateway is not reported.",
+            "Without this option, a closed firewall or an unreachable gateway is not reported, and a "
+            "gateway host whose uplink is silent keeps its routers.",
         ),
     ] = True
     reach: Annotated[

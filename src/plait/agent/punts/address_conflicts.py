@@ -27,6 +27,7 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.uplink_announcements import uplink_to
 from plait.agent.switch.access import SwitchLink
 from plait.apps.floating_ips import external_of, floating_here
+from plait.apps.floating_relay import relayed_here
 from plait.flows.punt import Punt
 from plait.model import host_uplink
 from plait.model.addresses import mac_of
@@ -203,7 +204,7 @@ def _snat_addresses(lens: Lens, id: str) -> _Addresses:
 
 def _floating_addresses(lens: Lens, id: str) -> _Addresses:
     floating = lens.floating(id)
-    if floating is not None and (floating_here(lens, id) or external_of(lens, floating)):
+    if floating and (floating_here(lens, id) or relayed_here(lens, id) or external_of(lens, floating)):
         yield floating.network, floating.address, floating.mac
 
 

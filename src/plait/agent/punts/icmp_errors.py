@@ -24,6 +24,7 @@ from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Tunnels, Uplinks
+from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import SERVICE, View
 from plait.net.vswitch.border import BORDER_OFPORT
 from plait.wire.icmp import IcmpError, icmp_error, too_big
@@ -49,7 +50,7 @@ def answer_with(view: View, error: IcmpError, punted: Punted) -> bytes | Onward 
         return _from_gateway(view, error, punted, 0)
     networks = (*view.all(Network), *map(segment_between, view.all(Router)))
     network = next((network for network in networks if network.vni == punted.vni), None)
-    mtu_bytes = None if network is None else _mtu_bytes(view, network, punted.table)
+    mtu_bytes = None if network is None else _mtu_bytes(view, network, punted)
     if mtu_bytes is None:
         return None
     if punted.router:
@@ -134,9 +135,13 @@ def _is_tunnel(view: View, ofport: int) -> bool:
     return tunnels is not None and any(ofport in tunnels.all_of(transport) for transport in Transport)
 
 
-def _mtu_bytes(view: View, network: Network, table: int) -> int | None:
+def _mtu_bytes(view: View, network: Network, punted: Punted) -> int | None:
     """Return the MTU: the external network's for packets to an uplink, else the one that all hosts carry."""
-    return uplink_mtu_bytes(network) if table == Table.EXIT else view.tunnel_mtu_bytes(network)
+    tunnel_bytes, uplink_bytes = view.tunnel_mtu_bytes(network), uplink_mtu_bytes(network)
+    if punted.table != Table.EXIT:
+        return tunnel_bytes
+    is_tunnelled = any(router.vni == punted.router and gateway_hosts(router) for router in view.all(Router))
+    return min(uplink_bytes, tunnel_bytes or uplink_bytes) if is_tunnelled else uplink_bytes
 
 
 def _last_address(prefix: str) -> int | None:

@@ -20,7 +20,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.egress import outside
-from plait.apps.floating_ips import floating_here, has_it
+from plait.apps.floating_ips import is_answered_here
 from plait.apps.gateway_hosts import answers
 from plait.apps.ingress import gateways_on, inside
 from plait.model.entities import Network
@@ -163,7 +163,7 @@ def _snat_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
 
 def _floating_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     floating = lens.floating(id)
-    if floating is not None and (floating_here(lens, id) is not None or has_it(lens, floating)):
+    if floating is not None and is_answered_here(lens, floating):
         yield AddressBinding(floating.network, floating.address, floating.mac)
 
 

@@ -178,9 +178,7 @@ class UplinkNeighbours(Part):
         view, network = self._engine.view, asked.where.network
         if sender is None or view.get(WithheldAddress, f"{network}/{sender.address}") is not None:
             # A gateway host may have no address there, and no neighbour may learn our MAC for a withheld one.
-            mac = mac_of(f"{view.host}/{network}")
-            link_local = IPv6Address(link_local_number(mac_number(mac)))
-            sender = Sender(mac, "0.0.0.0" if version == 4 else str(link_local))
+            sender = sender_without_address(view.host, network, version)
         await self._send_on_uplink(network, encode_question(sender, asked.where.address, to_mac=asked.mac))
 
     async def _send_on_uplink(self, network: str, frame: bytes, *, to: str | None = None) -> None:
@@ -239,6 +237,12 @@ class UplinkNeighbours(Part):
         return any(
             address in ip_network(subnet.prefix) or str(address) == subnet.gateway for subnet in subnets
         )
+
+
+def sender_without_address(host: str, network: str, version: int) -> Sender:
+    """Return the sender of a host's requests on a network where it has no address (RFC 5227, 2.1.1)."""
+    mac = mac_of(f"{host}/{network}")
+    return Sender(mac, "0.0.0.0" if version == 4 else str(IPv6Address(link_local_number(mac_number(mac)))))
 
 
 def _source_and_next_hop(punted: Punted) -> tuple[IPv4Address | IPv6Address, IPv4Address | IPv6Address]:

@@ -3,7 +3,7 @@
     a host with endpoints behind such a router --- each of the router's gateway hosts
     a gateway host                             --- the router's other gateway hosts
 
-Rule 1: the first live host in the router's order is active; hosts whose agent is down come last.
+Rule 1: the first live host in the order of preference (`model/uplinks.py`) is active.
 Rule 2: a host without a working uplink comes last on its own list; the other hosts treat it as dead
 meanwhile.
 

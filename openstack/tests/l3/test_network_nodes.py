@@ -1,0 +1,56 @@
+"""Clouds in which only some hosts have a working uplink."""
+
+from neutron_lib.context import get_admin_context
+
+from plait_neutron.l3.floating import unserved_warnings
+from plait_neutron.l3.gateway_hosts import Uplinks, gateway_hosts
+from tests.l3.followed import Followed
+from tests.unit.neutron_case import appear
+
+ROUTERS = [f"router-{number}" for number in range(40)]
+UNPROVEN = [Uplinks(f"c{number}", "nova", frozenset({"out"})) for number in range(6)]
+WORKING = [Uplinks(name, "nova", frozenset({"out"}), frozenset({"out/7"})) for name in ("n1", "n2")]
+
+
+def scheduled(*hosts: Uplinks) -> list[tuple[str, ...]]:
+    return [gateway_hosts(router, ["out/7"], zones=(), among=hosts) for router in ROUTERS]
+
+
+def test_silent_hosts_displace_no_working_one_and_each_gets_a_network_to_probe() -> None:
+    chosen = scheduled(*UNPROVEN, *WORKING)
+    assert all({"n1", "n2"} < set(hosts) for hosts in chosen)
+    assert {host for hosts in chosen for host in hosts} > {each.host for each in UNPROVEN}
+
+
+def test_dead_hosts_displace_no_live_one() -> None:
+    dead = [each._replace(is_alive=False) for each in (*WORKING, *UNPROVEN[1:])]
+    assert all("c0" in hosts for hosts in scheduled(*dead, UNPROVEN[0]))
+
+
+def test_routers_stay_when_all_heartbeats_are_late() -> None:
+    hosts = *UNPROVEN, *WORKING
+    assert scheduled(*(each._replace(is_alive=False) for each in hosts)) == scheduled(*hosts)
+
+
+class TestFloatingStatus(Followed):
+    hosts = ["host1", "host2"]  # noqa: RUF012
+
+    def test_a_floating_ip_is_active_only_while_a_host_serves_it(self) -> None:
+        self.add_router()
+        id = self.cloud.create("floatingip", floating_network_id=self.outside, port_id=self.machine())["id"]
+
+        def state() -> tuple[str, list[str]]:
+            self.told.changed(self.do(self.audit.differing()))
+            self.agree()
+            assert self.do(self.audit.differing()) == []
+            named = [line.partition(" 203.")[0] for line in self.do(unserved_warnings(self.plait))]
+            return self.l3.get_floatingip(get_admin_context(), id)["status"], named
+
+        unserved = "DOWN", [f"floatingip {id}: no host serves"]
+        assert state() == ("DOWN", [])
+        self.do(appear(self.plait, "host1"))
+        assert state() == unserved
+        self.do(appear(self.plait, "host2", "physnet1"))
+        assert state() == ("ACTIVE", [])
+        self.do(appear(self.plait, "host2"))
+        assert state() == unserved

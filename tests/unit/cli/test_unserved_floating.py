@@ -1,0 +1,36 @@
+"""`plait status` reports floating IPs that no host serves."""
+
+from plait.model.codec import encode
+from plait.model.entities import Host, LiveHost
+from plait.model.uplinks import RELAYS_FLOATING
+from plait.store import keys
+from plait.store.api import Delete, Put
+
+
+def test_a_floating_ip_needs_an_uplink_on_its_host_or_on_a_gateway_host(plait) -> None:
+    def appear(name: str, *uplinks: str, abilities: tuple[str, ...] = (RELAYS_FLOATING,)) -> Put:
+        live = LiveHost(name=name, vtep=f"192.0.2.{name[1]}", uplinks=uplinks, abilities=abilities)
+        return Put(keys.host(name), encode(live))
+
+    def codes_after(*writes: Put | Delete) -> list[str]:
+        plait.put(*writes)
+        problems = plait("status", "-o", "json").json["problems"]
+        return [problem["code"] for problem in problems if problem["kind"] == "floating"]
+
+    for command in (
+        *("host create h1", "host create h2", "network create web --subnet 10.0.0.0/24"),
+        *("network create wan --external out --subnet 203.0.113.0/24", "router create edge"),
+        *("router interface add edge --network web", "router set-gateway edge wan"),
+        *("port create a --network web --host h1", "floating create --network wan --port a"),
+        *("port create unbound --network web", "floating create --network wan --port unbound"),
+        "floating create --network wan",
+    ):
+        plait.ok(*command.split())
+    assert codes_after(appear("h2", "out")) == ["floating-host-down"]
+    assert codes_after(appear("h1", "out")) == []
+    assert codes_after(appear("h1")) == ["floating-unserved"]
+    plait.ok("router", "set-gateway", "edge", "wan", "--via-host", "h2")
+    assert codes_after(appear("h1")) == []
+    assert codes_after(appear("h2", "out", abilities=())) == ["floating-unserved"]
+    assert codes_after(Delete(keys.host("h2"))) == ["floating-unserved"]
+    assert codes_after(Put(keys.inventory("h2"), encode(Host(name="h2", is_unattended=True)))) == []
