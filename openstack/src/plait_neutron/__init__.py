@@ -36,3 +36,7 @@ registers it on creation, and reports changes after Neutron's commit, from any t
 `wanted` raises `plait.model.checks.Invalid` for what Plait can't do. Call it before the commit, too, so that
 the client receives the reason (`sync.refuse_impossible`).
 """
+
+from plait.host_packages import Needed, check_packages
+
+check_packages("plait-neutron", Needed("neutron", "26", newest=29), Needed("neutron-lib", "3.18"))

@@ -30,11 +30,11 @@ def test_a_router_joins_two_networks(cloud: Cloud, network: MakeNetwork) -> None
     router = cloud.api.create_router()
     subnets = [next(cloud.api.subnets(network_id=each)).id for each in networks]
     for subnet in subnets:
-        cloud.api.add_interface_to_router(router, subnet=subnet)
+        cloud.api.add_interface_to_router(router, subnet)
     one, other = cloud.machine(networks[0], "h1"), cloud.machine(networks[1], "h2")
     wait_until(lambda: one.reaches(other.address), "the router forwards")
     for subnet in subnets:
-        cloud.api.remove_interface_from_router(router, subnet=subnet)
+        cloud.api.remove_interface_from_router(router, subnet)
     wait_until(lambda: not one.reaches(other.address), "the router is on no subnet any more")
 
 

@@ -103,7 +103,7 @@ def test_machines_in_two_racks_need_no_tunnels(cloud: Cloud, network: MakeNetwor
     # Neither network has a machine in the other's rack.
     far, router = cloud.machine(back, "h2", security_group_ids=[web]), api.create_router()
     for subnet in api.subnets():
-        api.add_interface_to_router(router, subnet=subnet.id)
+        api.add_interface_to_router(router, subnet.id)
     with switches(cloud, front), switches(cloud, back):
         check_groups(far)
         assert not tunnelled(capture)

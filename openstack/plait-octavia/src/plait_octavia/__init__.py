@@ -14,3 +14,7 @@ Rule 3: `plait status` shows every load balancer that stays different, and every
 A service's name is its load balancer's id, in the project of plait-neutron, which writes its network. This is
 a package of its own, because Octavia's environment need not have Neutron.
 """
+
+from plait.host_packages import Needed, check_packages
+
+check_packages("plait-octavia", Needed("octavia", "19", newest=19))
