@@ -11,9 +11,8 @@ from neutron import manager, server
 from neutron.common import config as neutron_config
 from oslo_config import cfg
 
+from plait.cluster.member_store import MemberStore
 from plait.store.api import StoreError
-from plait.store.frozen import UnlessFrozen
-from plait.store.open import open_store
 from plait_neutron import sync
 from plait_neutron.l3.floating import unserved_warnings
 from plait_neutron.sync.audit import Audit
@@ -57,7 +56,7 @@ def sync_command(*, check: bool, strict: bool, files: tuple[Path, ...]) -> None:
 
 async def _sync(*, check: bool, strict: bool) -> int:
     """Return how many objects differ in the end; if `strict`, with those that have a warning."""
-    store = UnlessFrozen(open_store(cfg.CONF.plait.store))
+    store = MemberStore(cfg.CONF.plait.store).open()
     with ThreadPoolExecutor(4) as executor:
         settler = sync.worker.settler(store, Neutron(executor))
         audit = Audit(settler)

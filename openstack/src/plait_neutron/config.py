@@ -5,13 +5,10 @@ from typing import Any
 
 from oslo_config import cfg
 
+from plait.cluster import member_store
+
 OPTIONS = (
-    cfg.StrOpt(
-        "store",
-        default="etcd://127.0.0.1:2379",
-        secret=True,
-        help="URL of Plait's store, the same as in the agents' configuration.",
-    ),
+    cfg.StrOpt("store", secret=True, help=member_store.HELP),
     cfg.StrOpt(
         "project",
         default="openstack",

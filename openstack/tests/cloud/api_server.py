@@ -39,6 +39,8 @@ class ApiServer:
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=128)
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self._listeners = [self._listener]
+        self.launcher: tuple[str, ...] = ()
+        """A command that runs the server, in other namespaces for example."""
         directory.mkdir()
 
     def listen_in(self, namespace: str) -> None:
@@ -59,6 +61,7 @@ class ApiServer:
         self.log.unlink(missing_ok=True)
         process = spawn(
             [
+                *self.launcher,
                 str(BIN / "pyuwsgi"),
                 f"--module={self._module}",
                 *(f"--http-socket=fd://{each.fileno()}" for each in self._listeners),

@@ -131,6 +131,16 @@ def running(name: str, first: Options | None = None) -> Iterator[Cloud]:
 
 
 @contextmanager
+def not_started(name: str) -> Iterator[Neutron]:
+    """Yield a Neutron that has its tables, and no agents."""
+    with _parts(name) as (lab, database, ear):
+        options = neutron_options(lab, database, ear.url, _without_users(lab))
+        neutron = Neutron(lab.directory, lab.journal, options)
+        neutron.migrate()
+        yield neutron
+
+
+@contextmanager
 def running_on_ovn(name: str) -> Iterator[tuple[Cloud, LabOvn]]:
     """Yield a cloud as `running` does, on OVN. No host has an agent of Plait."""
     with _parts(name) as (lab, database, ear):
@@ -214,6 +224,7 @@ def neutron_options(lab: Lab, database: Database, nova_url: str, auth: Options) 
         "oslo_concurrency": {"lock_path": folder / "locks"},
         "quotas": {"quota_port": -1, "quota_router": -1},
         "nova": {"auth_type": "none", "endpoint": nova_url},
+        "ml2": {"path_mtu": 0},  # The guide's value is for hosts that encrypt.
         "ml2_type_vlan": {"network_vlan_ranges": f"{PHYSICAL}:1000:1999,rack1,rack2"},
         "plait": {"store": lab.settings.store_url},
     }

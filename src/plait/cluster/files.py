@@ -14,6 +14,7 @@ etcd.env                etcd's settings
 unfinished              the command that has begun to change these files (`local_faults.py`)
 """
 
+import errno
 import fcntl
 import os
 import shutil
@@ -34,6 +35,7 @@ from plait.net.files import replace_file
 from plait.store.open import split_url
 
 FOLDER = Path("/etc/plait")
+_ACL = "system.posix_acl_access"
 _ALL_BYTES = 128 << 10
 
 
@@ -100,9 +102,10 @@ class RenewablePaths(Paths):
         idle = next(folder for folder in self._folders if folder.name != self._current.resolve().name)
         fresh = Paths(idle / self.certificate.name, idle / self.key.name)
         fresh.write(identity)
-        # The owner of the former key, such as etcd's user, can read the new one from its first moment.
+        # The former key's readers, such as etcd or Neutron, can read the new one from its first moment.
         idle.chmod(0o755)
         if self.key.exists():
+            _copy_acl(self.key, fresh.key)
             os.chown(fresh.key, self.key.stat().st_uid, -1)
         _replace_link(self._current, idle.name)
 
@@ -225,6 +228,15 @@ def write(path: Path, content: bytes, *, mode: int = 0o644) -> None:
     """Write a file atomically. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     replace_file(path, content, mode=mode)
+
+
+def _copy_acl(source: Path, target: Path) -> None:
+    """Copy a file's access control list, if it has one (acl(5)). Raises OSError."""
+    try:
+        os.setxattr(target, _ACL, os.getxattr(source, _ACL))
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
 
 
 def _replace_link(path: Path, target: str) -> None:

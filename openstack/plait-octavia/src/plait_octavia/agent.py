@@ -16,6 +16,7 @@ from octavia_lib.api.drivers.driver_lib import DriverLibrary
 from oslo_config import cfg
 from oslo_utils.uuidutils import is_uuid_like
 
+from plait.cluster.member_store import MemberStore
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -27,9 +28,7 @@ from plait.store import keys
 from plait.store.api import LeaseLost, Put, Store, StoreError
 from plait.store.election import Election, Term
 from plait.store.follow import Changes, Full, follow
-from plait.store.frozen import UnlessFrozen
-from plait.store.open import open_store
-from plait.tasks import closed_after, until_one_ends, wait_at_most
+from plait.tasks import until_one_ends, wait_at_most
 from plait_octavia import config, database, settle, statuses
 from plait_octavia.balancer import Balancer
 
@@ -66,8 +65,7 @@ async def _run(exit_event: Event, report: Callable[[statuses.Update], None]) -> 
             except* (LeaseLost, StoreError) as error:
                 log.info("the store is unavailable, electing again: %s", error.exceptions[0])
 
-    async with closed_after(UnlessFrozen(open_store(cfg.CONF.plait.store))) as store:
-        await until_one_ends(until_exit(), lead(store))
+    await until_one_ends(until_exit(), MemberStore(cfg.CONF.plait.store).run(lead))
 
 
 def _work(plait: Intent) -> str:

@@ -9,11 +9,10 @@ from octavia.common import config as octavia_config
 from oslo_config import cfg
 from oslo_db.exception import DBError
 
+from plait.cluster.member_store import MemberStore
 from plait.intent import Intent, IntentError
 from plait.model.checks import Invalid
 from plait.store.api import StoreError
-from plait.store.frozen import UnlessFrozen
-from plait.store.open import open_store
 from plait.tasks import closed_after
 from plait_octavia import config, database, settle
 from plait_octavia.agent import is_ours
@@ -46,7 +45,7 @@ def sync_command(*, check: bool, files: tuple[Path, ...]) -> None:
 async def _sync(*, check: bool) -> int:
     """Return how many load balancers differ in the end."""
     differing = 0
-    async with closed_after(UnlessFrozen(open_store(cfg.CONF.plait.store))) as store:
+    async with closed_after(MemberStore(cfg.CONF.plait.store).open()) as store:
         plait = Intent(store, project=cfg.CONF.plait.project)
         floating = await plait.floating.list()
         services = {each.name for each in await plait.services.list() if is_ours(each, plait)}

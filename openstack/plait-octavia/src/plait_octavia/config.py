@@ -2,11 +2,13 @@
 
 from oslo_config import cfg
 
+from plait.cluster import member_store
+
 PROVIDER = "plait"
 """The driver's name in `enabled_provider_drivers`."""
 
 OPTIONS = (
-    cfg.StrOpt("store", default="etcd://127.0.0.1:2379", secret=True, help="URL of Plait's store."),
+    cfg.StrOpt("store", secret=True, help=member_store.HELP),
     cfg.StrOpt("project", default="openstack", help="Plait project of the cloud, as in Neutron's options."),
     cfg.IntOpt(
         "audit_interval", default=300, min=1, help="Seconds between comparisons of all load balancers."

@@ -59,6 +59,10 @@ class Queue:
             self._under_way.discard(ref)
             self._due[ref] = until
 
+    def interrupt(self, now: float) -> None:
+        """Queue again all objects that are under way, because their callers were cancelled."""
+        self.postpone(list(self._under_way), now)
+
     def next_due(self) -> float | None:
         """Return when `take` has something, unless something is added before."""
         return min((due for ref, due in self._due.items() if ref not in self._under_way), default=None)

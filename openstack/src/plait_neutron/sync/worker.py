@@ -8,16 +8,16 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from oslo_config import cfg
 
+from plait.cluster.member_store import MemberStore
 from plait.intent import Intent
 from plait.retry import Retry
 from plait.store.api import LeaseLost, Store, StoreError
 from plait.store.election import Election
-from plait.store.frozen import UnlessFrozen
-from plait.store.open import open_store
 from plait_neutron.sync import vnis
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.kind import Kind, Ref
@@ -39,7 +39,7 @@ _SERVER = "server"
 
 
 class Worker:
-    """Settles the objects that are passed to `changed`. While it does not run, it ignores them.
+    """Settles the objects that are passed to `changed`. Until it is started, it ignores them.
 
     `duties` are what one process does for all servers, besides audits.
     """
@@ -55,8 +55,8 @@ class Worker:
 
     @property
     def is_store_away(self) -> bool:
-        """Whether this process has just failed to reach Plait's store."""
-        return self._election is not None and self._election.is_store_away
+        """Whether this process has just failed to open or reach Plait's store."""
+        return self._loop is not None if self._election is None else self._election.is_store_away
 
     def start(self) -> None:
         """Run in a thread of this process; a second call does nothing."""
@@ -81,7 +81,8 @@ class Worker:
                 group.create_task(self._settle_changes(settler, group))
                 group.create_task(self._lead(self._election, settler))
         finally:
-            self._loop = None
+            self._election = None
+            self._queue.interrupt(self._loop.time())
 
     async def _lead(self, election: Election, settler: Settler) -> None:
         """Do the duties whenever this process is elected; for ever."""
@@ -103,9 +104,11 @@ class Worker:
 
     def _run_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         with ThreadPoolExecutor(_CALLS_AT_ONCE, "plait-neutron") as executor:
-            loop.run_until_complete(
-                self.run(UnlessFrozen(open_store(cfg.CONF.plait.store)), Neutron(executor))
-            )
+            try:
+                work = partial(self.run, neutron=Neutron(executor))
+                loop.run_until_complete(MemberStore(cfg.CONF.plait.store).run(work))
+            finally:
+                self._loop = None
 
     def _add(self, refs: Iterable[Ref]) -> None:
         self._queue.add(refs, asyncio.get_running_loop().time())
