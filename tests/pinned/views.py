@@ -6,9 +6,10 @@ from functools import partial
 from msgspec.structs import replace
 from tests.histories.worlds import ME, full_world
 from tests.pinned.world import HOSTS, World
-from tests.trace import test_backends, test_border, test_confined
+from tests.trace import test_backends, test_border, test_confined, test_floating_relay
 from tests.trace.random_worlds.worlds import random_world
 from tests.trace.scenes import direct_scene, outside_scene
+from tests.trace.test_gateway_hosts import router, watching
 from tests.trace.test_gateway_routes import routing
 
 from plait.apps.taps import DROPS
@@ -19,7 +20,7 @@ from plait.features.plugins.view import Plugin, Plugins
 from plait.flows.alias import SERVICES_MAC, SERVICES_OFPORT
 from plait.intent.lookup.reading import read_of_host
 from plait.model.direct import ConnectionEnds, DirectConnection
-from plait.model.entities import DEVICE_LINK_PREFIX, OtherNames, Port
+from plait.model.entities import DEVICE_LINK_PREFIX, OtherNames, Port, Subnet
 from plait.model.grants import Confinement
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.observation import Observation
@@ -67,6 +68,15 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     yield "outside", outside_scene.view_of("h1")
     yield "a confined host", outside_scene.view_of("h1", Change(Confinement, "h2", test_confined.H2))
     yield "outside, without SNAT", outside_scene.view_of("h1", routing("h1"))
+    cloud = router("h2"), test_floating_relay.host("h1", "silent"), test_floating_relay.host("h2", "works")
+    yield "a network node", outside_scene.view_of("h2", *cloud, *watching("h2"))
+    view = outside_scene.view_of("h1", *cloud, *watching("h1"))
+    guest = [
+        Change(Port, "a", replace(view.get(Port, "a"), tenant="t")),
+        Change(Subnet, "web4", replace(view.get(Subnet, "web4"), dns=outside_scene.CLIENT)),
+        Change(HostServices, "", HostServices(SERVICES_OFPORT, SERVICES_MAC)),
+    ]
+    yield "a compute host", _changed(view, guest)
     checked = (
         replace(test_backends.SHOP, health=HealthCheck(Check.TCP)),
         test_backends.at(*test_backends.MACHINE),

@@ -52,7 +52,7 @@ class Cloud:
             self.api.delete_trunk(trunk)
         for router in self.api.routers():
             for port in self.api.ports(device_id=router.id, device_owner="network:router_interface"):
-                self.api.remove_interface_from_router(router, port=port.id)
+                self.api.remove_interface_from_router(router, None, port.id)  # SDKs differ in the names.
             self.api.delete_router(router)
         for port in self.api.ports():
             self.api.delete_port(port)
@@ -185,7 +185,9 @@ def _start_agents(lab: Lab, ear: nova.Nova) -> None:
     for host in lab.hosts.values():
         uplinks = f"{PHYSICAL}:{OUTSIDE_BRIDGE},{_into_rack(host, lab.settings.datapath)}"
         # As installed, a host keeps its endpoints when its agent takes longer than a lease to restart.
-        host.start_agent(bridge_mappings=uplinks, unattended_ttl_s=None, **ear.agent_options)
+        host.start_agent(
+            bridge_mappings=uplinks, unattended_ttl_s=None, dns_upstreams="127.0.0.1", **ear.agent_options
+        )
     lab.wait_ready(*lab.hosts)
 
 

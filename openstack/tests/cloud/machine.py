@@ -16,6 +16,7 @@ _NEXT = "next"
 _DHCP_SCRIPT = """#!/bin/sh
 # udhcpc(8) calls it with what the server sent.
 [ "$1" = bound ] || exit 0
+echo "servers: $dns"
 ip link set "$interface" mtu "${mtu:-1500}"
 ip addr replace "$ip/$mask" dev "$interface"
 if [ -z "$staticroutes" ]; then
@@ -42,6 +43,8 @@ class Machine:
         self.namespace = lab.settings.namespace(f"m{port.id[:8]}")
         self.device = f"tap{port.id}"[:14]
         self._bridge: str | None = (port.binding_vif_details or {}).get("bridge_name")
+        self.dns_servers: list[str] = []
+        """Those of its last lease."""
         self._lab = lab
         self._host: LabHost | None = None
         lab.journal.namespace(self.namespace)
@@ -70,9 +73,10 @@ class Machine:
             script.write_text(_DHCP_SCRIPT)
             script.chmod(0o700)
         netns.ip_batch(["link set eth0 up"], namespace=self.namespace)
-        self.exec(
+        printed = self.exec(
             "udhcpc", "-i", "eth0", "-s", str(script), "-O", "mtu", "-f", "-q", "-n", "-t", "20", "-T", "1"
         )
+        self.dns_servers = printed.partition("servers:")[2].partition("\n")[0].split()
 
     def exec(self, *command: str) -> str:
         """Return the standard output of a command in the machine. Raises CommandError."""

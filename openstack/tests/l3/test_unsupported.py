@@ -4,6 +4,7 @@ import pytest
 import sqlalchemy
 from neutron.db import models_v2
 from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
+from neutron.db.models.dns import PortDNS
 from neutron.db.models.l3 import RouterPort
 from neutron.db.models.l3_attrs import RouterExtraAttributes
 from neutron.db.qos.models import QosMinimumBandwidthRule
@@ -34,6 +35,22 @@ class TestUnsupported(Followed):
         policy, plugin = self.policy_of_a_machine(), directory.get_plugin("QOS")
         with pytest.raises(QosRuleNotSupported):
             plugin.create_policy_minimum_bandwidth_rule(get_admin_context(), policy, rule)
+
+    def test_needs_for_broadcasts_and_dns_servers_are_named(self) -> None:
+        admin, group = get_admin_context(), self.cloud.create("security_group", name="printers")["id"]
+        rule = {"direction": "ingress", "protocol": "udp", "port_range_min": 5353, "port_range_max": 5353}
+        self.cloud.create("security_group_rule", security_group_id=group, **rule)
+        asking = self.machine(extra_dhcp_opts=[{"opt_name": "dns-server", "opt_value": "192.0.2.53"}])
+        v6 = {"ip_version": 6, "cidr": "2001:db8::/64", "ipv6_ra_mode": "slaac", "ipv6_address_mode": "slaac"}
+        subnet = self.cloud.create("subnet", network_id=self.outside, **v6)["id"]
+        assert unsupported(admin) == []
+        printer = self.machine(security_groups=[group])
+        self.cloud.delete("subnet", self.external)
+        unused = {f"{when}_dns_{what}": "" for when in ("current", "previous") for what in ("name", "domain")}
+        with db_api.CONTEXT_WRITER.using(admin):
+            admin.session.add(PortDNS(port_id=printer, dns_name="printer", **unused))
+        named = [line.partition(":")[0] for line in unsupported(admin)]
+        assert named == [f"port {asking}", f"subnet {subnet}", f"security group {group}"]
 
     def test_objects_from_before_a_migration_are_named(self) -> None:
         admin, router, policy = get_admin_context(), self.add_router(), self.policy_of_a_machine()

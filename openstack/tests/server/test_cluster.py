@@ -37,7 +37,7 @@ def test_neutron_reaches_the_store_after_one_step_and_follows_keys_and_managers(
             api.create_subnet(network_id=early.id, ip_version=4, cidr="10.0.0.0/24"),
             api.create_router(),
         )
-        api.add_interface_to_router(router, subnet=subnet.id)
+        api.add_interface_to_router(router, subnet.id)
         wait_listed("router", router.id)
 
         key = member.shell("sha256sum /etc/plait/pki/host.key")

@@ -59,6 +59,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
             assert before.mac == port["mac_address"]
             metadata = await plait.metadata.get(before.id)
             assert (metadata.instance, metadata.tenant) == (INSTANCE, "p")
+            assert (await plait.ports.get(port["id"])).tenant == "p"
 
             mac = "fa:16:3e:00:00:99"
             self.cloud.update("port", port["id"], **{"binding:host_id": ""})

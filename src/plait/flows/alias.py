@@ -29,6 +29,8 @@ SERVICES_MTU_BYTES = 1280
 """The MTU of the services' link, which every endpoint supports (RFC 8200, 5)."""
 FIRST_CHECK_PORT, LAST_CHECK_PORT = 61440, 64999
 """The ports from which the host checks the health of endpoints; Linux warns unless their parity differs."""
+DETOUR_PORT = 54
+"""The resolver's port for guests' queries to other servers (`apps/guest_dns.py`)."""
 CHECK_PORTS = (0xF000, 0xF000)
 """A match for these ports: value and mask."""
 _SOURCES_V4, _SOURCES_V6 = IPv4Network("240.0.0.0/16"), IPv6Network("fd70:6c61:6974:1::/112")

@@ -64,6 +64,7 @@ A packet goes down only, so no loop is possible. Fragments alone come back, once
 they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Packets between a
 published port and a backend by address go from a tracker back to LEAVE, with a lower TTL. The reply to a
 ping that came back in goes from LOCAL to OUTSIDE. Gaps between the numbers are reserved for future tables.
+A guest's DNS query that the resolver returns goes from HOST to CLASSIFY, once (`apps/guest_dns.py`).
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
 Where endpoints are asked for, a packet may wait in ASK, and then meets its table once more
@@ -270,8 +271,12 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.HOST,
         "from the host's own services (names, HTTP, health checks): to which endpoint?",
-        f"in_port arp_op arp_tpa nd_target icmpv6_type tcp_flags {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
-        (Table.ANSWER, Table.LEAVE, Table.UNTRACKED, Table.INGRESS_RULES, Table.DELIVER),
+        "ct_state reg15 ip_frag in_port arp_op arp_tpa nd_target icmpv6_type tcp_flags"
+        f" {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        (
+            *(Table.CLASSIFY, Table.HOST, Table.ANSWER, Table.LEAVE),
+            *(Table.UNTRACKED, Table.INGRESS_RULES, Table.DELIVER),
+        ),
         "drop: no endpoint of this host has the address",
     ),
     _declare(
@@ -321,7 +326,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.RESOLVE,
         "which endpoint has this address? ARP, ND, IGMP, MLD, DHCP and pings of the gateway stop here",
         "reg0 reg2 reg5 in_port arp_op arp_spa arp_tpa arp_sha icmpv4_type icmpv6_type icmpv6_code nw_ttl"
-        f" nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
+        f" reg15 nd_target eth_src eth_dst ip_frag tcp_dst udp_src udp_dst {_ADDRESSES} {_IP_FIELDS}",
         (
             *(Table.RESOLVE, Table.ANSWER, Table.PLUGIN_EGRESS, Table.SERVICE),
             *(Table.DELIVER, Table.LOCAL, Table.L2, Table.ASK, Table.BORDER_FLOOD),

@@ -30,6 +30,7 @@ reg11          LINK         the port of a fragment that has none to be seen (`ap
 reg10, reg11   …_NUMBER     without a tunnel: places of receiver and sender in their hosts' direct ranges
 reg10          SENDER       without a tunnel, at the receiver: VNI of the sender's network
 reg12 - reg15  NEXT_HOP_V6  IPv6 address that it goes to next, xxreg3
+reg15          DETOURED     before routing: bit 16 and the source port of a DNS query back from the resolver
 metadata       ICMP_MTU     MTU in an ICMP error, which the tracker may change there; bit 16: it is noted here
 
 In the copy that a tap makes of a packet (`apps/taps.py`):
@@ -103,6 +104,7 @@ RECEIVER_NUMBER = Register("reg10")
 SENDER_NUMBER = Register("reg11")
 SENDER = Register("reg10")
 NEXT_HOP_V6 = Register("xxreg3", 0, 128)
+DETOURED = Register("reg15")
 ICMP_MTU = Register("metadata")
 HAS_ICMP_MTU = 1 << 16
 TAP = Register("reg4")

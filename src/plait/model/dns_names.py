@@ -21,7 +21,9 @@ def names_of_port(port: Port) -> tuple[str, ...]:
     if port.hostname is None and not port.aliases:
         return tuple(map(str.lower, names))
     names += [port.hostname] if port.hostname is not None else []
-    return _ordered((*names, *port.aliases), first=port.name)
+    # A guest's port is named by its id in the cloud.
+    first = port.name if port.tenant is None else port.hostname or port.name
+    return _ordered((*names, *port.aliases), first=first)
 
 
 def is_of_task(port: Port) -> bool:

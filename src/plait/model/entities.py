@@ -533,6 +533,8 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     is_secondary: bool = False
     tap_owner: int | None = None
     migration: tuple[str, ...] = ()
+    tenant: str | None = None
+    """The owner of a cloud's guest, whose cloud is one project: see docs/design/tenants.md."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -571,6 +573,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
             return alias if is_of_cni else None
         is_replica = "/" in self.workload or alias.startswith(f"{self.workload}.")
         return (alias or self.name) if is_replica else self.workload
+
+    @property
+    def limited_as(self) -> str:
+        """The owner whose ports share the per-project limits: its project, or its tenant in that."""
+        return self.project if self.tenant is None else f"{self.project}/{self.tenant}"
 
     @property
     def application(self) -> str | None:

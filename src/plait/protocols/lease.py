@@ -115,9 +115,11 @@ def _lease(
     server = FALLBACK_SERVER if router is None else _packed(router)
     if subnet.has_gateway_port:
         # The host's services must work while the gateway port is down.
-        server, on_link = FALLBACK_SERVER, (*on_link, *(each for each in subnet.dns if each == LINK_LOCAL_V4))
+        server = FALLBACK_SERVER
     elif router is not None:
         on_link = ()
+    if LINK_LOCAL_V4 in subnet.dns and (subnet.has_gateway_port or port.tenant is not None):
+        on_link = (*on_link, LINK_LOCAL_V4)
     options = _chosen(port, subnet, router, mtu_bytes, on_link)
     encoded = encode_options(options)
     informed = encode_options({code: value for code, value in options.items() if code not in _TIMES})

@@ -7,14 +7,14 @@ from plait.model.host_address import any_resolver, resolver_of
 from plait.model.view.lens import Lens
 
 
-def with_resolvers(lens: Lens, network: Network) -> tuple[Subnet, ...]:
+def with_resolvers(lens: Lens, network: Network, *, for_guest: bool = False) -> tuple[Subnet, ...]:
     """Add the host's own resolver, if it answers, to each subnet that names no DNS servers.
 
-    An external network gets none: its gateway is no router of ours and has no resolver of ours.
+    The gateway of a physical network is not ours, so only a cloud's guest gets one there, by IPv4.
     """
     subnets = lens.subnets(network.id)
     services = lens.host_services()
-    if services is None or not services.has_names or network.physical is not None:
+    if services is None or not services.has_names or (network.physical is not None and not for_guest):
         return subnets
     return tuple(
         msgspec.structs.replace(subnet, dns=(resolver,))
@@ -25,5 +25,7 @@ def with_resolvers(lens: Lens, network: Network) -> tuple[Subnet, ...]:
 
 
 def _resolver(network: Network, subnet: Subnet) -> str | None:
+    if network.physical is not None:
+        return any_resolver(version=4) if subnet.version == 4 else None
     elsewhere = any_resolver(version=subnet.version) if subnet.has_gateway_port else None
     return resolver_of(network, subnet) or elsewhere

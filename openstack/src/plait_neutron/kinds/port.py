@@ -56,7 +56,7 @@ class PluggedPort(Port, frozen=True, kw_only=True, gc=False):
     """A port with the ids of its instance and project, which Nova's metadata API needs."""
 
     instance: str | None = None
-    tenant: str | None = None
+    instance_project: str | None = None
 
 
 class PortKind(LimitedKind[PluggedPort]):
@@ -272,7 +272,8 @@ def port_of(row: Row) -> PluggedPort:
         enabled=row["admin_state_up"],
         has_metadata=is_machine,
         instance=row["device_id"] if is_machine else None,
-        tenant=row["project_id"] if is_machine else None,
+        instance_project=row["project_id"] if is_machine else None,
+        tenant=row["project_id"] or "",
     )
     check_policy(port)
     check_counts(len(port.addresses), 0)
@@ -346,12 +347,12 @@ def _plugged(port: Port, metadata: Metadata | None, **fields: Any) -> PluggedPor
     return PluggedPort(
         **{name: getattr(stored, name) for name in Port.__struct_fields__},
         instance=machine.instance,
-        tenant=machine.tenant,
+        instance_project=machine.tenant,
     )
 
 
 def _machine(port: PluggedPort) -> MetadataSettings:
-    return {"instance": port.instance, "tenant": port.tenant}
+    return {"instance": port.instance, "tenant": port.instance_project}
 
 
 async def _metadata(plait: Intent, ports: Iterable[Port]) -> dict[str, Metadata]:

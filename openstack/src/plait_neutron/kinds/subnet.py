@@ -18,7 +18,7 @@ from plait.intent.networks.subnet_options import EndpointSettings
 from plait.intent.networks.subnets import make_subnet
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import HostRoute, Ipv6Mode, Network, Subnet
+from plait.model.entities import DhcpOption, HostRoute, Ipv6Mode, Network, Subnet
 from plait_neutron.kinds import claims
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
@@ -34,6 +34,7 @@ IPAM = "Neutron"
 _ROUTER = {"ip_version": 4, "opt_name": "router"}
 _NO_SERVERS = ("0.0.0.0", "::")
 """As the only DNS server of a subnet: its endpoints get none."""
+_WITHOUT_DNS = DhcpOption(4, 6, "")
 
 
 class SubnetKind(Kind[Subnet]):
@@ -168,13 +169,27 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
             if _is_next_hop(each["nexthop"], prefix)
         ),
     )
+    if (own := _own_domain(row["network"])) not in (None, settings["domain"]):
+        settings["search"] = tuple(filter(None, (settings["domain"], own)))
     if version == constants.IP_VERSION_4:
         settings["dhcp"] = row["enable_dhcp"]
         if row["gateway_ip"] is not None and _gateway(row) is None:
             settings["dhcp_options"] = dhcp_options([_ROUTER | {"opt_value": row["gateway_ip"]}])
+        if row["dns_nameservers"] and not dns:
+            settings["dhcp_options"] = (*settings.get("dhcp_options", ()), _WITHOUT_DNS)
     else:
         settings["ipv6_mode"] = _ipv6_mode(row, network)
     return settings
+
+
+def _own_domain(network: Row) -> str | None:
+    """Return a network's `dns_domain`; None also for one with keywords, such as <project_id>."""
+    domain: str = (network.get("dns_domain") or "").rstrip(".")
+    try:
+        checks.domain(domain)
+    except Invalid:
+        return None
+    return domain
 
 
 def _ipv6_mode(row: Row, network: Network) -> Ipv6Mode:

@@ -11,8 +11,11 @@ from typing import Any
 import sqlalchemy
 from neutron.db import models_v2
 from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
+from neutron.db.models.dns import PortDNS
 from neutron.db.models.l3 import Router, RouterPort
 from neutron.db.models.l3_attrs import RouterExtraAttributes
+from neutron.db.models.securitygroup import SecurityGroupPortBinding, SecurityGroupRule
+from neutron.db.models.segment import NetworkSegment as Segment
 from neutron.db.qos import models as qos
 from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
 from neutron.services.trunk.models import SubPort, Trunk
@@ -53,6 +56,8 @@ _RULES = {
     qos.QosMinimumPacketRateRule: "minimum packet rate",
     qos.QosPacketRateLimitRule: "packet rate limit",
 }
+_BY_BROADCAST = {137: "NetBIOS", 138: "NetBIOS", 5353: "mDNS", 5355: "LLMNR"}
+"""By UDP port: the protocols that need broadcasts, or multicast groups that Plait does not learn."""
 _PLUGGED = (
     *(portbindings.VIF_TYPE_TAP, portbindings.VIF_TYPE_OVS),
     *(portbindings.VIF_TYPE_UNBOUND, portbindings.VIF_TYPE_BINDING_FAILED),
@@ -62,7 +67,7 @@ _PLUGGED = (
 def unsupported(context: Context) -> list[str]:
     """Return a line for each such object, with its effect."""
     with db_api.CONTEXT_READER.using(context):
-        checks = (_networks, _ports, _routers, _policies, _services)
+        checks = (_networks, _ports, _names, _broadcasts, _routers, _policies, _services)
         lines = [line for check in checks for line in check(context.session)]
         return [*lines, *_subnets(context)]
 
@@ -107,6 +112,39 @@ def _ports(session: Any) -> Iterator[str]:
             dhcp_options([{name: option[name] for name in ("opt_name", "opt_value", "ip_version")}])
         except Invalid as error:
             yield f"port {option.port_id}: a DHCP option is left out: {error}"
+
+
+def _names(session: Any) -> Iterator[str]:
+    port, subnet = models_v2.Port, models_v2.Subnet
+    named = (
+        session.query(port.network_id)
+        .join(PortDNS, PortDNS.port_id == port.id)
+        .filter(PortDNS.dns_name != "")
+    )
+    with_names = {id for (id,) in named.distinct()}
+    own_servers = session.query(port.id, port.network_id).join(ExtraDhcpOpt, ExtraDhcpOpt.port_id == port.id)
+    for id, network in own_servers.filter(ExtraDhcpOpt.opt_name.in_(("dns-server", "6"))).distinct():
+        if network in with_names:
+            yield f"port {id}: its own DNS servers won't know its neighbours: name them in its subnet"
+    physical = sqlalchemy.select(Segment.network_id).where(Segment.physical_network.is_not(None))
+    leased = session.query(subnet).filter(subnet.enable_dhcp, subnet.network_id.in_(physical)).all()
+    served = {each.network_id for each in leased if each.ip_version == 4 or each.dns_nameservers}
+    for each in leased:
+        if each.network_id not in served and each.ipv6_ra_mode:
+            yield f"subnet {each.id}: it has no default DNS server without IPv4: set --dns-nameserver"
+
+
+def _broadcasts(session: Any) -> Iterator[str]:
+    """Yield the security groups in use that admit such a protocol by a rule of its own."""
+    rule, used = SecurityGroupRule, sqlalchemy.select(SecurityGroupPortBinding.security_group_id)
+    admitted = session.query(rule.security_group_id, rule.port_range_min).filter(
+        rule.security_group_id.in_(used),
+        rule.direction == constants.INGRESS_DIRECTION,
+        rule.protocol.in_((constants.PROTO_NAME_UDP, str(constants.PROTO_NUM_UDP))),
+        rule.port_range_min.in_(list(_BY_BROADCAST)),
+    )
+    for id, protocol in sorted({(id, _BY_BROADCAST[number]) for id, number in admitted}):
+        yield f"security group {id}: its ports get {protocol} only by unicast: disable their port security"
 
 
 def _routers(session: Any) -> Iterator[str]:

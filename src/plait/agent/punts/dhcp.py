@@ -66,7 +66,7 @@ def _leases(lens: Lens, ofport: int) -> Leases | None:
     if port is None or network is None:
         return None
     on = network.id
-    subnets = with_resolvers(lens, network)
+    subnets = with_resolvers(lens, network, for_guest=port.tenant is not None)
     served = [address for feature in FEATURE_VIEW for address in feature.on_link(lens, port)]
     routers, mtu_bytes = lens.interfaces_on(on), lens.mtu_bytes(network)
     return leases_of(port, network, subnets, routers, mtu_bytes, served=served)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.apps import balance
+from plait.apps.ingress import gateways_on
 from plait.apps.security_groups import logs
 from plait.features.dns.resolver.entries import (
     CLIENT,
@@ -226,7 +227,27 @@ def _client(lens: Lens, ofport: str) -> Client | None:
             Client(endpoint.network, beside, other_names, restriction, id, has_foreign_egress, as_docker)
         )
     # Only the engine knows which of several has the default route, so a restricted one counts.
-    return min(clients, key=lambda each: each.restriction is None)
+    client = min(clients, key=lambda each: each.restriction is None)
+    return client if record is None or record.tenant is None else _as_guest(lens, client)
+
+
+def _as_guest(lens: Lens, client: Client) -> Client:
+    """A guest without egress gets REFUSED and not NXDOMAIN, so that it asks the server of its next NIC."""
+    domains = {domain for subnet in lens.subnets(client.network) for domain in subnet.search}
+    other_names = client.other_names if _may_have_egress(lens, client.network) else OtherNames.REFUSE
+    return replace(client, other_names=other_names, is_guest=True, own_domains=tuple(sorted(domains)))
+
+
+def _may_have_egress(lens: Lens, id: str) -> bool:
+    """Return whether a cloud's network has a default route: by a router, its provider or a machine."""
+    network = lens.network(id)
+    is_providers = network is not None and network.vrf is not None
+    routes = (route for interface in lens.interfaces_on(id) for route in lens.routes(interface.router))
+    return (
+        any(gateways_on(lens, id))
+        or any(subnet.has_gateway_port or (is_providers and subnet.gateway) for subnet in lens.subnets(id))
+        or any(route.bits == 0 for route in routes)
+    )
 
 
 def _stands_for(lens: Lens, id: str | None) -> str | None:

@@ -17,7 +17,7 @@ from typing import Any, cast
 
 from plait.features.dns.resolver.held_queries import LATER, Later
 from plait.features.dns.resolver.resolver import OUTSIDERS, Resolver
-from plait.flows.alias import OUTSIDERS_ALIAS, port_of
+from plait.flows.alias import DETOUR_PORT, OUTSIDERS_ALIAS, port_of
 from plait.wire.dns import PORT
 
 AT_ONCE = 64
@@ -64,6 +64,11 @@ def open_tcp(family: int) -> socket.socket:
     return opened
 
 
+def is_detour(opened: socket.socket) -> bool:
+    """Return whether a socket gets queries for other servers. It sends back those that are not ours."""
+    return bool(opened.getsockname()[1] == DETOUR_PORT)
+
+
 class UdpServer:
     """The DNS server for UDP. `on_turn` is called after each turn, which may have caused output."""
 
@@ -71,9 +76,12 @@ class UdpServer:
         self._resolver = resolver
         self._on_turn = on_turn
         self._ports: dict[str, int | None] = {}
+        self._at_port_53: dict[int, socket.socket] = {}
 
     def serve(self, opened: socket.socket) -> None:
         """Start to serve this socket."""
+        if not is_detour(opened):
+            self._at_port_53[opened.family] = opened
         asyncio.get_running_loop().add_reader(opened, self._take, opened)
 
     def _take(self, opened: socket.socket) -> None:
@@ -87,6 +95,11 @@ class UdpServer:
                 continue  # An ICMP error about an earlier answer.
             client = self._client(asker[0])
             if client is None or flags & socket.MSG_TRUNC:
+                continue
+            if opened is not (usual := self._at_port_53[opened.family]):
+                if self._resolver.limits.admits(client, now):
+                    own = self._resolver.answer_for_server(client, data)
+                    _send(opened if own is None else usual, own or data, ancillary, asker)
                 continue
             token = (opened, ancillary, asker)
             answer = self._resolver.ask(client, data, token=token, now=now, by_tcp=False)

@@ -29,7 +29,7 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.agent.switch.conntrack import conntrack_usage
-from plait.features.port_limits.fairness import NEAR, Census
+from plait.features.port_limits.fairness import NEAR, Census, have_several_owners
 from plait.features.port_limits.source_ports import SourcePorts
 from plait.features.port_limits.throttling import ThrottledPorts, tenant_at
 from plait.features.port_limits.tracker import KernelTracker
@@ -146,8 +146,7 @@ class ConnectionLimits(Part):
         """Close the ports beyond their limits, and report those near them. `command` enlarges the tracker."""
         view = self._engine.view
         ports = {tenant: port for tenant in census.zones if (port := view.get(Port, tenant.port))}
-        # The proxy's public port is in Plait's own project, which is nobody's neighbour.
-        has_neighbours = len({port.project for port in ports.values() if not port.is_auxiliary}) > 1
+        has_neighbours = have_several_owners(ports.values())
         shares = self._port_share, self._project_share if has_neighbours else 1
         beyond = census.crowded(
             *shares, before={each for each in ports if each.port in self._throttled.crowded}

@@ -8,9 +8,11 @@ host with one server, or too large for a host with a thousand ports.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from functools import partial
 from typing import NamedTuple
+
+from plait.model.entities import Port
 
 OPENS_AGAIN = 0.9
 """A crowded port opens connections again below this part of its share, so that its flows change seldom."""
@@ -24,7 +26,7 @@ NEAR = 0.8
 
 
 class TenantPort(NamedTuple):
-    """A port and its project."""
+    """A port and its project, or its tenant (`Port.limited_as`)."""
 
     port: str
     project: str
@@ -95,6 +97,11 @@ def divided(packets_per_s: float, tenants: Set[TenantPort]) -> dict[TenantPort, 
     """Return the rate of each port: equal parts for the projects, and of these for their ports."""
     ports = Counter(each.project for each in tenants)
     return {each: max(int(packets_per_s / len(ports) / ports[each.project]), 1) for each in tenants}
+
+
+def have_several_owners(ports: Iterable[Port]) -> bool:
+    """Return whether ports belong to several projects or tenants. Those that agents create don't count."""
+    return len({port.limited_as for port in ports if not port.is_auxiliary}) > 1
 
 
 def _by_project(counts: Mapping[TenantPort, int]) -> Counter[str]:

@@ -31,6 +31,7 @@ from plait.features.fastpath.bpf import guard, veth
 from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.port_limits.drops import RecentDrops
+from plait.features.port_limits.fairness import have_several_owners
 from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.view.hooks import FEATURE_VIEW
@@ -119,7 +120,7 @@ class FrameLimits:
         endpoints = (endpoint for endpoint in map(view.endpoint, senders) if endpoint is not None)
         prefixes = (prefix for endpoint in endpoints for prefix in _sources(endpoint))
         try:
-            self.shares.bound(device, prefixes, port.project, is_running=id in self._running)
+            self.shares.bound(device, prefixes, port.limited_as, is_running=id in self._running)
             self._faults.clear("budgets")
         except OSError as error:
             log.warning("the frames of a port have no bound", port=id, reason=str(error))
@@ -227,9 +228,9 @@ class FrameGuards(DevicePart, UnderlayPart):
                 self._notices.close()
 
     def _follow_projects(self, loaded: Guard) -> None:
-        """Keep rule 5. The ports that agents create for themselves don't count."""
-        projects = {each.project for each in self._engine.view.all(Port) if not each.is_auxiliary}
-        frees_flows = self._driver.config.port_first_packets_per_s is None and len(projects) <= 1
+        """Keep rule 5."""
+        is_alone = not have_several_owners(self._engine.view.all(Port))
+        frees_flows = self._driver.config.port_first_packets_per_s is None and is_alone
         if frees_flows != self._frees_flows:
             self._frees_flows = frees_flows
             loaded.shares.set_rates(self._rates, is_kernel=self._is_kernel, frees_flows=frees_flows)

@@ -105,7 +105,7 @@ class ThrottledPorts:
 def tenant_at(view: View, ofport: int) -> TenantPort | None:
     """Return the port with an OpenFlow number; None for tunnels and uplinks."""
     port = view.get(Port, view.port_at(ofport) or "")
-    return None if port is None else TenantPort(port.id, port.project)
+    return None if port is None else TenantPort(port.id, port.limited_as)
 
 
 def exceeded_limits(view: View) -> dict[str, list[str]]:

@@ -54,6 +54,7 @@ class PortSettings(TypedDict, total=False):
     has_foreign_egress: bool
     is_secondary: bool
     migration: tuple[str, ...]
+    tenant: str | None
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -104,6 +105,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_secondary: bool = False
     tap_owner: int | None = None
     migration: tuple[str, ...] = ()
+    tenant: str | None = None
 
     @property
     def annexes(self) -> list[PortAnnex]:
@@ -192,5 +194,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "has_foreign_egress": None,
     "tap_owner": None,
     "migration": None,
+    "tenant": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

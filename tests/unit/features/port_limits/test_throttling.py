@@ -1,19 +1,21 @@
 """Which ports are exceeded_limits, with which flows and meters, and for how long."""
 
 import pytest
+from msgspec.structs import replace
 from tests.trace.declared import check
 
 from plait.agent.engine import Engine
 from plait.agent.state_cache import from_disk, to_disk
 from plait.compile import compile_all
 from plait.features.dns.resolver.resolver import ClientLimits
-from plait.features.port_limits.fairness import TenantPort, crowded
+from plait.features.port_limits.fairness import TenantPort, crowded, have_several_owners
 from plait.features.port_limits.throttling import (
     THROTTLED_S,
     WINDOW_S,
     FloodDetector,
     ThrottledPorts,
     exceeded_limits,
+    tenant_at,
 )
 from plait.flows.flow import Flow
 from plait.flows.punt import NAMES_METER, POOL_OF, Punt
@@ -193,3 +195,12 @@ def test_the_next_agent_keeps_restraints_until_it_has_judged_them_itself() -> No
     assert len(host.engine.compiler.meters) == len(first.engine.compiler.meters) + 1
     throttled.forget_recalled()
     assert exceeded_limits(host.engine.view) == {"b": ["connections"], "c": ["dhcp"]}
+
+
+@pytest.mark.parametrize(("tenants", "are_strangers"), [((None, None), False), ("xx", False), ("xy", True)])
+def test_tenants_of_one_project_are_limited_like_projects(tenants, are_strangers: bool) -> None:
+    view = Host().engine.view
+    ports = [replace(view.get(Port, id), tenant=tenant) for id, tenant in zip("ab", tenants, strict=True)]
+    view.apply([Change(Port, port.id, port) for port in ports])
+    assert have_several_owners(ports) == are_strangers
+    assert (tenant_at(view, 1).project != tenant_at(view, 2).project) == are_strangers

@@ -54,6 +54,10 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     port: str = ""
     has_foreign_egress: bool = False
     forwards_single_labels: bool = False
+    is_guest: bool = False
+    """It belongs to a cloud's tenant, who must not learn the names of hosts."""
+    own_domains: tuple[str, ...] = ()
+    """Further domains, only for the names of its own network, because a tenant chooses them."""
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

@@ -5,7 +5,7 @@ are in it and ask by way of another one:
 
     NAME.plait.internal             in the own network, else in one that is joined with it
     NAME.NETWORK.plait.internal     in that network
-    NAME.HOST.plait.internal        on that host
+    NAME.HOST.plait.internal        on that host, but not for a cloud's guests
     NAME.DOMAIN                     the same, where a subnet has a domain of its own
     NAME.NETWORK.DOMAIN
     NAME, NAME.NETWORK              without anything behind
@@ -88,6 +88,7 @@ class Scope:
         self.other_names = client.other_names
         self.forwards_single_labels = client.forwards_single_labels
         self._zone = index.zone
+        self._is_guest = client.is_guest
         self._near = near
         self._all = [*near, *(seen for seen in others if seen.project != own.project)]
         self.is_asked = any(seen.is_asked for seen in self._all)
@@ -97,6 +98,7 @@ class Scope:
             (domain, near if domain in near[0].domains else [seen for seen in near if domain in seen.domains])
             for domain in sorted(domains, key=len, reverse=True)
         ]
+        self._domains += [(domain, near[:1]) for domain in map(labels_of, client.own_domains) if domain]
 
     def find(self, name: Labels) -> FoundName | ForeignName:
         """Look up a name, given as lower-case labels."""
@@ -150,11 +152,13 @@ class Scope:
 
     def _find_in_zone(self, name: Labels) -> FoundName:
         node = _find(self._all, name) if name else NOTHING
-        if node is None and len(name) > 1:
+        if node is None and len(name) > 1 and not self._is_guest:
             node = next(filter(None, (seen.table.find_on_host(name) for seen in self._all)), None)
         return FoundName(self._zone, node, origin=self._zone)
 
     def _find_address(self, name: Labels, address: bytes) -> FoundName | None:
+        if self._is_guest and ip_address(address).is_loopback:
+            return FoundName(name[-2:])  # A stub resolver would answer with its host's name.
         for seen in self._all:
             if (domain := seen.domain_of(address)) is not None:
                 is_near = seen in self._near

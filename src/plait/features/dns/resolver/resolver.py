@@ -2,6 +2,7 @@
 clock."""
 
 import math
+import re
 
 import msgspec
 
@@ -19,11 +20,12 @@ from plait.features.dns.resolver.held_queries import (
     PendingLookups,
 )
 from plait.features.dns.resolver.name_index import FoundName, NameIndex, Scope
+from plait.features.dns.resolver.network_names import NOTHING
 from plait.features.dns.resolver.outside_answers import OutsideAnswers
 from plait.features.dns.resolver.sandboxes import SandboxScope
 from plait.features.dns.resolver.upstream import Bits, Output, Reply
 from plait.model.entities import OtherNames
-from plait.wire.dns import Code, Query, decode_query, refusal
+from plait.wire.dns import Code, Query, Type, decode_query, refusal
 from plait.wire.errors import MalformedMessage
 from plait.wire.resolv_conf import Server, ServerOptions
 
@@ -37,6 +39,8 @@ OUTSIDERS = 0
 NEARLY_FULL = 0.8
 CROWDED_FOR_S = 60.0
 _SHORTEST_S = 0.5
+_UNNAMED = re.compile(rb"host(-[0-9a-f]{0,4}){3,8}")
+"""Neutron's name for a port without a `dns_name`, such as host-10-0-0-5."""
 
 
 class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -150,6 +154,26 @@ class Resolver:
         if self.index.client(client) is None and self._unknown.hold(query, now):
             return LATER
         return self._admit(query, now)
+
+    def answer_for_server(self, client: int, data: bytes) -> bytes | None:
+        """Return the answer to a guest's query to another server, if it is for a named neighbour.
+
+        None: that server gets the query. It may have other records of these names, and its own names for
+        the addresses of ports that no user has named.
+        """
+        scope, query = self.index.client(client), read_query(data)
+        if scope is None or not isinstance(query, Query) or query.type not in (Type.A, Type.AAAA, Type.PTR):
+            return None
+        if not isinstance(found := scope.find_for(query), FoundName):
+            return None
+        if query.type == Type.PTR:
+            is_ours = any(not _UNNAMED.fullmatch(name[0]) for name in found.pointers)
+        else:
+            is_ours = found.node not in (None, NOTHING)
+        if not is_ours or not isinstance(answer := self.answering.answer(scope, data), bytes):
+            return None
+        self.counts.answered += 1
+        return answer
 
     def _pass_on(self, query: HeldQuery, now: float) -> bytes | Later | None:
         if not self.limits.admits(query.client, now):

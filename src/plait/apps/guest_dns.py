@@ -1,0 +1,100 @@
+"""A guest's queries to its subnet's DNS servers pass the host's resolver, which answers for its neighbours.
+
+    RESOLVE   by UDP to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
+    HOST      an answer, from port 53 --> the guest, as any other (`host_services.py`)
+              the query itself, from `DETOUR_PORT` --> conntrack --> HOST: as the guest sent it --> CLASSIFY
+
+So all other queries reach the server from the guest's address, by its routes and security groups, and need no
+agent. A connection's label keeps the MAC of the next hop meanwhile. Both of its ports are `DETOUR_PORT`, so a
+guest causes only one connection for each server.
+"""
+
+from collections.abc import Iterator
+
+from plait.apps.host_services import aliases, meter_of_names, to_services
+from plait.flows.actions import set_address
+from plait.flows.address_numbers import mac_number, prefix_match
+from plait.flows.alias import DETOUR_PORT
+from plait.flows.flow import Flow, flow
+from plait.flows.matches import ANSWERING, WHOLE, at_port, version_of
+from plait.flows.pipeline import Table
+from plait.flows.registers import DETOURED
+from plait.flows.zones import nat_zone
+from plait.model import checks
+from plait.model.policy import Protocol
+from plait.model.view.lens import Lens
+from plait.wire.openflow.actions import (
+    apply,
+    clone,
+    ct,
+    ct_clear,
+    goto,
+    instructions,
+    meter,
+    move,
+    resubmit,
+    set_field,
+)
+from plait.wire.openflow.oxm import match
+
+_DNS_PORT = 53
+_DETOUR_PRIORITY = 79
+"""In RESOLVE: below queries to the resolver's own addresses."""
+_IS_DETOURED = 1 << 16
+
+
+def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows of a tenant's port on this host."""
+    port = lens.port(id)
+    if port is None or port.tenant is None or port.is_bare_metal:
+        return
+    guest, services = lens.endpoint(id), lens.host_services()
+    if guest is None or guest.ofport is None or not (services and services.ofport and services.has_names):
+        return
+    named = {server for subnet in lens.subnets(port.network) for server in subnet.dns}
+    servers = sorted(filter(_can_answer_as, named))
+    note_next_hop = ct(move("eth_dst", "ct_label", 48), commit=True, zone=nat_zone(guest.ofport))
+    for address, alias in aliases(guest):
+        if not (of_version := [server for server in servers if version_of(server) == version_of(address)]):
+            continue
+        detour = apply(
+            set_field("udp_dst", DETOUR_PORT),
+            clone(set_address("src", alias) + set_field("udp_src", DETOUR_PORT) + note_next_hop),
+            to_services(services, alias),
+        )
+        onward = instructions(meter(meter_of_names(lens, id)), detour, goto(Table.DELIVER))
+        query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **WHOLE}
+        for server in of_version:
+            sent = match(in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst"))
+            yield flow(Table.RESOLVE, _DETOUR_PRIORITY, sent, onward)
+        yield from _back(guest.ofport, guest.mac_of(address), address, alias)
+
+
+def _can_answer_as(server: str) -> bool:
+    """Return whether the resolver's namespace takes packets for an address, and answers from it."""
+    address = checks.ip(server)
+    return not (address.is_link_local or address.is_multicast or address.is_loopback)
+
+
+def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
+    """Yield the flows that restore a query which the resolver has returned."""
+    returned = {**prefix_match(alias, "dst"), **at_port(Protocol.UDP, "src", DETOUR_PORT), **WHOLE}
+    look_up = apply(
+        DETOURED.set(_IS_DETOURED),
+        move("udp_dst", DETOURED.field, 16),
+        set_field("udp_dst", DETOUR_PORT),
+        ct(zone=nat_zone(ofport), table=Table.HOST),
+    )
+    yield flow(Table.HOST, 111, match(**returned, **DETOURED.is_(0)), look_up)
+    restore = apply(
+        move("ct_label", "eth_dst", 48),
+        ct_clear(),
+        set_field("eth_src", mac_number(mac)),
+        move("ipv6_src", "ipv6_dst", 128) if ":" in address else move("ipv4_src", "ipv4_dst", 32),
+        set_address("src", address),
+        move(DETOURED.field, "udp_src", 16),
+        set_field("udp_dst", _DNS_PORT),
+        set_field("in_port", ofport),
+        resubmit(Table.CLASSIFY),
+    )
+    yield flow(Table.HOST, 110, match(**returned, **ANSWERING), restore)
