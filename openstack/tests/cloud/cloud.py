@@ -69,9 +69,9 @@ class Cloud:
         """Return the ids, in Neutron, of all ports that Plait has."""
         return self.lab.frontend.run(self._ports)
 
-    def run(self, *commands: str) -> None:
-        """Run commands like `network create web` of `openstack`. Raises CommandError."""
-        run_commands(commands, {"OS_AUTH_TYPE": "none", "OS_ENDPOINT": self.neutron.url})
+    def run(self, *commands: str) -> str:
+        """Return the output of commands like `network create web` of `openstack`. Raises CommandError."""
+        return run_commands(commands, {"OS_AUTH_TYPE": "none", "OS_ENDPOINT": self.neutron.url})
 
     def machine(self, network: str, host: str, **port: object) -> Machine:
         """Start a machine with a new port."""
