@@ -34,3 +34,6 @@ def test_a_floating_ip_needs_an_uplink_on_its_host_or_on_a_gateway_host(plait) -
     assert codes_after(appear("h2", "out", abilities=())) == ["floating-unserved"]
     assert codes_after(Delete(keys.host("h2"))) == ["floating-unserved"]
     assert codes_after(Put(keys.inventory("h2"), encode(Host(name="h2", is_unattended=True)))) == []
+    assert codes_after(Delete(keys.host("h1"))) == ["floating-host-down"]
+    plait.ok("maintenance", "start", "h1", "--for", "1h")
+    assert codes_after(appear("h2", "out")) == []

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from plait.intent.cluster.host_states import HostState
 from plait.intent.lookup.reading import ViewReader
-from plait.model import fault_kinds
+from plait.model import causes, fault_kinds
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.faults import Fault
@@ -36,16 +36,18 @@ async def unserved_floating(
     for floating in (floating for floating in addresses if floating.network in externals):
         port = ports.get(floating.port or "")
         if port is not None and port.host not in up:
-            faults[floating] = fault_kinds.FLOATING_HOST_DOWN(address=floating.address, host=port.host)
+            fault = fault_kinds.FLOATING_HOST_DOWN(address=floating.address, host=port.host)
+            faults[floating] = fault.caused_by(causes.on_hosts(port.host))
         elif floating.router or (port and not _reaches(up[port.host or ""], externals[floating.network])):
             by_gateway[floating] = port
     topology = await _read_routers(store, by_gateway)
     for floating, port in by_gateway.items():
         external, own = externals[floating.network], None if port is None else up[port.host or ""]
-        if not any(_serves(router, own, external, up) for router in routers_of(topology, floating)):
-            faults[floating] = fault_kinds.FLOATING_UNSERVED(
-                address=floating.address, physical=external.physical
-            )
+        routers = list(routers_of(topology, floating))
+        if not any(_serves(router, own, external, up) for router in routers):
+            down = (host for router in routers for host in gateway_hosts(router) if host not in up)
+            fault = fault_kinds.FLOATING_UNSERVED(address=floating.address, physical=external.physical)
+            faults[floating] = fault.caused_by(causes.on_hosts(*down))
     return faults
 
 
