@@ -39,9 +39,10 @@ lay_wire() {
     ip netns add "$far"
     on_wire sysctl -qw net.ipv4.ip_forward=1
     on_wire ip link add far type veth peer name eth0 netns "$far"
+    # Without a MAC of its own a bridge takes a port's, so one host's reboot would cut the others off their gateway.
     on_wire ip -batch - <<'END'
-link add switch type bridge
-link add home type bridge
+link add switch address 52:54:00:00:01:01 type bridge
+link add home address 52:54:00:00:01:02 type bridge
 address add 192.0.2.1/24 dev switch
 address add 192.0.2.3/24 dev switch
 address add 10.77.0.1/24 dev home
