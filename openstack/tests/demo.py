@@ -9,6 +9,7 @@ import sys
 from time import monotonic
 
 from plait.lab.demo.demo_stage import Stage, soon
+from plait.lab.demo.progress import showing_progress
 from plait.lab.errors import LabError
 from tests.cloud import cloud as clouds
 from tests.cloud.cloud import Cloud
@@ -17,6 +18,7 @@ from tests.cloud.machine import Machine
 FLOATING_IP = "203.0.113.210"
 
 
+@showing_progress()
 def main() -> int:
     began = monotonic()
     print("Neutron with MariaDB, and two hosts with Plait's agent: ", end="", flush=True)

@@ -243,6 +243,7 @@ runuser -u ci sh deploy.sh
 [ "$(docker compose exec -T api sh -c 'echo "$PASSWORD"')" = "$PASSWORD" ]
 docker network inspect -f '{{.Driver}}' staging_default | grep -x plait
 plait application show staging | grep '^api .*h2'
+journalctl -t sudo -t sudo-rs | grep COMMAND=
 [ "$(journalctl -t sudo -t sudo-rs | grep -c ecret)" = 0 ]
 plait docker move --undo
 docker compose down

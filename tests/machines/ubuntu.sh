@@ -30,6 +30,8 @@ resemble_ubuntu() { # $1: root, $2: its address, $3: its gateway and DNS server
 apt-get purge ifupdown </dev/null
 apt-get install --no-install-recommends sudo-rs rust-coreutils ufw systemd-resolved </dev/null
 for program in /usr/lib/cargo/bin/coreutils/* /usr/lib/cargo/bin/*sudo; do ln -sf "$program" /usr/bin; done
+printf '%s\n' 'root ALL=(ALL:ALL) ALL' '@includedir /etc/sudoers.d' >/etc/sudoers
+mkdir -p /etc/sudoers.d
 ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
 sed -i s/^ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf
 systemctl enable systemd-networkd systemd-resolved ufw
@@ -45,6 +47,7 @@ sort --version | grep uutils
 ufw status verbose | grep 'deny (incoming)'
 networkctl list eth1 | grep -w configured
 grep -x 'nameserver 127.0.0.53' /etc/resolv.conf
+docker compose version
 docker=$(docker version --format '{{.Server.Version}}') compose=$(dpkg-query -Wf '${Version}' docker-compose-v2)
 echo "Docker $docker, Compose $compose"
 [ "${docker%%.*}" -ge 28 ] && [ "${compose%%.*}" -ge 5 ]

@@ -2,6 +2,7 @@
 
 Before that, h1 adopts the bridge `proxy` under its container, and h2 is confined. A database's volume goes
 from h2 to h1, and h1 shares a network with a rack, runs a swarm's service, and sends a notification.
+The swarm takes the border's UDP port, so the records have that open problem, too.
 
 folder.json     the project's folder on h1, before and after `plait docker move`
 store.json.gz   all records of the store before it fails, with those of the running agents

@@ -76,7 +76,8 @@ async def test_every_request_names_a_version(dockerd, connect):
         call = method(**{each.name: values.get(each.annotation, "a") for each in needed})
         with suppress(msgspec.DecodeError):
             [portion async for portion in call] if inspect.isasyncgen(call) else await call
-        assert {target[:7] for target in dockerd.targets if target != "/version"} == {"/v1.51/"}, name
+        named = "/v1.54/" if name == "connect" else "/v1.51/"
+        assert {target[:7] for target in dockerd.targets if target != "/version"} == {named}, name
 
 
 async def test_the_relay_adds_the_version_for_a_controller(dockerd):

@@ -85,7 +85,7 @@ def _move(stage: Stage, red: list[Endpoint]) -> None:
     moved.move("h1")
     ping.wait_answered(20)
     report = ping.stop()
-    stage.claims(f"reached there: {report}", [pings(near, moved.v4, whom=moved.name)])
+    stage.claims(f"reached there: {report.summary}", [pings(near, moved.v4, whom=moved.name)])
 
 
 def _kill(stage: Stage, red: list[Endpoint]) -> None:

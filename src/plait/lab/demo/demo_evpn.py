@@ -82,4 +82,4 @@ def _move(stage: Stage, rack: Rack, web: Endpoint, machine: Endpoint) -> None:
     web.move("h2")
     checks = [_has_route(rack, web), ("the pings are answered from h2", ping.wait_answered(20))]
     stage.show(rack.ask(f"show evpn mac vni {VNI} mac {web.mac}").splitlines()[:2])
-    stage.claims(f"FRR follows: {ping.stop()}", checks)
+    stage.claims(f"FRR follows: {ping.stop().summary}", checks)

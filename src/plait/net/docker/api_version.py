@@ -6,6 +6,7 @@ example, 1.52 does not show whether a container's MAC address is fixed.
 Rule 1: requests name the newest version that Docker offers and Plait has tested.
 Rule 2: without such a version they name the nearest one that Docker offers, after a warning.
 Rule 3: the version is chosen again whenever Docker may have been replaced.
+Rule 4: a container is connected by version 1.54 if Docker offers it, because earlier ones drop its MAC.
 
 Source: moby, daemon/server/middleware/version.go and api/docs/CHANGELOG.md.
 """
@@ -42,6 +43,7 @@ class ApiVersion(NamedTuple):
 OLDEST_TESTED = ApiVersion(1, 41)
 NEWEST_TESTED = ApiVersion(1, 51)
 """Before you raise it, compare the API's changelog with this package's fields, and run `make engines`."""
+_CONNECTS_WITH_MAC = ApiVersion(1, 54)
 
 
 class _Offer(EngineObject, frozen=True, kw_only=True):
@@ -49,7 +51,7 @@ class _Offer(EngineObject, frozen=True, kw_only=True):
     min_api_version: str = msgspec.field(name="MinAPIVersion", default="")
 
 
-def choose_version(answer: bytes) -> ApiVersion | None:
+def choose_version(answer: bytes, wanted: ApiVersion = NEWEST_TESTED) -> ApiVersion | None:
     """Return the version of rules 1 and 2 for Docker's answer to /version; None if that names none."""
     try:
         offer = msgspec.json.decode(answer, type=_Offer)
@@ -58,9 +60,9 @@ def choose_version(answer: bytes) -> ApiVersion | None:
     oldest, newest = _parse(offer.min_api_version), _parse(offer.api_version)
     if newest is None:
         return None
-    if oldest is not None and oldest > NEWEST_TESTED:
+    if oldest is not None and oldest > wanted:
         return oldest
-    return min(newest, NEWEST_TESTED)
+    return min(newest, wanted)
 
 
 def _parse(text: str) -> ApiVersion | None:
@@ -74,6 +76,7 @@ class VersionedApi:
     def __init__(self, listen: Listen) -> None:
         self._listen = listen
         self._prefix: str | None = None
+        self._offer = b""
         self._choosing = asyncio.Lock()
 
     async def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
@@ -92,7 +95,7 @@ class VersionedApi:
 
     async def _begin(self, method: str, target: str, body: bytes) -> AsyncGenerator[bytes, None]:
         """Return the portions of an answer that has begun."""
-        prefix = await self._chosen_prefix()
+        prefix = await self._chosen_prefix(target)
         portions = self._listen(method, prefix + target, body)
         try:
             await anext(portions)
@@ -101,26 +104,32 @@ class VersionedApi:
                 raise
             # Docker refuses a version before it acts, so any request can be repeated.
             self._prefix = None
-            portions = self._listen(method, await self._chosen_prefix() + target, body)
+            portions = self._listen(method, await self._chosen_prefix(target) + target, body)
             await anext(portions)
         return portions
 
-    async def _chosen_prefix(self) -> str:
+    async def _chosen_prefix(self, target: str) -> str:
         async with self._choosing:
             if self._prefix is None:
-                version = await self._request_version()
+                self._offer = await self._request_offer()
+                version = choose_version(self._offer)
                 if version is None or not OLDEST_TESTED <= version <= NEWEST_TESTED:
                     _warn_once(version)
                 self._prefix = "" if version is None else f"/v{version}"
+            if (
+                target.endswith("/connect")
+                and choose_version(self._offer, _CONNECTS_WITH_MAC) == _CONNECTS_WITH_MAC
+            ):
+                return f"/v{_CONNECTS_WITH_MAC}"
             return self._prefix
 
-    async def _request_version(self) -> ApiVersion | None:
+    async def _request_offer(self) -> bytes:
         try:
-            return choose_version(await whole(self._listen("GET", "/version", b""), "/version"))
+            return await whole(self._listen("GET", "/version", b""), "/version")
         except HttpError as error:
             # A proxy or an authorization plugin may refuse this request, and permit the others.
             if error.status in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
-                return None
+                return b""
             raise
 
 
