@@ -35,7 +35,7 @@ def test_adoption_and_its_undo_keep_processes_addresses_names_and_ports(h1: Serv
 
 
 def test_a_fixed_mac_survives_an_adoption_and_its_undo_or_gets_a_warning(h1: Server):
-    mac, is_lost = "02:00:00:00:00:77", 25 <= h1.version <= 28
+    mac, is_lost = "02:00:00:00:00:77", "1.44" <= h1.engine.ask("GET", "/version")["ApiVersion"] < "1.54"
     h1.network("web")
     h1.run("licensed", "web", f"--mac-address={mac}")
     assert ("loses its fixed MAC" in h1.adopt("web", "--dry-run")) == is_lost

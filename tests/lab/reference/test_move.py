@@ -552,6 +552,9 @@ def test_only_an_edit_of_a_network_is_a_problem_until_an_update_or_a_move(server
     for closed, command in (("false", update), ("true", (plait_command(), "docker", "move"))):
         h1.write({".env": f"TAG={closed}\nCLOSED={closed}"})
         h1.compose("up", "-d")
+        # The recreated container's port reaches the store a moment before its status does.
+        wait_until(lambda: not h1.engine.host.ask("status")["unstored"], "the store has the new port")
+        wait_until(lambda: "not reported it yet" not in str(servers.problems()), "it has its status")
         problem, *others = wait_until(servers.problems, "the edit is reported", timeout_s=60, every_s=1)
         assert ("an edit of the adopted network 'notes_back'" in problem, others) == (True, []), (
             problem,

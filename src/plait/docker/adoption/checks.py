@@ -20,7 +20,7 @@ from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 
 _LOST_OPTIONS = ("com.docker.network.bridge.name", "com.docker.network.bridge.trusted_host_interfaces")
-_FORGETS_MAC = range(25, 29)
+_FORGETS_MAC_FROM, _FORGETS_MAC_TO = (25, 0), (29, 2)
 """The versions of Docker whose `ConnectToNetwork` drops an endpoint's `DesiredMacAddress`."""
 
 
@@ -70,7 +70,8 @@ def of_swap(server: Server, adoption: Adoption) -> Iterator[Finding]:
             yield Invalid(problem, "create it without that address")
         if lost or (set(member.addresses).difference(member.fixed) and not keeps_addresses):
             renumbered.append(container.name)
-        if container.has_fixed_mac(name) and server.version in _FORGETS_MAC:
+        forgets_mac = _FORGETS_MAC_FROM <= (server.version, server.minor_version) <= _FORGETS_MAC_TO
+        if container.has_fixed_mac(name) and forgets_mac:
             yield Message(f"{subject} loses its fixed MAC address", "recreate it afterwards")
         if container.has_process:
             yield from _of_process(server, container, adoption.wanted)

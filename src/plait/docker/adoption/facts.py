@@ -73,6 +73,7 @@ class Server:
     adoptions: Mapping[str, Adoption] = field(default_factory=dict)
     routes: Sequence[links.Reached] = ()
     version: int = 0
+    minor_version: int = 0
     defaults: NetworkDefinition = field(default_factory=lambda: NetworkDefinition(name=""))
     ranges: Sequence[str] = ()
     has_proxy: bool = True
@@ -200,6 +201,7 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         shared=state.shared,
         routes=[route for route in links.in_any_table() if route.device not in (*bridges, DEVICE)],
         version=info.major_version,
+        minor_version=info.minor_version,
         defaults=defaults,
         ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),

@@ -37,6 +37,11 @@ class Installation(EngineObject, frozen=True, kw_only=True):
         major = self.server_version.partition(".")[0]
         return int(major) if major.isdecimal() else 0
 
+    @property
+    def minor_version(self) -> int:
+        minor = self.server_version.partition(".")[2].partition(".")[0]
+        return int(minor) if minor.isdecimal() else 0
+
 
 class _ImageConfig(EngineObject, frozen=True, kw_only=True):
     exposed_ports: dict[str, object] | None = None
