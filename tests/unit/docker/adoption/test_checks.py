@@ -217,3 +217,10 @@ async def test_a_confined_host_adopts_only_a_granted_network(host, granted, coun
     await store.commit((), [Put(keys.confined(host), encode(confinement))])
     await confined.check(plan, store, "h2")
     assert ["is not granted network 'web'" in str(found) for found in plan.obstacles] == [True] * count
+
+
+@pytest.mark.parametrize(("major", "minor", "warnings"), [(24, 0, 0), (29, 2, 1), (29, 3, 0), (30, 0, 0)])
+def test_a_fixed_mac_gets_a_warning_only_where_docker_drops_it(major, minor, warnings):
+    licensed = container(config={"MacAddress": "02:00:00:00:00:01"})
+    here = server(licensed, networks=[WEB], version=major, minor_version=minor)
+    assert str(planned(here, Cluster()).warnings).count("fixed MAC") == warnings
