@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from plait.model import components, fault_kinds
-from plait.model.entities import ContainerReport, Health, Problem, RunState
+from plait.model.entities import NO_CONTAINERS, ContainerReport, Health, Problem, RunState
 from plait.model.faults import Fault
 from plait.model.messages import Message, remedy_of
 from plait.reach.refusals import Refusals
@@ -34,7 +34,7 @@ class Faults:
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
         self.reported: tuple[Problem, ...] = ()
-        self.containers = ContainerReport()
+        self.containers = NO_CONTAINERS
         self._host = host
         self._by_source: dict[str, tuple[Problem, ...]] = {}
         self._by_component: dict[str, tuple[Fault, ...]] = {}

@@ -912,6 +912,9 @@ class ContainerReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_
     machine_id: str = ""
 
 
+NO_CONTAINERS = ContainerReport()
+"""msgspec leaves a default out of a record only if it is the same object."""
+
 Barriers = tuple[tuple[str, int], ...]
 """Ids of security groups and address groups, each with the last `barrier` that a host has confirmed."""
 
@@ -938,7 +941,7 @@ class Health(Entity, frozen=True, kw_only=True, gc=False):
     remedies: tuple[tuple[str, str], ...] = ()
     deploying: tuple[str, ...] = ()
     notices: tuple[Problem, ...] = ()
-    containers: ContainerReport = ContainerReport()
+    containers: ContainerReport = NO_CONTAINERS
 
     @property
     def ready(self) -> bool:
