@@ -53,6 +53,7 @@ _JUDGED = (
 )
 
 _AFTER_TRACKERS = (
+    Table.HOST,
     *(Table.EGRESS_RULES, Table.GATEWAY, Table.BACKEND, Table.HAIRPIN, Table.INGRESS_RULES, Table.RESTORE),
     *(Table.UNTRACKED, Table.DELIVER, Table.LEAVE, Table.EXIT_NEW, Table.ENTER_BACKEND, Table.ENTER_FIT),
     *(Table.L2, Table.TRANSPORT, Table.LOCAL, Table.REFUSAL),

@@ -169,7 +169,7 @@ CHANGE_NO_PROJECT = (
     *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
     "docker swarm",
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
-    *("host confine", "bgp", "notify", "problem"),
+    *("host confine", "bgp", "notify", "problem", "maintenance"),
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),
