@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.engines import backends, labels, podman, serving
+from plait.frontends.engines import backends, labels, serving
 from plait.frontends.engines.backends import Refusals, StoredBackends, port_of
 from plait.frontends.engines.containers import (
     Container,
@@ -197,6 +197,8 @@ class ContainerReconciler(Part):
         """Report a podman container's guests that lack their groups. podman calls no plugin for them."""
         if not (id := max((endpoint.options.podman_id for endpoint in container.endpoints), default="")):
             return
+        from plait.frontends.engines import podman  # Most hosts have no podman.
+
         option = self._site.config.podman_storage
         try:
             guests = await to_its_end(lambda: podman.guests_of(podman.storage_folders(option), id))
