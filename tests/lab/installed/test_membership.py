@@ -161,7 +161,7 @@ def test_a_failed_promotion_blocks_no_other_one_and_a_second_address_works(boot:
     assert h2.shell("plait cluster etcd-versions").split() == [h2.shell("etcd --version").split()[2]] * 2
     assert warnings(h2) == ""
     assert "warning: this host stays the member 'h2'" in join(h2, "other", token, "2>&1")
-    assert h2.shell("plait cluster members -q").split() == ["h1", "h2"]
+    assert members(h2) == {"h1": "192.0.2.11", "h2": "192.0.2.12"}
     for each in (h1, h2):
         assert "does not match" not in each.path("/run/plait-etcd.service.log").read_text()
 
