@@ -78,7 +78,7 @@ a_placement_alone_moves_nothing() {
 }
 
 the_database_moves() {
-    # Step 3 is the reader's: the file of h2 appears on h4.
+    # Step 2 is the reader's: the file of h2 appears on h4.
     touch "$place/h2/root/orders.tar"
     ln -f "$place"/{h2,h4}/root/orders.tar
     under_orders h4 walk $guide '^## Move the data'
