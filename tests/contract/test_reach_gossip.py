@@ -15,6 +15,7 @@ from plait.model.entities import LiveHost
 from plait.reach.api import Announced, InSync, Interest, ReachEvent, ReachUnavailable, Withdrawn
 from plait.reach.gossip import plane as module
 from plait.reach.gossip.key_ring import rings
+from plait.reach.gossip.knowledge import Down
 from plait.reach.gossip.liveness import HostStates
 from plait.reach.gossip.options import GossipOptions
 from plait.reach.gossip.outbox import Outbox
@@ -36,11 +37,12 @@ def plane_on(
     address: str = "127.0.0.1",
     seeds: tuple[str, ...] = (),
     leased: Living = no_leases,
+    **options,
 ) -> GossipReach:
     made = GossipReach(
         host,
         address=address,
-        options=GossipOptions(port=port, seeds=seeds),
+        options=GossipOptions(port=port, seeds=seeds, **options),
         rings=partial(rings, store, None),
         leased=leased,
         on_state=states.append,
@@ -125,6 +127,32 @@ async def test_host_with_a_new_key_is_trusted_once_its_lease_names_that_key() ->
         await until_received(events, Announced(endpoint("q", "a")))
     for each in (*running, lives):
         each.cancel()
+
+
+async def test_a_host_is_probed_if_its_agent_falls_silent_before_it_has_gossiped_its_record() -> None:
+    store, probed = MemoryStore(), []
+    starting = plane_on(0, store, [])
+    record = LiveHost(name="a", vtep="127.0.0.1", public_key=starting.public_key)
+
+    async def leased():
+        yield HostUp(record)
+        await asyncio.Event().wait()
+
+    async def outlast(host):
+        probed.append(host)
+        yield True
+        await asyncio.Event().wait()
+
+    listening = plane_on(0, store, [], host="b", leased=leased, outlast=outlast)
+    running = [*map(asyncio.create_task, (follow(listening.living), listening.run(), starting.run()))]
+    await listening.gossip.listens.wait()
+    starting.set_seeds((listening.gossip.address,))
+    await turns_until(lambda: "a" in listening.living.gossiped.alive)
+    listening._handle_events([Down("a")])
+    assert HostStates(listening.living.gossiped, 60).lease(HostUp(record), 0) == [HostUp(record)]
+    await turns_until(lambda: probed == [record])
+    for task in running:
+        task.cancel()
 
 
 async def test_a_made_up_host_does_not_count_beside_a_confined_one() -> None:

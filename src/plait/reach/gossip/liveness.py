@@ -143,6 +143,10 @@ class GossipLiving:
         leased = self._leases.get(name)
         return leased if self._has_store and leased is not None and not leased.is_unattended else None
 
+    def record_of(self, name: str) -> LiveHost | None:
+        """Return a host's record. A starting agent gossips none yet, but the store has its predecessor's."""
+        return self.gossiped.records.get(name) or self._leases.get(name)
+
     def changed(self, host: str) -> None:
         """Note that the host's state by gossip has changed."""
         self.gossiped.excuse(host, self._leases.get(host))

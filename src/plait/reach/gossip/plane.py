@@ -532,9 +532,10 @@ class GossipReach:
         (gossiped.alive if is_alive else gossiped.dead).add(host)
         (gossiped.dead if is_alive else gossiped.alive).discard(host)
         self._stop_keeping(host)
-        if not is_alive and host in gossiped.records and not self._is_accounted_for(host):
-            gossiped.kept[host] = gossiped.records[host]
-            self._missed.put_nowait(gossiped.kept[host])
+        record = self.living.record_of(host)
+        if not is_alive and record is not None and not self._is_accounted_for(host):
+            gossiped.kept[host] = record
+            self._missed.put_nowait(record)
         self._check_cover(host)
         self._liveness_changed(host)
 
