@@ -129,19 +129,22 @@ def _of_ports(kernel: Kernel, server: Server, wanted: NetworkDefinition) -> Iter
     default, devices = options.read(wanted.options).listen, kernel.internet_devices
     tables = listing.filters(kernel.host.tables)
     published = {binding for container in server.members(wanted.name) for binding in bindings(container)}
+    present = server.networks[wanted.name]
+    bridged = set(map(version_of, present.definition.prefixes)) if present.definition.driver == BRIDGE else ()
     for port, address, numbers in sorted(published):
         (target, _, protocol), number = port.partition("/"), numbers.partition("-")[0]
         for version in sorted(set(map(version_of, wanted.prefixes))):
             if not number.isdecimal() or (address or default) not in ("", EVERY_ADDRESS[version]):
                 continue
             is_unknown = any(table.error for table in tables)
-            if not (server.has_proxy or is_unknown or moves.has_dockers_rules(tables, version)):
+            bridge = present.device if version in bridged else ""
+            if not (server.has_proxy or is_unknown or moves.has_dockers_rules(tables, version, bridge)):
                 problem = (
                     f"port {number}/{protocol} would open for IPv{version}, where Docker does not serve it"
                 )
                 yield Risk(problem, "publish it at one address")
             packet = Packet(protocol or "tcp", int(target), devices.get(version), STRANGER[version], version)
-            if rule := moves.closes_only_proxy(tables, replace(packet, original_port=int(number))):
+            if rule := moves.closes_only_proxy(tables, replace(packet, original_port=int(number)), bridge):
                 yield Risk(
                     f"firewall rule '{rule}' would miss IPv{version} clients of port {number}/{protocol}",
                     "close it in a forward chain, too, or publish it at one address",

@@ -139,13 +139,13 @@ def closes_egress(tables: Iterable[Table], source: str, departure: str | None) -
     )
 
 
-def closes_only_proxy(tables: Sequence[Table], packet: Packet) -> str | None:
+def closes_only_proxy(tables: Sequence[Table], packet: Packet, bridge: str = "") -> str | None:
     """Return the input rule that closes a published port today, and that the move's DNAT would evade.
 
     Where Docker has no rules for an IP version, its proxy serves those clients as a program of the host.
     """
     own = [table for table in tables if packet.version in table.versions]
-    if has_dockers_rules(own, packet.version):
+    if has_dockers_rules(own, packet.version, bridge):
         return None
 
     def refusals(hook: str, sent: Packet) -> Iterator[str]:

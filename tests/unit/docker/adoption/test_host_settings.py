@@ -299,6 +299,15 @@ def test_a_port_that_docker_does_not_serve_stays_closed():
     assert not checked(server(publishing(), networks=networks)).obstacles
 
 
+@pytest.mark.parametrize("has_proxy", [False, True])
+@pytest.mark.parametrize(("device", "opens"), [("docker0", True), ("br-web", False)])
+def test_chains_from_before_ip6tables_was_turned_off_serve_no_port(has_proxy, device, opens):
+    here = server(publishing(), networks=[bridge("web", "fd00:61::/64", has_ipv6=True)], has_proxy=has_proxy)
+    rules = [f"DOCKER ! -i {device} -o {device} -j DROP", *["INPUT -p tcp -j DROP"] * has_proxy]
+    plan = checked(here, Inventory(tables=[iptables("filter", *rules, tool="ip6tables")]))
+    assert any("port 8080/tcp" in str(obstacle) for obstacle in plan.obstacles) == opens
+
+
 @pytest.mark.parametrize("rule", ["tcp dport 8080 drop", "tcp dport 8080 ip saddr @bans drop"])
 def test_an_input_rule_against_clients_of_dockers_proxy_is_an_obstacle(rule):
     assert "would miss IPv4 clients of port 8080/tcp" in obstacle(plan_for(nft("input", rule)))
