@@ -89,14 +89,21 @@ def test_a_rolling_update_and_a_drain_lose_no_request(swarm: Swarm) -> None:
 def test_the_status_names_tasks_that_wait_for_an_address(swarm: Swarm) -> None:
     docker = swarm.manager.docker
     docker("network", "create", f"--driver={PLAIT['driver']}", "--opt=plait.netwrk=x", "misspelt")
-    docker("service", "create", "--detach", "--no-resolve-image", "--name=late", "--network=misspelt", IMAGE)
-    swarm.wait(
-        lambda: any(
-            "task late.1" in text and "did you mean plait.network" in text for text in problems(swarm)
-        ),
-        "the status has the task and the reason",
-    )
-    docker("service", "rm", "late")
+
+    def wait_for_problem(waiting):
+        swarm.wait(
+            lambda: any(waiting in text and "did you mean plait.network" in text for text in problems(swarm)),
+            f"the status has {waiting} and the reason",
+        )
+
+    wait_for_problem("network misspelt")
+    # Docker 29 itself refuses a service in a network without addresses.
+    if int(docker("version", "--format={{.Server.Version}}").partition(".")[0]) < 29:
+        docker(
+            "service", "create", "--detach", "--no-resolve-image", "--name=late", "--network=misspelt", IMAGE
+        )
+        wait_for_problem("task late.1")
+        docker("service", "rm", "late")
     docker("network", "rm", "misspelt")
     assert_well(swarm)
 

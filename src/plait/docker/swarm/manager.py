@@ -64,7 +64,7 @@ class SwarmManager:
 
     async def follow(self, node: str, drivers: Collection[str], now: float) -> bool:
         """Survey the swarm, and return whether anything waits. Raises as `DockerEngine`."""
-        self._drivers = drivers
+        self._drivers, requests = drivers, self._allocator.requests
         if (survey := await self._survey(with_tasks=bool(drivers))) is None:
             self.rest(now)
             return False
@@ -85,7 +85,8 @@ class SwarmManager:
         if not self._waiting_since:
             self._retry.succeeded()
             self._retry_at, self._requests_at_retry, self._has_restarted_plugins = 0.0, None, False
-            self._allocator.refusal = ""
+            if requests == self._allocator.requests:  # Otherwise the refusal may be newer than the survey.
+                self._allocator.refusal = ""
         elif stuck and now >= self._retry_at and survey.is_leader(node):
             self._retry_at = now + self._retry.next_delay_s()
             await self._repeat_allocation(survey)
