@@ -136,13 +136,15 @@ class VersionedApi:
 @cache
 def _warn_once(version: ApiVersion | None) -> None:
     if version is None:
-        used, remedy = "Docker's default", "permit GET /version at Docker's socket"
-    else:
-        used, remedy = str(version), "upgrade Docker" if version < OLDEST_TESTED else "upgrade Plait"
+        log.warning(
+            "Docker does not show its API versions, so Plait uses its default and may miss settings: "
+            "permit GET /version at Docker's socket"
+        )
+        return
     log.warning(
         "Docker offers none of the tested API versions %s to %s, so Plait uses %s and may miss settings: %s",
         OLDEST_TESTED,
         NEWEST_TESTED,
-        used,
-        remedy,
+        version,
+        "upgrade Docker" if version < OLDEST_TESTED else "upgrade Plait",
     )
