@@ -4,7 +4,7 @@ It has the properties that the plugin depends on: an inspection waits for the co
 does not, a dockerd that boots answers nothing, and a call that got no answer fails the start.
 Source: moby, daemon/start.go, container_operations.go and libnetwork/endpoint.go.
 
-Docker 29 differs from earlier versions by three rules:
+Docker 29 differs from earlier versions by these rules:
 
 Rule 1: if `Join` or `ProgramExternalConnectivity` fails, that network leaves the container's settings, and
 the others stay (`connectToNetwork`).
@@ -12,6 +12,7 @@ Rule 2: after a restart with `live-restore`, the plugin gets no call about the e
 endpoints. A `connect` that needs one fails, and a `disconnect` succeeds (`nwEndpoints` in drivers/remote).
 Rule 3: a subnet like 0.0.0.0/24 asks for any prefix of that length. `RequestPool` gets it unchanged, and the
 network has the prefix of the answer (ipams/remote).
+Rule 4: `RequestAddress` has the container's name (`createEndpoint`).
 """
 
 import asyncio
@@ -257,7 +258,8 @@ class Dockerd:
     async def _connect(self, container, network):
         mac = (b"\2" + self.chance.randbytes(5)).hex(":")
         wanted = {"PoolID": self.pools[network], "Address": container.fixed_address(network)}
-        address = (await self.call("RequestAddress", **wanted, Options={MAC: mac}))["Address"]
+        named = {"com.docker.network.endpoint.name": container.name} if self.version >= 29 else {}
+        address = (await self.call("RequestAddress", **wanted, Options={MAC: mac, **named}))["Address"]
         about = {"NetworkID": self.networks[network], "EndpointID": self.new_id()}
         endpoint = {**about, "MacAddress": mac, "IPAddress": address.partition("/")[0]}
         about["Options"], before, is_created = _options(container), _gateway(container.endpoints), False

@@ -88,6 +88,19 @@ async def test_a_host_that_returns_is_ignored_until_it_has_cut_off_its_copy(clus
 
 
 @on_servers
+async def test_a_superseded_copy_keeps_its_network_when_docker_29_boots(cluster, h1, h2):
+    h1.docker.version = 29
+    await replace_cut_off(cluster, h1, h2, labels=LABELS)
+    await h1.set_store(True)
+    await settle()
+    networks = h1.db.networks
+    h1.docker.crash()
+    await settle()
+    assert "belongs to h2" in h1.db.error
+    assert h1.db.networks == networks
+
+
+@on_servers
 async def test_a_superseded_copy_serves_no_site_while_the_store_still_has_its_backend(cluster, h1, h2):
     await cluster.place("h1")
     await h1.deploy(labels=LABELS | {"plait.http": "db.example.com", "plait.http.sticky": "true"})

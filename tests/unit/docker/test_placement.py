@@ -49,6 +49,18 @@ async def test_another_hosts_service_does_not_start(server, has_store):
     assert "shop/db belongs to h2, not to h1" in db.error
 
 
+@pytest.mark.parametrize("version", [28, 29])
+@on_server
+async def test_a_refused_service_keeps_its_network_and_is_refused_again(server, version):
+    server.docker.version = version
+    await server.add_network("back", "10.1.0.0/27")
+    await place(server, "h2")
+    db = await server.run("db", "back", labels=of_service("db"))
+    await server.docker.start(db)
+    assert (db.state, db.networks) == ("created", ("back",))
+    assert (await server.run("web", "back", labels=of_service("web"))).state == "running"
+
+
 @pytest.mark.parametrize(
     "labels", [of_service("web"), of_service("job"), of_service("db", is_one_off=True), {}]
 )

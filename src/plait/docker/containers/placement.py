@@ -90,13 +90,13 @@ class PlacementGuard:
         stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
         return {application.name: application for application in stored if application.hosts - {self._host}}
 
-    async def check_start(self, docker: DockerNetwork, endpoint: str) -> None:
-        """Raise Invalid if the service of an endpoint must not start here. Raises StoreError, too."""
+    async def check_start(self, docker: DockerNetwork, *, endpoint: str = "", name: str = "") -> None:
+        """Raise Invalid if the container with this endpoint or name must not start, or StoreError."""
         await self._site.own.loaded()
         has_refusals = any(project == docker.project for project, _, _ in self._refusals)
         if not (has_refusals or self.data.lacks_any(docker.project)):
             return
-        if (starting := await self._refused_at(docker, endpoint)) is None:
+        if (starting := await self._refused_at(docker, endpoint, name)) is None:
             return
         await self._site.own.refresh()
         if error := self._start_error(starting, docker.project):
@@ -230,8 +230,8 @@ class PlacementGuard:
         refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
         return next(filter(None, refusals), None)
 
-    async def _refused_at(self, docker: DockerNetwork, endpoint: str) -> ListedContainer | None:
-        """Return the container of an endpoint, if it is starting and must not."""
+    async def _refused_at(self, docker: DockerNetwork, endpoint: str, name: str) -> ListedContainer | None:
+        """Return the container with this endpoint or name, if it is starting and must not."""
         with suppress(*UNAVAILABLE):
             async with asyncio.timeout(_ANSWERS_WITHIN_S):
                 refused = {
@@ -239,8 +239,9 @@ class PlacementGuard:
                     for listed in await self._engine.stopped_containers()
                     if self._start_error(listed, docker.project)
                 }
-                if refused:
-                    return refused.get((await self._engine.endpoint_names(docker.id)).get(endpoint, ""))
+                if refused and not name:
+                    name = (await self._engine.endpoint_names(docker.id)).get(endpoint, "")
+                return refused.get(name)
         return None
 
     def _records_changed(self, changed: Collection[str]) -> None:

@@ -275,12 +275,24 @@ class DockerPlugin(Part):
             return {"Address": await self.swarm.allocator.address(request)}
         is_assigned = request.pool_id.startswith(OF_TASKS) and request.address
         if request.mac is not None and not is_assigned:
+            if request.container:
+                await self._check_placement(request.pool_id, request.container)
             address = request.address or self.networks.expected.take(request.pool_id)
             return {"Address": await self.endpoints.reserve(request.pool_id, address, request.mac)}
         # The address of a gateway or a task needs no reservation: the next call names it again.
         prefix = checks.prefix(prefix_of(request.pool_id))
         named = request.address or default_gateway(prefix) or prefix.network_address
         return {"Address": f"{named}/{prefix.prefixlen}"}
+
+    async def _check_placement(self, pool_id: str, name: str) -> None:
+        """Refuse a container early: after a refusal at `Join`, Docker 29 starts it without this network."""
+        docker, _ = await self.networks.with_pool(pool_id)
+        if self._starting.has_started:
+            await self._containers.guard.check_start(docker, name=name)
+            return
+        for returning in self._roster.entries.values():
+            if returning.member.name == name:
+                self._containers.guard.check_return(docker, returning.workload or "")
 
     async def _release_address(self, request: PoolCall) -> Reply:
         if request.pool_id.startswith(OF_SWARM):
@@ -314,7 +326,7 @@ class DockerPlugin(Part):
         docker = await self.networks.get(request.network_id)
         if not self._starting.has_started and (returning := self._roster.in_sandbox(request.sandbox_key)):
             self._containers.guard.check_return(docker, returning.workload or "")
-        await self._containers.guard.check_start(docker, request.endpoint_id)
+        await self._containers.guard.check_start(docker, endpoint=request.endpoint_id)
         facts = self._reconciler.facts(docker.project, docker.network)
         is_gateway = await self._is_gateway(docker)
         saved = await self._gateway.starting(request.sandbox_key) if self._gateway else None

@@ -20,6 +20,7 @@ OF_NETWORKS, OF_ADDRESSES = "NetworkDriver", "IpamDriver"
 
 GATEWAY = "com.docker.network.gateway"
 MAC = "com.docker.network.endpoint.macaddress"
+ENDPOINT_NAME = "com.docker.network.endpoint.name"
 ADDRESS_TYPE = "RequestAddressType"
 GENERIC = "com.docker.network.generic"
 INTERNAL = "com.docker.network.internal"
@@ -74,6 +75,11 @@ class AddressRequest(Message, frozen=True, kw_only=True):
     @property
     def mac(self) -> str | None:
         return (self.options or {}).get(MAC)
+
+    @property
+    def container(self) -> str | None:
+        """The container's name, since Docker 29. Source: moby, libnetwork/network.go (`createEndpoint`)."""
+        return (self.options or {}).get(ENDPOINT_NAME)
 
     @property
     def is_for_gateway(self) -> bool:
