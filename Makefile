@@ -121,6 +121,7 @@ docs: ## Regenerate the pages that come out of the code: commands, options, API 
 	$(BIN)/python -m plait.api.document > docs/reference/api-resources.md
 	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
 	$(BIN)/python -m plait.doctor.document > docs/reference/faults.md
+	$(BIN)/python -m plait.doctor.check_codes docs/reference/doctor.md
 	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
 	$(BIN)/python -P bench/frame/summary.py
 

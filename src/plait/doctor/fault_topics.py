@@ -1,7 +1,10 @@
-"""What the page of fault codes adds to each `FaultKind`: a topic, a guide, and words for bare templates.
+"""The topics, guides and explanations of the fault codes in docs/reference/faults.md.
 
-A new code usually needs nothing here, because it begins like a known one. Otherwise it is listed under
-"Other problems" until its first word is added to a topic.
+A code belongs to the topic with its longest prefix. For example, `host-dead` matches `host`, but
+`host-removed` has its own prefix. A code that matches none is listed under "Other problems".
+
+A new code needs an entry in `MEANINGS` or `REMEDIES` if its text or remedy is little more than placeholders,
+such as "{site} {state}". tests/unit/project/test_faults.py fails until it has one.
 """
 
 from typing import NamedTuple

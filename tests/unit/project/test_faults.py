@@ -12,6 +12,8 @@ import pytest
 from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
 from plait.diagnose.problems import explained, store_problem
+from plait.doctor import faults as doctor_faults
+from plait.doctor.check_codes import with_codes
 from plait.doctor.document import declared, document
 from plait.doctor.fault_topics import MEANINGS, REMEDIES, topic_of
 from plait.frontends.engines.containers import problem_of, read_member
@@ -26,6 +28,14 @@ ROOT = Path(__file__).parents[3]
 
 def test_the_reference_page_is_up_to_date() -> None:
     assert (ROOT / "docs/reference/faults.md").read_text() == document(), "run 'make docs'"
+
+
+def test_the_doctor_s_page_lists_each_of_its_codes_under_a_check() -> None:
+    page = (ROOT / "docs/reference/doctor.md").read_text()
+    assert page == with_codes(page), "run 'make docs'"
+    codes = {kind.code for kind in vars(doctor_faults).values() if isinstance(kind, FaultKind)}
+    of_no_check = {"options-refused", "self-checks-failed"}
+    assert codes - set(re.findall(r"faults\.md#([\w-]+)", page)) == of_no_check
 
 
 def test_each_code_has_a_heading_a_meaning_a_remedy_and_a_guide() -> None:
