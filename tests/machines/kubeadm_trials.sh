@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # Kubernetes by kubeadm on a cluster of Plait, as its guide says. h1 is Plait's manager and the control plane.
+# Each node reboots once. Then NodePorts, DNS, egress and a policy must work, and no port may be left over.
 
 all_trials() {
     the_hosts_form_a_cluster

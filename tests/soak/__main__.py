@@ -7,6 +7,10 @@ up, every flow as a fresh compile has it, and every pair of a network has to ans
 All kinds come once before one comes again; after them come rounds with several faults at once. The same seed
 brings the same faults to the same hosts. The report lists each outage and its length.
 
+One host has Docker, and all options but `reach` are the defaults. An endpoint on each host pings 100 times a
+second, streams, and uses a service. A full disk is simulated by a limit on the size of the process's files,
+and only the clocks of agents and resolvers jump.
+
 Status 1: an endpoint had an unexpected outage, a thread died, or an audit failed, which leaves the lab up.
 """
 

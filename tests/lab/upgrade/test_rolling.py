@@ -1,4 +1,9 @@
-"""A cluster goes from a released version to this one and back, host by host, under traffic and changes."""
+"""A cluster goes from a released version to this one and back, host by host, under traffic and changes.
+
+It does so with each reach plane, and with encryption. Pings between the hosts, through a router and from
+outside, and a stream through a service must lose nothing, while one version adds a rule and the other removes
+it.
+"""
 
 import os
 import signal
