@@ -329,7 +329,7 @@ END
 
 the_guides_build_on_it() {
     pull_postgres h1
-    walk docs/how-to/docker.md '^## Connect containers'
+    walk docs/tutorial/two-servers.md '^### Add a second network'
     walk docs/how-to/security-groups.md '^## Close a database|^## Verify it|^## Undo it'
     walk docs/how-to/load-balancer.md '^## Balance containers'
     walk docs/tutorial/two-servers.md '^### Clean up'

@@ -20,7 +20,7 @@ SEARCHES = {
     "overlay network": "tutorial/two-servers",
     "quick start": "tutorial/two-servers",
     "docker compose": "how-to/compose",
-    "rolling update": "how-to/docker",
+    "rolling update": "how-to/deploy",
     "reverse proxy": "how-to/https",
     "let's encrypt": "how-to/https",
     "network policy": "how-to/security-groups",

@@ -219,7 +219,7 @@ def follow(machine: Machine, lines: list[str]) -> None:
 WITH_LABS = {page.name: lines for page in PAGES if (lines := in_labs(shell_lines(page.read_text())))}
 
 
-@pytest.mark.parametrize("page", sorted({"lab.md", "docker.md", "external-networks.md", *WITH_LABS}))
+@pytest.mark.parametrize("page", sorted({"lab.md", "two-servers.md", "external-networks.md", *WITH_LABS}))
 def test_the_labs_of_a_page_work_line_by_line(machine: Machine, page: str) -> None:
     follow(machine, WITH_LABS[page])
 
