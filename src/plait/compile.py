@@ -144,9 +144,7 @@ class Compiler:
 
     def conflicts(self) -> dict[EntryKey, tuple[Key, ...]]:
         """Flows, groups and meters that several owners claim and only the first has."""
-        return {
-            key: tuple(sorted(rivals)) for key, rivals in self._rivals.items() if _together(rivals) is None
-        }
+        return {key: tuple(sorted(rivals)) for key, rivals in self._rivals.items() if not _agree(rivals)}
 
     def update_all(self) -> Touched:
         """Run every owner there is."""
@@ -337,6 +335,12 @@ def _resolved(rivals: Mapping[Key, Entry]) -> Entry:
     if isinstance(first, FlowEntry) and all_clauses is not None:
         return FlowEntry(all_clauses, first.cookie, first.owner)
     return first
+
+
+def _agree(rivals: Mapping[Key, Entry]) -> bool:
+    """Whether one entry meets all claims."""
+    groups = {entry.group for entry in rivals.values() if isinstance(entry, GroupEntry)}
+    return len(groups) == 1 or _together(rivals) is not None
 
 
 def _together(rivals: Mapping[Key, Entry]) -> bytes | None:

@@ -55,6 +55,7 @@ CHANGES = [
     *of(exit_of("h1")),
     *of(Uplinks((("wan", UPLINK),))),
     *of(*(Router(id="r1", name="r1", vni=1001, gateway=way) for way in (None, RouterGateway(network="wan")))),
+    *of(*(LiveHost(name="h1", vtep=VTEPS["h1"], datapath=each) for each in ("system", "netdev"))),
     *of(LiveHost(name="h2", vtep=VTEPS["h2"]), LiveHost(name="h2", vtep="172.16.0.9")),
     *of(*(Network(id="web", name="web", vni=100, mtu_bytes=size) for size in (1450, 1300))),
     *of(*(Network(id="wan", name="wan", vni=900, physical=name) for name in ("wan", "lan"))),

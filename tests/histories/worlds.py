@@ -225,6 +225,7 @@ def _host(draw: st.DrawFn) -> tuple[str, LiveHost | None]:
         underlay_mtu_bytes=draw(st.sampled_from([0, 60, 1500, 9000, 65535, 10**6])),
         vxlan_port=draw(st.sampled_from([4789, 7948])),
         is_unattended=draw(st.booleans()),
+        datapath=draw(st.sampled_from(["system", "netdev"])),
     )
     return name, draw(_maybe(st.just(host)))
 

@@ -5,15 +5,27 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from functools import partial
+from itertools import count, islice
 
 import msgspec
 import pytest
 from tests.support.tiers import sized
 from tests.trace.scenes.routed_scene import A2, B2, F2, A, B, F, N, Routed, gateway_mac
 from tests.trace.scenes.scene import switch as simulated_switch
-from tests.trace.scenes.service_scene import ADDRESS, BACKENDS, MAC, SHOP, Kept, backend, draining, put
+from tests.trace.scenes.service_scene import (
+    ADDRESS,
+    BACKENDS,
+    MAC,
+    SHOP,
+    Kept,
+    backend,
+    draining,
+    in_kernel,
+    put,
+)
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
+from plait.apps.backend_choice import hash_shares
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.connection import ANSWER, FIRST, LATER
@@ -87,6 +99,29 @@ async def test_connections_are_dealt_out_evenly_and_by_weight(asked: Asked) -> N
     assert CONNECTIONS * 3 / 4 - 30 < count < CONNECTIONS * 3 / 4 + 30, heavy
 
 
+@pytest.mark.parametrize("weights", [(1, 1, 1), (1, 16, 16), (16, 11, 8), (1,) * 15, (1,) * 31])
+async def test_a_group_deals_its_hash_values_as_planned_and_reads_no_source_port(
+    ovs: OpenVSwitch, real: RealSwitch, weights: tuple[int, ...]
+) -> None:
+    slots, addresses = count(), [f"10.1.0.{100 + index}" for index in range(len(weights))]
+    kept = Kept(
+        backends=[
+            Backend(service=SHOP.id, ips=(address,), slots=tuple(islice(slots, weight)))
+            for address, weight in zip(addresses, weights, strict=True)
+        ]
+    )
+    kept.hear(*in_kernel(kept.view))
+    await real.load(kept.compiler)
+    packet = packets.tcp(mac_number(A.mac), mac_number(MAC), A.ip, ADDRESS[4], 80)
+    flow, dealt = packets.exact_text(packet, in_port=A.ofport or 0), Counter[str]()
+    for value in range(256, 512):
+        text = await appctl(str(ovs.rundir), "ofproto/trace", real.bridge, f"dp_hash={value},{flow}")
+        dealt.update(set(_TARGET.findall(text)))
+        assert not re.search(r"^Megaflow: .*tp_src=\d+\b", text, re.MULTILINE)
+    shares = hash_shares(weights) or ()
+    assert [dealt[address] for address in addresses] == [256 * share // sum(shares) for share in shares]
+
+
 async def test_one_more_backend_takes_its_share_and_moves_nothing_else(asked: Asked, version: int) -> None:
     kept = Kept()
     before = await asked.backends(kept)
@@ -121,6 +156,7 @@ async def test_with_affinity_all_of_a_clients_connections_have_one_backend(asked
 
 async def test_the_switch_prints_services_back_as_they_were_sent(real: RealSwitch) -> None:
     kept = Kept(*put(draining(ON_B2), backend(F2, 5, 7)))
+    kept.hear(*in_kernel(kept.view))
     await real.load(kept.compiler)
     wanted = {key: (entry.instructions, entry.cookie) for key, entry in kept.compiler.flows.items()}
     assert await real.flows() == wanted

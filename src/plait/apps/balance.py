@@ -1,13 +1,13 @@
 """A service in the flows of its clients' hosts: its address, and the choice of a backend.
 
 SERVICE        to the service's address --> its connection in the client's own zone --> BACKEND
-BACKEND        new --> a slot, by a hash of the connection (or see `affinity.py`) --> SLOT
+BACKEND        new --> a slot (`backend_choice.py`, `affinity.py`) --> SLOT
 SLOT           its backend, if that takes new connections --> HAIRPIN; else another slot --> OTHER_BACKEND
 OTHER_BACKEND  a backend that takes new connections, as often as its weight demands
 HAIRPIN        the backend is the client itself --> its packet returns to it, from the service's address
 
-The number of slots is fixed and each slot keeps its number. So a backend that is added, removed, dead or
-draining moves no connection of another backend. Only the first packet of a connection is hashed. If no
+Only the first packet of a connection is hashed. Each slot keeps its number, so `multipath` repeats its choice
+for a connection that no tracker knows, even after other backends were added, removed or drained. If no
 backend takes connections, the switch refuses them like a closed port. A backend that does not serve a port,
 or that is on another host while the service is local, counts there as one that takes no connections.
 
@@ -31,10 +31,11 @@ itself.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import cycle
-from typing import Literal, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from plait.apps import address_backends
 from plait.apps.affinity import ClientTable, client_table
+from plait.apps.backend_choice import first_choice, hashed, select_group
 from plait.apps.backend_failover import with_failover
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
@@ -53,7 +54,7 @@ from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import LINK, NETWORK, ROUTER, SERVICE
+from plait.flows.registers import LINK, MAY_MIGRATE, NETWORK, ROUTER, SERVICE
 from plait.model.host_uplink import addresses_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
@@ -61,7 +62,7 @@ from plait.model.services import Backend, BackendHealth, Service, ServicePort, p
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
-from plait.wire.openflow.actions import apply, ct, goto, instructions, multipath, nat
+from plait.wire.openflow.actions import apply, ct, goto, group, instructions, nat
 from plait.wire.openflow.oxm import Value, match
 
 T = TypeVar("T")
@@ -255,22 +256,30 @@ def _chosen(
     yield from failover
     yield from clients.flows(version_of(address))
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
-    # A hash reads the source port, so the datapath has no cached flow for any new connection.
-    only, *more = set(by_slot) - {None}
-    choose = hashed(service, port, len(by_slot), basis=0) if more else LINK.set(by_slot.index(only))
-    new = instructions(apply(choose, clients.recall()), goto(Table.SLOT))
-    yield flow(Table.BACKEND, NEW_PRIORITY, match(**ip, **NEW, **SERVICE.is_(number)), new)
+    new = {**ip, **NEW, **SERVICE.is_(number)}
+    chosen = instructions(apply(first_choice(service, port, by_slot), clients.recall()), goto(Table.SLOT))
+    yield flow(Table.BACKEND, NEW_PRIORITY, match(**new), chosen)
+    select = select_group(
+        lens, service, port, by_slot, slots=Table.SLOT, number=number, version=version_of(address)
+    )
+    if select is not None:
+        yield select
+        yield flow(
+            Table.BACKEND, NEW_PRIORITY + 1, match(**new, **MAY_MIGRATE.is_(0)), apply(group(select.id))
+        )
     for slot, target in enumerate(by_slot):
         if target is not None:
             of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
             yield flow(Table.SLOT, 100, of_slot, paths[target.slot])
+    others, other_slots = second_choice(service, port, by_slot), match(**ip, **SERVICE.is_(number))
     # A remembered slot may be a higher one, which is gone.
     if None not in by_slot and not clients.number:
+        if select is not None:
+            yield flow(Table.SLOT, 50, other_slots, paths[others[0].slot])
         return
-    others = second_choice(service, port, by_slot)
     choose = hashed(service, port, len(others), basis=1)
     again = instructions(apply(choose, clients.choose_anew()), goto(Table.OTHER_BACKEND))
-    yield flow(Table.SLOT, 50, match(**ip, **SERVICE.is_(number)), again)
+    yield flow(Table.SLOT, 50, other_slots, again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
         yield flow(Table.OTHER_BACKEND, 100, of_slot, paths[target.slot])
@@ -311,20 +320,6 @@ def _in_fragments(
     else:
         asked = to_agent(Punt.FRAGMENT)
         yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment, **LINK.is_(0)), asked)
-
-
-def hashed(
-    service: Service,
-    port: ServicePort,
-    links: int,
-    *,
-    basis: int,
-    of: Literal["source", "connection"] = "connection",
-) -> bytes:
-    """The action that chooses one of so many slots; another `basis` makes another choice."""
-    if service.is_sticky(port):
-        of = "source"
-    return multipath(links, LINK.field, LINK.offset, LINK.bits, of=of, basis=basis)
 
 
 def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:

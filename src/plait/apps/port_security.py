@@ -22,6 +22,7 @@ from collections.abc import Iterator
 
 from plait.apps import qos
 from plait.apps.assignment import DHCPV6, DISCOVERY_BYTES
+from plait.apps.backend_choice import migration_mark
 from plait.apps.hooks import FEATURE_PORT_TAPS
 from plait.apps.tracking import filter_of
 from plait.flows.address_numbers import (
@@ -76,6 +77,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     bounded = qos.rate_limit(lens, endpoint, TrafficDirection.EGRESS)
     copied = b"".join(tap.on_send(lens, id) for tap in FEATURE_PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
+    sent += migration_mark(lens, id)
     yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
     if (dscp := qos.dscp(lens, endpoint)) is not None:
         marked = instructions(bounded, apply(sent, set_field("ip_dscp", dscp)), _TO_SECURITY)

@@ -16,7 +16,7 @@ Other hosts take no client's address from a confined host, so that forwards only
 A service's published port: where packets come in a backend is chosen, as for a client there.
 
     ENTER_FIT          its connection, in a zone of this host's for all published services
-    ENTER_BACKEND      known --> the slot that the connection is marked with; new --> one by a hash
+    ENTER_BACKEND      known --> the slot that the connection is marked with; new --> see `backend_choice.py`
     ENTER_SLOT         whose it is --> as with a port: into the backend's zone, here or on its own host;
                        one that takes no new connections keeps those that it has
     ENTER_OTHER_SLOT   in place of one that takes none
@@ -46,9 +46,10 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from plait.apps import address_backends, nat_exceptions
-from plait.apps.affinity import client_table
+from plait.apps.affinity import ClientTable, client_table
+from plait.apps.backend_choice import Hashed, first_choice, hashed, select_group
 from plait.apps.backend_failover import with_failover
-from plait.apps.balance import Target, dealt, hashed, is_here, is_living, second_choice, taking_of, target_of
+from plait.apps.balance import Target, dealt, is_here, is_living, second_choice, taking_of, target_of
 from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivered, going_into, inside
@@ -75,6 +76,7 @@ from plait.wire.openflow.actions import (
     ct,
     dec_ttl,
     goto,
+    group,
     instructions,
     move,
     nat,
@@ -87,6 +89,12 @@ _CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
 """The lower half of the mark is a slot of the connection's backend."""
 _TO_ADDRESS = 1 << 19
 """In the mark of an SNAT connection: it leads from a published port to a backend."""
+_BEGINNINGS: tuple[tuple[int, Mapping[str, Value], Hashed], ...] = (
+    (0, {}, "connection"),
+    (10, FRAGMENT, "source"),
+)
+"""The packets that begin a connection: a priority, keywords of `match`, and the fields that are hashed.
+Only the first fragment has ports, and all have to go to one backend."""
 _FORGET_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
 """A switch sends no packet back out of its in_port. Open vSwitch drops a packet of the agent's that passes a
 tracker with the port 0, because it can't find the packet's bridge."""
@@ -356,12 +364,7 @@ def _chosen(
     by_slot = dealt(backends, taking, address, published.port)
     clients = client_table(published.service, published.port, backends, side="outside")
     yield from clients.flows(version_of(address))
-    if not by_slot:
-        yield flow(Table.ENTER_BACKEND, 200, match(**of_port, **NEW), NO_PORT)
-    else:
-        for priority, which, choice in _choices(published, len(by_slot), basis=0):
-            by_hash = instructions(apply(choice, clients.recall()), goto(Table.ENTER_SLOT))
-            yield flow(Table.ENTER_BACKEND, 200 + priority, match(**of_port, **NEW, **which), by_hash)
+    yield from _new_connections(lens, published, by_slot, clients, address)
     paths: dict[int, bytes] = {}
     for backend, target, receiver in receivers:
         # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
@@ -393,7 +396,8 @@ def _chosen(
     # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
     if by_slot:
         others = second_choice(published.service, published.port, by_slot)
-        for priority, which, choice in _choices(published, len(others), basis=1):
+        for priority, which, fields in _BEGINNINGS:
+            choice = hashed(published.service, published.port, len(others), basis=1, of=fields)
             again = instructions(apply(choice, clients.choose_anew()), goto(Table.ENTER_OTHER_SLOT))
             yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
         for slot, target in enumerate(others):
@@ -407,12 +411,37 @@ def _preferred(lens: Lens, service: Service, taking: list[Backend]) -> list[Back
     return [each for each in taking if is_here(lens, service, each)] or taking
 
 
-def _choices(
-    of: _PublishedService, links: int, *, basis: int
-) -> Iterator[tuple[int, dict[str, Value], bytes]]:
-    """Yield what begins a connection (a priority, keywords of `match`), and the action that chooses its slot.
+def _new_connections(
+    lens: Lens, published: _PublishedService, by_slot: list[Target | None], clients: ClientTable, address: str
+) -> Iterator[Flow | Group]:
+    """Choose the slot of a new connection, or refuse it."""
+    publication, service, _, number, port = published
+    version = version_of(address)
+    new = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number), **NEW}
+    if not by_slot:
+        yield flow(Table.ENTER_BACKEND, 200, match(**new), NO_PORT)
+        return
+    for priority, which, fields in _BEGINNINGS:
+        choice = apply(first_choice(service, port, by_slot, of=fields), clients.recall())
+        yield flow(
+            Table.ENTER_BACKEND,
+            200 + priority,
+            match(**new, **which),
+            instructions(choice, goto(Table.ENTER_SLOT)),
+        )
+    select = select_group(
+        lens, service, port, by_slot, slots=Table.ENTER_SLOT, number=number, version=version
+    )
+    if select is not None and not _has_standby(lens, publication):
+        yield select
+        # The same port may also be published at an address that has a standby.
+        yield flow(
+            Table.ENTER_BACKEND, 201, match(**new | prefix_match(address, "dst")), apply(group(select.id))
+        )
 
-    Fragments are hashed by their sender alone: only the first has ports, and all go to one backend.
-    """
-    yield 0, {}, hashed(of.service, of.port, links, basis=basis)
-    yield 10, FRAGMENT, hashed(of.service, of.port, links, basis=basis, of="source")
+
+def _has_standby(lens: Lens, publication: Publication) -> bool:
+    """Whether another gateway host can take the published address over, with its connections."""
+    floating = None if publication.floating is None else lens.floating(publication.floating)
+    router = None if floating is None or floating.router is None else lens.router(floating.router)
+    return router is not None and router.gateway is not None and len(router.gateway.hosts) > 1

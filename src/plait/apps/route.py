@@ -8,8 +8,8 @@ anything else     --> EXIT, if the router or the one that a route leads to has e
 
 Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
 
-`multipath` chooses the link, because a group of type `select` would need an id on every host and is no
-faster. A next hop that fails leaves its links to the others, so no other connection moves.
+`multipath` chooses the link, because no tracker remembers it, and the hash of a select group can change
+during a connection. A next hop that fails leaves its links to the others, so no other connection moves.
 
 A router's interface on a network of this host: the gateway that endpoints see.
 

@@ -371,7 +371,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.BACKEND,
         "has its connection a backend? A new one gets a slot of the service's",
-        f"ct_state ct_zone ct_nw_proto ip_frag reg10 reg11 {_PORTS} {_IP_FIELDS}",
+        f"ct_state ct_zone ct_nw_proto ip_frag reg3 reg10 reg11 {_PORTS} {_IP_FIELDS}",
         (Table.SLOT, Table.HAIRPIN, Table.LOCAL, Table.DELIVER),
         "drop: it belongs to no connection",
     ),

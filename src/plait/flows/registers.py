@@ -12,6 +12,7 @@ reg2 bit 12    SCREENED     in DELIVER: the receiver's plugins have passed it
 reg2 13 - 15   ASKED…       it has asked for its path, for its receiver's groups, for its sender's
 reg2 16 - 31   NAT_ZONE     zone of the port's translated connections: the sender's, then the receiver's
 reg3           TUNNEL_PORT  OpenFlow port that ENCAPSULATE puts it out of
+reg3 bit 16    MAY_MIGRATE  before routing: its sender may take its connections to another host
 reg4           SCRATCH      free inside one table
 reg4           QUESTION     in ASK: 24 bits of the VNI that it asks about, then 8 of the table that asks
 reg4           PLUGIN       in the plugins' tables: the plugin's place in the option, from 0
@@ -86,6 +87,7 @@ ASKED_RECEIVER = Register("reg2", 14, 1)
 ASKED_SENDER = Register("reg2", 15, 1)
 NAT_ZONE = Register("reg2", 16, 16)
 TUNNEL_PORT = Register("reg3")
+MAY_MIGRATE = Register("reg3", 16, 1)
 SCRATCH = Register("reg4")
 QUESTION = Register("reg4")
 PLUGIN = Register("reg4")

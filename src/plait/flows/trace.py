@@ -10,7 +10,8 @@ the given state of its connection, or that which a tracker remembers; no other t
 Rule 5: which of several links a packet takes depends on a hash; the caller chooses the link.
 Rule 6: a packet that `ct` sends to a table is looked up again by the datapath, and so is one for which a
 group selects by a hash. Open vSwitch's own datapath does that RECIRCULATIONS_MAX times, and drops the packet
-where it should once more. A tunnel's decapsulation counts as one.
+where it should once more. A tunnel's decapsulation counts as one. A choice among backends does not count,
+because only the kernel's datapath makes it by a group.
 Source: OpenFlow 1.4.0, 5; ovs-actions(7); MAX_RECIRC_DEPTH in lib/dpif-netdev.c of 3.1.
 
 Whether a real switch takes the same path as the simulated one, by the output of `ofproto/trace`.
@@ -379,13 +380,15 @@ class _Walk:
             self.ends.append(Dropped(table, f"group {number} has no buckets"))
             return
         before = self._recirculated
-        if group.type == GroupType.SELECT:
+        if group.type == GroupType.SELECT and len(choices := tuple(dict.fromkeys(buckets))) > 1:
+            self.links.append(len(choices))
+            buckets = (choices[self._link % len(choices)],)
+        elif group.type == GroupType.SELECT:
             if before >= RECIRCULATIONS_MAX:
                 self.ends.append(Dropped(table, reasons.RECIRCULATED))
                 return
             self._recirculated += 1
             self.recirculations = max(self.recirculations, self._recirculated)
-        # Which bucket of a select group it will be depends on a hash; any of them shows where packets go.
         for actions in buckets if group.type == GroupType.ALL else buckets[:1]:
             self._apply(actions, table, dict(fields))
         self._recirculated = before

@@ -613,6 +613,11 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         return 5 if self.has_unknown_addresses or self.is_bare_metal else 1
 
     @property
+    def may_migrate(self) -> bool:
+        """Whether it may belong to a machine of libvirt, which brings its own device, or of a cloud."""
+        return self.device is None or self.tenant is not None
+
+    @property
     def has_patch_ports(self) -> bool:
         """Whether its agent plugs in a pair of patch ports in place of a device (`flows/trunk.py`)."""
         return self.parent is not None or self.is_bare_metal

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from plait.compile import Compiler
-from plait.model.entities import FixedAddress, Subnet
+from plait.model.entities import FixedAddress, LiveHost, Port, Subnet
 from plait.model.policy import Protocol
 from plait.model.services import Backend, BackendHealth, Check, HealthCheck, Service, ServicePort
 from plait.model.view.numbering import renumber
@@ -68,6 +68,13 @@ def subnets() -> list[Change]:
         for each in interfaces()
     ]
     return [Change(Subnet, each.id, each) for each in made]
+
+
+def in_kernel(view: View) -> list[Change]:
+    """Return the changes that give a host the kernel's datapath, and make its ports those of containers."""
+    here = msgspec.structs.replace(view.get(LiveHost, view.host), datapath="system")
+    ports = (msgspec.structs.replace(port, device=port.name) for port in view.all(Port))
+    return [Change(LiveHost, here.name, here), *(Change(Port, port.id, port) for port in ports)]
 
 
 class Kept:

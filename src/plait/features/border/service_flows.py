@@ -10,7 +10,8 @@ Every host with a backend has these flows, so they are in place when the service
 
 from collections.abc import Iterator
 
-from plait.apps.balance import hashed, target_of
+from plait.apps.backend_choice import first_choice, select_group
+from plait.apps.balance import Target, target_of
 from plait.apps.service_connections import at_balanced_port, priority_of
 from plait.apps.tracking import OVERDUE
 from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel
@@ -19,7 +20,7 @@ from plait.features.border.view import border_backends, shared_network, shared_r
 from plait.flows.actions import TO_DESTINATION, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow, Group, flow
 from plait.flows.matches import ETH_TYPES, NEW, in_state, version_of
 from plait.flows.pipeline import FIRST, Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
@@ -28,14 +29,14 @@ from plait.model.routers import segment_between
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions, nat, set_field
+from plait.wire.openflow.actions import apply, ct, ct_clear, goto, group, instructions, nat, set_field
 from plait.wire.openflow.oxm import match
 
 _ABOVE_ROUTES = 300
 """In BORDER_TO."""
 
 
-def service(lens: Lens, id: str) -> Iterator[Flow]:
+def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows of one service, if its network or a router of that is shared."""
     service = lens.service(id)
     network = None if service is None else lens.network(service.network)
@@ -80,7 +81,9 @@ def _router_segments(lens: Lens, network: Network, address: str) -> Iterator[Net
             yield segment_between(shared[1])
 
 
-def _balanced(lens: Lens, service: Service, network: Network, address: str, zone: int) -> Iterator[Flow]:
+def _balanced(
+    lens: Lens, service: Service, network: Network, address: str, zone: int
+) -> Iterator[Flow | Group]:
     inside, version = NETWORK.is_(network.vni), version_of(address)
     known = match(**inside, eth_type=ETH_TYPES[version], **in_state(State.DESTINATION_TRANSLATED))
     to_backend = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
@@ -99,19 +102,25 @@ def _balanced(lens: Lens, service: Service, network: Network, address: str, zone
             **prefix_match(address, "dst"),
             **at_balanced_port(port.protocol, "dst", port.number),
         }
-        choose = apply(SERVICE.set(number), hashed(service, port, len(targets), basis=0))
-        new = match(**to_port, **NEW)
-        yield flow(
-            Table.BORDER_BACKEND,
-            priority_of(port.number, 100),
-            new,
-            instructions(choose, goto(Table.BORDER_SLOT)),
+        of_port = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number)}
+        select = select_group(
+            lens, service, port, targets, slots=Table.BORDER_SLOT, number=number, version=version
         )
+        if select is None:
+            choose = apply(SERVICE.set(number), first_choice(service, port, targets))
+            choose = instructions(choose, goto(Table.BORDER_SLOT))
+        else:
+            choose = apply(SERVICE.set(number), group(select.id))
+            yield select
+            yield flow(Table.BORDER_SLOT, 50, match(**of_port), _translated(targets[0], zone))
+        yield flow(Table.BORDER_BACKEND, priority_of(port.number, 100), match(**to_port, **NEW), choose)
         for slot, target in enumerate(targets):
-            chosen = match(eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(slot))
-            towards = nat("dst", first=packed(target.address), first_port=target.port or None)
-            translated = ct(towards, commit=True, zone=zone, table=Table.NEIGHBOUR)
-            yield flow(Table.BORDER_SLOT, 100, chosen, apply(set_next_hop(target.address), translated))
+            yield flow(Table.BORDER_SLOT, 100, match(**of_port, **LINK.is_(slot)), _translated(target, zone))
+
+
+def _translated(target: Target, zone: int) -> bytes:
+    towards = nat("dst", first=packed(target.address), first_port=target.port or None)
+    return apply(set_next_hop(target.address), ct(towards, commit=True, zone=zone, table=Table.NEIGHBOUR))
 
 
 def _replies(lens: Lens, border: Border, segment: Network, backends: list[str], zone: int) -> Iterator[Flow]:

@@ -31,7 +31,7 @@ from plait.model.view.view import (
 )
 
 MULTICAST_GROUPS = Space(1, 0x7FFFFFFE)
-"""OpenFlow group ids; those above are `apps/multicast.py`'s, and name routers (`apps/gateway_hosts.py`)."""
+"""OpenFlow group ids; apps derive those above from the numbers of networks, routers and services."""
 POLICIES = Space(1, 0xFFFF)
 CONJUNCTIONS = Space(1, 0xFFFFFFFE)
 SERVICES = Space(1, 0xFFFFFF)
