@@ -185,13 +185,13 @@ async def check_application(commit: Commit, before: Application | None, after: A
         # Version 0.3 drops both fields. A former name would let a later handover move another service's data.
         mounts, names = known.get((copy.service, copy.host), ((), ()))
         commit.require(copy.host == commit.host or copy.mounts in (mounts, ()), action)
-        commit.require(
-            {*copy.former_names} <= {*names, *ServiceData(before, copy.service).other_names}, action
-        )
+        own_names = {copy.service, *names, *ServiceData(before, copy.service).other_names}
+        commit.require({*copy.former_names} <= own_names, action)
+    renamed = _former_names(before, commit.host)
     before, after = _without_mounts(before), _without_mounts(after)
     for copy in set(before.data_copies) ^ set(after.data_copies):
         data = ServiceData(before, copy.service)
-        hosts = data.service.hosts
+        hosts = (commit.host,) if copy.service in renamed else data.service.hosts
         # A first record would bind the other hosts of a service that may have no data at all.
         commit.require(hosts == (commit.host,) or (commit.host in hosts and data.current), action)
         if copy.host != commit.host and copy in after.data_copies:
@@ -199,6 +199,17 @@ async def check_application(commit: Commit, before: Application | None, after: A
         elif copy.host != commit.host and not copy.is_outdated:
             is_kept = replace(copy, is_outdated=True) in after.data_copies
             commit.require(is_kept and copy.host not in hosts, action)
+
+
+def _former_names(application: Application, host: str) -> set[str]:
+    """Return the former names of the services that belong to a host alone, and still await their data."""
+    return {
+        name
+        for service in application.services
+        if service.hosts == (host,) and (data := ServiceData(application, service.name)).is_left_behind
+        for name in data.other_names
+        if ServiceData(application, name).is_covered_by(data.mounts)
+    }
 
 
 def _without_mounts(application: Application) -> Application:

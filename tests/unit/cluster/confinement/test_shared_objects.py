@@ -27,6 +27,7 @@ from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent.services.declarations import publication_name
 from plait.model.applications import Application, ApplicationService, DataCopy, DataMount
 from plait.model.policy import Protocol
+from plait.model.service_data import ServiceData
 from plait.model.services import (
     Backend,
     BackendHealth,
@@ -288,3 +289,15 @@ async def test_a_host_records_what_it_leaves_and_an_older_one_may_drop_the_mount
     )
     shop = Application(id="abcdef01", name="shop", services=services, data_copies=before)
     assert await verdict(replace(shop, data_copies=after), given=[shop]) == ACCEPTED
+
+
+@pytest.mark.parametrize("host", ["h2", "h3"])
+async def test_only_the_host_of_a_renamed_service_takes_over_the_data_of_its_former_name(host):
+    services = ApplicationService(name="db", hosts=("m1",)), ApplicationService(name="pg", hosts=(host,))
+    copy = DATA_THERE.with_mounts([DataMount(path="/data", source="orders")])
+    shop = Application(id="abcdef01", name="shop", services=services, data_copies=(copy,))
+    renamed = ServiceData(shop, "pg").succeeding(ServiceData(shop, "db"), copy.mounts)
+    taken = renamed.handed_to(DATA_HERE.machine, now=1, term=0).application
+    only_former = replace(taken, data_copies=(*ServiceData(taken, "db").copies, *renamed.copies))
+    for after in (taken, only_former):
+        assert (await verdict(after, given=[renamed.application]) == ACCEPTED) == (host == "h2")
