@@ -255,6 +255,12 @@ ADOPTED_FILES_UNREAD = _notice(
     "keep the files and their variables on its host, or deploy by 'plait docker move'",
     subject="{network}",
 )
+ADOPTED_FILES_UNCOMPARED = _notice(
+    "adopted-files-uncompared",
+    "an edit of the adopted network {network!r} from before the upgrade may not be in force",
+    "run 'plait docker adopt --update {network}' on its host once, first with --dry-run",
+    subject="{network}",
+)
 ADOPTED_NETWORK_RESTORED = _notice(
     "adopted-network-restored",
     "the adopted network {network!r} was removed, and the agent has restored it for {use}",

@@ -3,6 +3,7 @@
 Rule 1: the files are those of the network's newest container, or of a later move. They outlast `down`.
 Rule 2: the first fingerprint counts as in force. Another one is a fault until a command has read the files.
 Rule 3: files that can't be read are a fault, unless `plait docker move` deploys them, which compares them.
+Rule 4: so are the settings in files that only version 0.3 has compared, because it kept no verdict.
 """
 
 import asyncio
@@ -72,7 +73,9 @@ class Definitions:
                 # Labels lack an `.env` that is not beside the files.
                 if known and known.folder == newest.folder and not newest.env_files:
                     newest = replace(newest, env_files=known.env_files)
-                self.put(name, replace(newest, fingerprint=known.fingerprint if known else ""))
+                if known:
+                    newest = replace(newest, fingerprint=known.fingerprint, is_in_force=known.is_in_force)
+                self.put(name, newest)
 
     def forget(self, network: str) -> None:
         self.sources.pop(network, None)
@@ -108,14 +111,18 @@ class Definitions:
         return reading and LocatedSource(str(reading.files.root), reading.files.source)
 
     def judge(self, adoption: Adoption) -> Fault | None:
-        """Apply rules 2 and 3."""
+        """Apply rules 2 to 4."""
         if (reading := self._readings.get(adoption.name)) is None:
             return None
         files, source = reading.files, reading.files.source
         if not files.failure and source.fingerprint not in ("", reading.fingerprint):
             return fault_kinds.ADOPTED_NETWORK_OUTDATED(network=adoption.name, folder=source.folder)
-        if reading.gap and source.project not in self.moved:
+        if source.project in self.moved:
+            return None
+        if reading.gap:
             return fault_kinds.ADOPTED_FILES_UNREAD(network=adoption.name, reason=reading.gap)
+        if not source.is_in_force and files.has_settings(adoption.bridge.compose_key):
+            return fault_kinds.ADOPTED_FILES_UNCOMPARED(network=adoption.name)
         return None
 
     # -- in a thread
@@ -155,5 +162,6 @@ def _source_of(container: Container) -> ProjectSource | None:
                 files=origin.files or ("-",),
                 env_files=tuple(filter(None, container.labels.get(_ENV_FILES, "").split(","))),
                 created_at=msgspec.convert(container.created, datetime).timestamp(),
+                is_in_force=True,
             )
     return None

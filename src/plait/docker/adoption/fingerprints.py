@@ -63,6 +63,9 @@ class ProjectFiles:
         seen = self._changed_at.items()
         return any(foreign_files.changed_at(self.root, file) != before for file, before in seen)
 
+    def has_settings(self, key: str) -> bool:
+        return key in self._entries
+
     def fingerprint(self, key: str) -> str:
         digest, entries = sha256(), self._entries.get(key, ())
         for word in _words(entries):

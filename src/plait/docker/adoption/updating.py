@@ -54,6 +54,10 @@ def as_read(bridge: NetworkDefinition, files: ProjectFiles) -> FilesRead:
     return FilesRead(
         bridge.name,
         replace(
-            files.source, project=bridge.compose_project, fingerprint=fingerprint, created_at=time.time()
+            files.source,
+            project=bridge.compose_project,
+            fingerprint=fingerprint,
+            created_at=time.time(),
+            is_in_force=True,
         ),
     )

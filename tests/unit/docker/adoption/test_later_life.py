@@ -372,6 +372,22 @@ async def test_files_that_cannot_be_read_are_named_until_a_move_has_others(serve
     assert (await server.call("adopted-in-files", {"network": "shop"})).prefixes == [PREFIX]
     moved.edit(internal=True)
     assert await codes(server) == {"adopted-network-outdated"}
+    with pytest.raises(NotNow, match="adopt --update shop"):
+        await server.call("adopted-in-files", {"network": "shop"})
+
+
+@on_server
+async def test_an_edit_from_before_the_upgrade_is_named_until_an_update(server, tmp_path):
+    project = await adopted_project(server, tmp_path)
+    await server.settle(4)
+    of_release = ProjectSource(project="shop", folder=str(tmp_path), files=(str(project.file),))
+    server.site.own.records.note(definitions._NOTES, "shop", of_release)
+    project.edit(internal=True)
+    await server.settle()
+    server.restart_agent()
+    assert await codes(server) == {"adopted-files-uncompared"}
+    await adopt(server, update=True)
+    assert (project.is_in_force(), await codes(server)) == (True, set())
 
 
 @pytest.mark.parametrize("change", [{}, {"internal": True}, {"subnet": OTHER}])
