@@ -74,7 +74,8 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     """The files of a mount at `read_at`. Times are seconds since 1970, by the clock of their host.
 
     `changed_at`: that of the newest file. `is_partial`: there may be more. `is_text`: the mount is a single
-    text file. `is_remote`: it is another machine's storage, and was not read.
+    text file. `is_remote`: it is another machine's storage, and was not read. `digest`: equal for a copy of
+    the same files; "" if some were not read.
     """
 
     read_at: float = 0
@@ -84,6 +85,7 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     is_partial: bool = False
     is_text: bool = False
     is_remote: bool = False
+    digest: str = ""
 
     @property
     def is_empty(self) -> bool:

@@ -512,9 +512,6 @@ def test_a_renamed_service_and_a_renamed_folder_keep_their_volume_by_the_printed
     h1.compose("up", "-d")
     assert (h1.engine.docker("ps", "--format={{.Names}}"), h2.note()) == ("notes-db-1", "kept")
     servers.wait_until_well()
-    for name in h1.files().keys() - {"compose.yaml"}:
-        (h1.path / name).unlink()
-    assert "the folder of project 'notes' is gone" in h1.move("--dry-run")
 
 
 def test_data_that_a_stop_writes_is_announced_and_a_profile_starts_anywhere(folders):

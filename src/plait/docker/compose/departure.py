@@ -2,8 +2,10 @@
 
 Rule 1: the list is printed before anything stops, by the rules with which `handover.py` will judge it.
 Rule 2: the contents are recorded after the stop, because a program may save its data only then.
+Rule 3: the command accepts no data, because the user may run it before the copy.
 """
 
+import shlex
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
@@ -75,7 +77,7 @@ def announcement(
         data = ServiceData(placed, departure.service)
         if data.service.mode is Mode.OPTIONAL and not (data.service.hosts or data.name in project.running):
             continue
-        for path, line, word in _needs(project, data, departure):
+        for path, line, word in _needs(project, departure):
             lines[f"{data.name}:{path}"] = line
             words.setdefault(data.name, []).extend(filter(None, [word]))
     by_hosts: dict[tuple[str, ...], list[str]] = {}
@@ -85,26 +87,27 @@ def announcement(
             by_hosts.setdefault(service.hosts, []).append(service.name)
     commands, listed = [], {departure.service for departure in leaving}
     for hosts, names in sorted(by_hosts.items()):
-        accepted = (word for name in names for word in words.get(name, ()))
-        command = request.other(Choice.ADD, names).accepting(accepted).command()
+        command = request.other(Choice.ADD, names).command()
         others = (ServiceData(placed, name) for name in names if name not in listed)
         where = "".join(f"; the data of {d.name} is on {', '.join(d.hosts)}" for d in others if d.current)
+        if options := " ".join(f"--accept-data {shlex.quote(w)}" for n in names for w in words.get(n, ())):
+            where += f"; add '{options}' if the volumes without a name may start empty"
         problem = "some services wait for their data" if hosts else "some services have no host"
         commands.append(f"{problem}: run '{command}' on {', '.join(hosts) or 'one'}{where}")
     return lines, commands
 
 
-def _needs(project: Project, data: ServiceData, departure: Departure) -> Iterator[tuple[str, str, str]]:
-    name, targets = data.name, data.service.hosts
-    may_return = any(copy.is_outdated and (not targets or copy.host in targets) for copy in data.copies)
+def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, str]]:
+    """Yield each path and its line, and its value of `--accept-data` if it can't be copied."""
+    name = departure.service
     for used in departure.mounts:
         contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
         path, shown = (mount or used).path, str(contents or "size unknown")
-        remedy, word = advice(name, path, mount, has_been_there=may_return)
+        remedy = advice(word := f"{name}:{path}", mount)
         if contents is not None and contents.is_text and mount is not None:
             if used.is_in_project:
                 continue
-            remedy, word = "the next host needs this file, too", ""
+            remedy = "the next host needs this file, too"
         elif contents is not None and contents.is_empty:
             if used.source or name not in project.running:
                 continue
@@ -112,4 +115,4 @@ def _needs(project: Project, data: ServiceData, departure: Departure) -> Iterato
         elif contents is not None and contents.is_remote and mount is not None:
             continue
         problem = f"the data of service {name!r} stays on this host, in {used.recorded} ({shown})"
-        yield path, Message(problem, remedy), word
+        yield path, Message(problem, remedy), "" if mount and mount.source else word

@@ -1,11 +1,11 @@
 """The data that a move takes over from another machine (`model/service_data.py`). Pure.
 
 Rule 1: a service does not start while a live former host runs it, also under a former name.
-Rule 2: each path with data needs files here. They count as its copy only if the service has never been here,
-and they are outside the project's folder. Anything else needs the user's `--accept-data` for that path.
+Rule 2: each path with data needs files here. In the project's folder, or where the service has been before,
+they have to be the ones that the former host recorded. Anything else needs `--accept-data` for that path.
 Rule 3: a dead host's service gets no further copy unasked, because that host may return.
 Rule 4: after the first deployment, a further copy that is empty or outdated needs `--accept-data SERVICE`.
-Rule 5: one refusal has the findings of all services. Its command accepts no path for which a copy is enough.
+Rule 5: one refusal has the findings of all services. Its command accepts no path that lacks its copy.
 """
 
 import shlex
@@ -49,11 +49,11 @@ class DataRefusal(Invalid):
 
     def __init__(self, findings: Sequence[Finding], request: Request) -> None:
         self.lines = [finding.message for finding in findings]
-        self.retry = request.accepting(finding.word for finding in findings if finding.word)
+        retry = request.accepting(finding.word for finding in findings if finding.word)
         services = ", ".join(dict.fromkeys(finding.service for finding in findings))
         super().__init__(
             f"nothing has changed, because of the data of {services}",
-            f"do what each line above says ({GUIDE}), and then run '{self.retry.command()}'",
+            f"do what each line above says ({GUIDE}), and then run '{retry.command()}'",
         )
 
 
@@ -79,14 +79,22 @@ class DataPath(NamedTuple):
             return False
         if self.mount is None or self.here is None or self.is_empty:
             return True
-        return self.mount.is_writable and self.here.is_data
+        return self.mount.is_writable and (self.here.is_data or (self.recorded.contents or self.here).is_data)
+
+    @property
+    def is_equal(self) -> bool | None:
+        """Whether this host has the recorded files; None if that is unknown."""
+        here, there = (contents and contents.digest for contents in (self.here, self.recorded.contents))
+        return here == there if here and there else None
 
     @property
     def needs_copy(self) -> bool:
         return self.has_data and not (self.here and self.here.is_remote)
 
     def evidence(self, former: str) -> str:
-        return f"here {self.here or 'no files'}; on {former} {self.recorded.contents or 'not recorded'}"
+        both = f"here {self.here or 'no files'}; on {former} {self.recorded.contents or 'not recorded'}"
+        differs = self.has_data and not self.is_empty and self.is_equal is False
+        return f"{both}; the files or their dates DIFFER" if differs else both
 
 
 def data_paths(project: Project, service: str, recorded: Sequence[DataMount]) -> list[DataPath]:
@@ -94,15 +102,16 @@ def data_paths(project: Project, service: str, recorded: Sequence[DataMount]) ->
     return [DataPath(mount, own, own and project.contents(own.location)) for mount, own in mounts]
 
 
-def advice(service: str, path: str, mount: LocalMount | None, *, has_been_there: bool) -> tuple[str, str]:
-    """Return the remedy for a path under rule 2, and the value of `--accept-data` that a copy still needs."""
-    word = f"{service}:{path}"
+def advice(word: str, mount: LocalMount | None) -> str:
+    """Return the remedy under rule 2. `word`: SERVICE:PATH."""
+    option = f"'--accept-data {shlex.quote(word)}'"
     if mount is None or not mount.source:
-        return "name a volume for it and copy it, or the command below goes on without these files", word
-    hint = " (a mount with ':ro' is no data)" if "/" in mount.source else ""
-    if has_been_there or mount.is_in_project:
-        return f"copy it first if you need it, because the command below accepts even no files{hint}", word
-    return f"copy it, or add '--accept-data {shlex.quote(word)}' to start without it{hint}", ""
+        return f"name a volume for it and copy it, or start without it by {option}"
+    return f"copy it, or add {option} to start without it{_hint(mount)}"
+
+
+def _hint(mount: LocalMount) -> str:
+    return " (a mount with ':ro' is no data)" if "/" in mount.source else ""
 
 
 def handovers(
@@ -220,19 +229,26 @@ class _Arrival(NamedTuple):
             data.copy_on(self.machine) or self.project.containers_of([name, *data.other_names])
         )
         for path in paths:
-            if not path.needs_copy or self.request.accepts(name, path.path):
+            if not path.needs_copy or path.is_equal or self.request.accepts(name, path.path):
                 continue
-            remedy, word = advice(name, path.path, path.mount, has_been_there=has_been_here)
-            if path.mount is None or not path.mount.source:
+            mount, word = path.mount, f"{name}:{path.path}"
+            remedy, may_be_own = advice(word, mount), has_been_here or (mount and mount.is_in_project)
+            former = path.recorded.contents
+            if mount is None or not mount.source:
                 state = f"the files name no volume for {path.path!r}"
-            elif path.is_empty:
-                state = f"{path.mount.recorded} is empty here"
-                if word and not path.mount.is_in_project:
-                    remedy, word = f"copy it, and only then add '--accept-data {shlex.quote(word)}'", ""
-            elif word:
-                state = f"{path.mount.recorded} may be an older or separate copy"
-            else:
+            elif not (may_be_own or path.is_empty):
                 continue
+            elif former is None and not path.is_empty:
+                state = f"{mount.recorded} may be an older or separate copy"
+                remedy = f"make sure that it is current, because the command below uses it{_hint(mount)}"
+            else:
+                option = f"'--accept-data {shlex.quote(word)}'"
+                if may_be_own and not (former and (former.digest or former.is_text)):
+                    remedy = f"copy it, and only then add {option}"
+                elif not path.is_empty:
+                    remedy = f"copy it exactly, or add {option} to use this host's files{_hint(mount)}"
+                finding = "is empty here" if path.is_empty else "may be an older or separate copy"
+                state, word = f"{mount.recorded} {finding}", ""
             problem = f"the data of service {name!r} is on {self.former}, and {state}"
             yield Finding(name, Message(f"{problem} ({path.evidence(self.former)})", remedy), word)
 

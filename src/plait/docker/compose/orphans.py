@@ -38,6 +38,12 @@ def warnings(project: Project, request: Request) -> Iterator[str]:
         names = ", ".join(sorted(container.name for container in project.orphans))
         remedy = "'--remove-orphans' removes them, and keeps their volumes"
         yield Message(f"the files have no service for the orphan containers {names}", remedy)
+    mounted = {mount.location for name in project.config.services for mount in project.mounts(name)}
+    for orphan in project.orphans:
+        for mount in project.mounts_in([orphan]):
+            if not (mount.source or mount.location in mounted) and project.has_data([mount]):
+                problem = f"no service gets the files of the orphan {orphan.name} in {mount.recorded}"
+                yield Message(problem, f"after a rename, mount the external volume {mount.location} there")
 
 
 def staying_strangers(project: Project, request: Request) -> list[Container]:

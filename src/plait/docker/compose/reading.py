@@ -96,9 +96,6 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     agent, clients = _connect(caller, compose, config)
     containers = clients.docker(DockerEngine.inspect)
     _check_files(folder, config.name, containers)
-    for former in () if folder.project_name else _without_folder(config, containers):
-        problem = f"the folder of project {former!r} is gone, and {config.name!r} gets volumes of its own"
-        caller.warn(f"{problem}: after a rename, run '{request.command('--project-name', former)}'")
     neighbours = {c.origin.project for c in containers if c.origin.folder == str(folder.files[0].parent)}
     hashes = {}
     if before.project:
@@ -115,15 +112,6 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         agent=agent,
     )
     return with_contents(project, clients), replace(clients, texts=texts)
-
-
-def _without_folder(config: Config, containers: Sequence[Container]) -> list[str]:
-    """Return the projects that a new one may have been before its folder was renamed."""
-    origins = [container.origin for container in containers if container.origin.folder]
-    if any(origin.project == config.name for origin in origins):
-        return []
-    others = {o.project for o in origins if o.service not in config.services or os.path.exists(o.folder)}
-    return sorted({origin.project for origin in origins} - others)
 
 
 def _connect(caller: Caller, compose: Compose, config: Config) -> tuple[HostState | None, Clients]:

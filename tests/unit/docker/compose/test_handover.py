@@ -3,6 +3,7 @@
 import dataclasses
 import json
 import os
+import shutil
 from functools import partial
 
 import pytest
@@ -128,6 +129,24 @@ async def test_only_files_are_content(tmp_path):
     bound = {name: await read(f"{tmp_path}/{name}") for name in ("copied", "checkout", "nginx.conf", "a.db")}
     assert [name for name in bound if bound[name].is_data] == ["copied", "a.db"]
     assert [name for name in bound if bound[name].is_empty] == ["checkout"]
+
+
+@pytest.mark.parametrize("size_bytes", [10, 17 << 20])
+async def test_only_a_copy_has_the_same_digest(tmp_path, size_bytes):
+    async def is_copy() -> bool:
+        a, b = [await read_contents(config_of(), f"{tmp_path}/{name}", None) for name in "ab"]
+        return a.digest == b.digest
+
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/link").symlink_to("nowhere")
+    (tmp_path / "a/rows").write_bytes(bytes(size_bytes))
+    os.utime(tmp_path / "a/rows", (0, 1))
+    rows = shutil.copytree(tmp_path / "a", tmp_path / "b", symlinks=True) / "rows"
+    assert await is_copy()
+    rows.touch()
+    assert await is_copy() == (size_bytes == 10)
+    rows.write_bytes(size_bytes * b"x")
+    assert not await is_copy()
 
 
 def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):

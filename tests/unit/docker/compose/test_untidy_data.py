@@ -66,22 +66,54 @@ def test_the_first_host_lists_all_paths_with_a_command_that_works_after_the_copy
     *paths, command = leave(h1, "app", "cache", "db")
     listed = [re.search("in '(.*?)'", line)[1] for line in paths]
     assert listed == ["./config:/config", "/dump", "orders:/data", "./init:/init"]
+    assert command.endswith("add '--accept-data cache:/dump' if the volumes without a name may start empty")
     with refused("'orders:/data' is empty here") as raised:
         pasted(h2, command)
-    assert len(raised.value.lines) == 1
-    h2.disk["orders"] = replace(FILES, size_bytes=7)
+    assert len(raised.value.lines) == 3
+    h2.disk |= disk | {"orders": replace(FILES, size_bytes=7, digest="b")}
     *_, taken = (step.handover for step in pasted(h2, command).steps if isinstance(step, steps.TakeData))
     assert re.fullmatch(
-        "/data: here 7 bytes in 3 files, .*; on h1 4,096 bytes .* 2027-01-15 .*", taken.evidence[0]
+        "/data: here 7 bytes in 3 files, .*; on h1 4,096 bytes .* 2027-01-15 .* DIFFER", taken.evidence[0]
     )
+    h1.disk |= h2.disk
     pasted(h1, leave(h2, "app", "cache", "db")[-1])
     assert h1.running() == ["app", "cache", "db", "web"]
 
 
+@pytest.mark.parametrize("early", [None, EMPTY, TEXT, replace(FILES, digest="older")])
+@pytest.mark.parametrize("source", ["/shop/pgdata", "orders"])
+def test_no_printed_command_starts_a_database_before_its_copy(source, early):
+    h1, h2 = hosts({source: FILES}, db=mounting(f"{source}:/data"))
+    if source == "orders":  # It returns to a host that has had it before.
+        h2.disk |= h1.disk
+        pasted(h2, leave(h1, "db")[-1])
+        h1, h2 = h2, h1
+    h2.disk[source], command = early, leave(h1, "db")[-1]
+    for _ in range(2):
+        with refused("copy it.*, or add '--accept-data db:/data'") as raised:
+            pasted(h2, command)
+        command = raised.value
+    assert [h2.plan("db", accepted=[word]).here for word in ("db", "db:/data")] == [["db"], ["db"]]
+    h2.disk[source] = FILES
+    assert pasted(h2, command).here == ["db"]
+
+
+def test_a_volume_without_a_name_is_not_given_up_silently():
+    h1, h2 = hosts({}, db=mounting("/data"))
+    h1.disk[volume := h1.instances[0].volume] = FILES
+    with refused("the files name no volume"):
+        pasted(h2, leave(h1, "db")[-1])
+    for mount in ("/data", f"{volume}:/data"):
+        h1.world.config = config_of(postgres=mounting(mount))
+        warnings = str(h1.plan("postgres", removes_orphans=True).warnings)
+        assert (f"mount the external volume {volume}" in warnings) == (mount == "/data")
+
+
 def test_one_refusal_has_all_services_and_a_word_accepts_only_its_path():
-    disk = {"/shop/a": FILES, "/shop/b": FILES, "/shop/c": FILES}
+    disk = dict.fromkeys(("/shop/a", "/shop/b", "/shop/c"))  # Their contents are unknown.
     h1, h2 = hosts(disk, web={}, app=mounting("./a:/a", "./b:/a/b"), worker=mounting("./c:/a"))
     leave(h1, "app", "worker")
+    h2.disk = dict.fromkeys(disk, FILES)
     with refused("'./b:/a/b'.*\n.*'./c:/a'") as raised:
         h2.plan("app", "worker", accepted=["app:/a/"])
     assert "no effect on '/typo'" in str(h2.plan("app", accepted=["app", "app:/typo"]).warnings)
@@ -89,7 +121,7 @@ def test_one_refusal_has_all_services_and_a_word_accepts_only_its_path():
 
 
 def test_the_command_of_a_refusal_accepts_no_empty_volume():
-    h1, h2 = hosts({"orders": FILES}, db=DB)
+    h1, h2 = hosts({"orders": None}, db=DB)
     leave(h1, "db")
     h2.up("db")
     with refused("only then add") as raised:
@@ -138,6 +170,7 @@ def test_a_move_back_has_the_same_definition_of_data(logs):
     if logs is FILES:
         with pytest.raises(Invalid, match=r"not that of web \('./logs:/logs'\)") as raised:
             h1.plan_undo()
+        h1.disk["/shop/logs"] = logs
         pasted(h1, pasted(h2, raised.value).warnings[-1])
     for host in (h2, h1):
         host.take(host.plan_undo().steps)
@@ -237,4 +270,4 @@ def test_plans_with_renames_start_no_second_empty_or_older_copy_without_a_word(s
             host.take(plan.steps if copies or random.random() < 0.8 else plan.steps[: random.randrange(6)])
         assert [host.disk["orders"] for host in databases()] in ([], [newest])
         for host in databases():
-            host.disk["orders"] = newest = replace(newest, size_bytes=newest.size_bytes + 1)
+            host.disk["orders"] = newest = replace(newest, digest=f"{newest.digest}+")

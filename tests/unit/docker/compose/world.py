@@ -37,7 +37,7 @@ ANONYMOUS, NAMED = (
     {"volumes": [{"type": "volume", "target": "/data"}]},
     {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]},
 )
-EMPTY, FILES = DataContents(), DataContents(files=3, size_bytes=4096, changed_at=1_800_000_000)
+EMPTY, FILES = DataContents(), DataContents(files=3, size_bytes=4096, changed_at=1_800_000_000, digest="a")
 TEXT = DataContents(files=1, size_bytes=20, is_text=True)
 BLANK = Application(id="a", name="shop")
 _FOLDER = ProjectFolder(Path("/shop"), (Path("/shop/compose.yaml"),), (), None, ":", False, False, False)
