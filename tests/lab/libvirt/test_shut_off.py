@@ -1,0 +1,66 @@
+"""The status beside a QEMU that ends, and takes its tap along. The machine needs no guest for that."""
+
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import pytest
+
+from plait.diagnose.status import overview
+from plait.intent import PortSpec
+from plait.lab.lab import Lab
+from plait.lab.waiting import WaitedInVain, wait_until
+from plait.model.libvirt import interface_id
+
+pytestmark = pytest.mark.slow
+
+UUID = "0a1b2c3d-4e5f-4000-8000-000000000000"
+NOVAS_TAP, LIBVIRTS_TAP = f"tap{UUID[:11]}", "vnet0"
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with Lab.up(hosts=1) as lab:
+        lab.start_agents(timeout_s=90)
+        lab.network("web", "10.0.0.0/24")
+        yield lab
+
+
+@contextmanager
+def machine(lab: Lab, tap: str) -> Iterator[None]:
+    host = lab.host("h1")
+    qemu = (
+        f"qemu-system-x86_64 -S -nodefaults -display none -m 16 -nic tap,ifname={tap},script=no,downscript=no"
+    )
+    with subprocess.Popen(["ip", "netns", "exec", host.namespace, *qemu.split()]) as process:
+        try:
+            wait_until(lambda: tap in host.run("ip", "link"), "QEMU has its tap", timeout_s=60)
+            host.run("ip", "link", "set", tap, "up")
+            yield
+        finally:
+            process.terminate()
+
+
+def expect_well(lab: Lab, *, shut_off: int) -> None:
+    def shown() -> tuple:
+        seen = lab.frontend.run(lambda intent: overview(intent.store))
+        return seen.verdict, [notice.code for notice in seen.coded_notices]
+
+    wanted = (), ["port-down"] * shut_off
+    with suppress(WaitedInVain):
+        wait_until(lambda: shown() == wanted, "the status follows", timeout_s=60, every_s=0.5)
+    assert shown() == wanted
+
+
+def test_the_port_of_a_machine_that_is_shut_off_is_a_notice_until_the_next_start(lab: Lab) -> None:
+    host, of_nova = lab.host("h1"), PortSpec(name=UUID, network="web", host="h1", device=NOVAS_TAP)
+    lab.frontend.run(lambda intent: intent.ports.create(of_nova))
+    port = lab.frontend.run(lambda intent: intent.ports.create(PortSpec(name="vm", network="web")))
+    for _ in range(2):
+        with machine(lab, NOVAS_TAP), machine(lab, LIBVIRTS_TAP):
+            host.plug(LIBVIRTS_TAP, f"iface-id={interface_id(port.id)}")
+            wait_until(lambda: lab.frontend.run(lambda intent: intent.ports.get("vm")).host, "it is bound")
+            expect_well(lab, shut_off=0)
+        expect_well(lab, shut_off=2)
+        host.switch.vsctl("del-port", LIBVIRTS_TAP)  # As libvirt does after the end of QEMU.
+        expect_well(lab, shut_off=2)
