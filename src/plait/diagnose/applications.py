@@ -50,7 +50,8 @@ async def application_problems(
         failure for failure in reports.failures.values() if (failure.project, failure.name) not in placed
     ]
     for project in {application.project for application in applications}:
-        ports = [port for port in await container_ports(store, project) if port.host not in dead]
+        ports = await container_ports(store, project)
+        ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]
         records = await read_all(store, {keys.group(id) for port in ports for id in port.groups})
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from plait.intent.cluster.host_states import HostState
+from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.model import causes
 from plait.model.applications import Application
 from plait.model.entities import Declarer, Port, Problem, RunState, ServiceReport
@@ -23,6 +23,7 @@ class ContainerReports:
     def __init__(self, hosts: Sequence[HostState]) -> None:
         self.healths = {state.host.name: state.health for state in hosts if state.alive and state.health}
         self.silent = [state.host.name for state in hosts if state.host.name not in self.healths]
+        self.one_offs = OneOffs(hosts)
         self.services: dict[str, dict[tuple[str, str], ServiceReport]] = {}
         self.failures: dict[tuple[str, str, str], Problem] = {}
         self._declarers: dict[str, list[tuple[str, Declarer]]] = {}
@@ -44,15 +45,19 @@ class ContainerReports:
     def of_empty(self, service: Service, fault: Fault) -> Problem:
         """Return the problem of a label's service without backends.
 
-        It is a notice if each of its containers was stopped, or is reported as a failure.
+        It is a notice if each of its containers was stopped, is a one-off, or is reported as a failure.
         """
-        declarers = self._declarers.get(service.id, [])
+        declarers = [
+            (host, declarer)
+            for host, declarer in self._declarers.get(service.id, ())
+            if not self.one_offs.has_named(host, declarer.container)
+        ]
         names: dict[str, list[str]] = {}
         for host, declarer in declarers:
             names.setdefault(host, []).append(declarer.container)
         remedy = start_remedy(names) or "start the containers whose labels declare it"
         problem = fault.with_remedy(remedy).of(Service.kind, service.name, service.project)
-        if not declarers:
+        if service.id not in self._declarers:
             return replace(problem, causes=(causes.on_hosts(*self.silent),))
         located = [(host, service.project, declarer.workload) for host, declarer in declarers]
         at_rest = RunState.STOPPED, RunState.STARTING

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.diagnose.containers import ContainerReports
-from plait.intent.cluster.host_states import HostState
+from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
 from plait.intent.ports.port_status import not_ready, read_statuses
@@ -289,7 +289,8 @@ async def _unrouted_backend_problems(store: Store, states: Sequence[ServiceState
 
 def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem | None:
     service, is_served = state.service, any(state.chosen)
-    dead = [member for member in state.backends if not member.is_alive and not member.backend.is_draining]
+    lasting = [member for member in state.backends if not reports.one_offs.has(member.port)]
+    dead = [member for member in lasting if not member.is_alive and not member.backend.is_draining]
     unchecked = [
         member.name
         for member in state.chosen
@@ -307,8 +308,8 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
         fault = fault.caused_by(*(causes.at_port(member.port) for member in dead))
     elif unchecked:
         fault = fault_kinds.BACKEND_UNCHECKED(backend=unchecked[0], reason=UNCHECKED, **named)
-    elif state.backends:
-        ports = [member.port for member in state.backends]
+    elif lasting:
+        ports = [member.port for member in lasting]
         fault = fault_kinds.SERVICE_UNREADY(**named).caused_by(*map(causes.at_port, ports))
         problem = fault.of("service", service.name, service.project)
         return reports.of_unready(problem, ports) if service.declared else problem
@@ -319,16 +320,23 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
     return fault.of("service", service.name, service.project)
 
 
-async def with_backends_as_causes(store: Store, host: HostState) -> HostState:
-    """Return a host whose problems with a `service` have their causes. Its agent knows no remote workload."""
+async def with_backends_as_causes(store: Store, host: HostState, one_offs: OneOffs) -> HostState:
+    """Return a host whose problems with a `service` have their causes. Its agent knows no remote workload.
+
+    A problem that only one-offs cause is left out.
+    """
     if host.health is None or not any(problem.service for problem in host.health.problems):
         return host
-    problems = list(host.health.problems)
-    for index, problem in enumerate(problems):
-        if problem.service.isalnum():  # A host may have written anything.
-            backends = readable(Backend, (await store.snapshot(keys.backend.prefix(problem.service))).items)
-            ports = readable(Port, await read_all(store, set(ports_of_backends(backends))))
-            problems[index] = replace(problem, causes=tuple(sorted(map(causes.at_port, ports))))
+    problems = []
+    for problem in host.health.problems:
+        if not problem.service.isalnum():  # A host may have written anything.
+            problems.append(problem)
+            continue
+        backends = readable(Backend, (await store.snapshot(keys.backend.prefix(problem.service))).items)
+        ports = list(readable(Port, await read_all(store, set(ports_of_backends(backends)))))
+        lasting = [port for port in ports if not one_offs.has(port)]
+        if lasting or not ports:
+            problems.append(replace(problem, causes=tuple(sorted(map(causes.at_port, lasting)))))
     return replace(host, health=replace(host.health, problems=tuple(problems)))
 
 

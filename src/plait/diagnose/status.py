@@ -41,7 +41,7 @@ from plait.diagnose.problems import (
     with_backends_as_causes,
 )
 from plait.intent.cluster.acceptance import held_hosts
-from plait.intent.cluster.host_states import HostState, host_states
+from plait.intent.cluster.host_states import HostState, OneOffs, host_states
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
 from plait.model import components, fault_kinds
@@ -310,7 +310,8 @@ async def overview(store: Store) -> Overview:
     )
     floating, published, admitted, applications, accepted = snapshots
     acceptances = next(readable(AcceptedProblems, accepted.items), AcceptedProblems()).in_force(time.time())
-    known = [await with_backends_as_causes(store, state) for state in known]
+    one_offs = OneOffs(known)
+    known = [await with_backends_as_causes(store, state, one_offs) for state in known]
     held = {held_host.host: held_host for held_host in holding}
     states = {name: HostState(host=Host(name=name)) for name in held} | {
         state.host.name: state for state in known

@@ -5,6 +5,7 @@ from typing import TypedDict
 
 from plait.intent import Intent
 from plait.intent.cluster.applications import container_ports, down_hosts
+from plait.intent.cluster.host_states import OneOffs, host_states
 from plait.model.applications import Application, ApplicationService, hosts_of, running_ports
 from plait.model.entities import Port
 from plait.model.service_data import ServiceData
@@ -51,7 +52,8 @@ def placement_rows(application: Application, ports: Iterable[Port]) -> list[Plac
 async def application_rows(intent: Intent, applications: Sequence[Application]) -> list[ApplicationRow]:
     ports = await container_ports(intent.store, intent.project) if applications else []
     down = await down_hosts(intent.store) if ports else set()
-    ports = [port for port in ports if port.host not in down]
+    one_offs = OneOffs(await host_states(intent.store) if ports else ())
+    ports = [port for port in ports if port.host not in down and not one_offs.has(port)]
     return [
         {
             "name": application.name,

@@ -909,11 +909,12 @@ class ContainerReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_
     """A host's report of its Docker containers.
 
     `services`: in the order of their creation; None until Docker has answered about all containers.
-    `machine_id`: see `applications.Machine`.
+    `machine_id`: see `applications.Machine`. `one_offs`: the running containers of `docker compose run`.
     """
 
     services: tuple[ServiceReport, ...] | None = None
     declarers: tuple[Declarer, ...] = ()
+    one_offs: tuple[str, ...] = ()
     machine_id: str = ""
 
 

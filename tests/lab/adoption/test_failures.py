@@ -59,6 +59,38 @@ def test_a_killed_container_is_a_problem_but_no_stopped_one_and_none_from_before
     texts(h1)
 
 
+def test_a_one_off_takes_no_connections_beside_its_service_and_is_never_a_problem(h1: Server, tmp_path):
+    labels = {"plait.service": "site:80", "plait.health": "tcp"}
+    file = h1.project(tmp_path / "blog", {"web": {"labels": labels}})
+    h1.adopt("--all")
+    h1.engine.compose(file, "run", "--detach", "--name=console", "web", "sleep", "999")
+
+    def draining() -> dict[str, bool]:
+        state = h1.lab.frontend.run(lambda intent: intent.services.state("site"))
+        return {member.port.shown_name: member.backend.is_draining for member in state.backends}
+
+    wait_until(lambda: draining() == {"blog-web-1": False, "console": True}, "the one-off is drained")
+    texts(h1)
+    h1.engine.compose(file, "stop")
+    assert "'docker start blog-web-1'" in texts(h1, "notice service-empty site")[0]
+    assert draining() == {"console": False}
+    h1.docker("kill", "console")
+    h1.docker("rm", "blog-web-1")
+    texts(h1)
+
+
+@pytest.mark.slow
+def test_a_container_that_runs_out_of_memory_is_a_problem(h1: Server, tmp_path):
+    hog = ["sh", "-c", "until test -e /grow; do sleep 1; done; a=a; while :; do a=$$a$$a; done"]
+    h1.project(
+        tmp_path / "blog", {"web": {}, "db": {"command": hog, "mem_limit": "16m", "memswap_limit": "16m"}}
+    )
+    h1.adopt("--all")
+    texts(h1)
+    h1.docker("exec", "--detach", "blog-db-1", "sh", "-c", ": >/grow")
+    assert "(out of memory)" in texts(h1, "error application-service-failed blog:db@h1")[0]
+
+
 @pytest.mark.slow
 def test_a_failed_start_and_the_end_of_docker_are_problems(h1: Server, tmp_path):
     services = {"web": {"restart": "always"}, "db": {}}
@@ -84,13 +116,14 @@ def test_each_remedy_of_a_moved_project_works_when_it_is_pasted(h1: Server, tmp_
     project.compose("stop", "web")
     paste(h1, texts(h1, empty, "error application-service-stopped moved-h1:web")[0])
     texts(h1)
-    project.compose("run", "--detach", "--name=console", "db")
+    project.compose("run", "--detach", "--name=Console_1", "db")
     project.compose("stop", "db")
     (text,) = texts(h1, "error application-service-stopped moved-h1:db")
     assert "new machine" not in text
+    assert "console" not in h1.plait("application", "show", project.name, "-o", "json").lower()
     paste(h1, text)
     texts(h1)
-    h1.docker("rm", "--force", "console")
+    h1.docker("rm", "--force", "Console_1")
     project.compose("stop")
     paste(h1, texts(h1, "warning application-down moved-h1", empty)[0])
     texts(h1)

@@ -59,7 +59,7 @@ def crash_loop(project: Project) -> Deed:
 
 def deployment(project: Project) -> Deed:
     project.compose("up", "--detach", "--force-recreate")
-    project.compose("run", "--detach", "worker", "sh", "-c", "exit 3")
+    project.compose("run", "--detach", "web", "sh", "-c", "exit 3")
     yield None
 
 
@@ -70,7 +70,7 @@ def cold_backup(project: Project) -> Deed:
 
 
 def down(project: Project) -> Deed:
-    project.compose("down", "--remove-orphans")
+    project.compose("down")
     yield None
     project.compose("up", "--detach")
 

@@ -13,7 +13,7 @@ from plait.intent import Intent
 from plait.model.applications import Application, ApplicationService, running_ports
 from plait.model.codec import encode
 from plait.model.containers import ContainerIndex, listed_name
-from plait.model.entities import Health, Port
+from plait.model.entities import ContainerReport, Health, Port
 from plait.model.fault_kinds import SERVICE_RESTARTS
 from plait.store import keys
 from plait.store.api import Delete, Put
@@ -134,6 +134,12 @@ def test_hosts_that_deploy_at_once_keep_each_other_s_services() -> None:
         return stored
 
     assert [service.hosts for service in asyncio.run(work()).services] == [(f"h{n}",) for n in range(5)]
+
+
+def test_a_container_that_its_host_reports_as_a_one_off_is_no_running_service(plait: Cli) -> None:
+    containers = ContainerReport(one_offs=("shop-web-1", "shop-worker-1"))
+    plait.put(Put(keys.health("h1"), encode(Health(host="h1", containers=containers))))
+    assert [placement(plait)[name][1] for name in ("web", "worker")] == [[], ["shop-worker-1@h2"]]
 
 
 def test_a_container_of_compose_run_is_no_running_service() -> None:

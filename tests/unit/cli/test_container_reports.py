@@ -24,7 +24,7 @@ from plait.model.entities import (
     RunState,
     ServiceReport,
 )
-from plait.model.services import Declaration
+from plait.model.services import Declaration, Service
 from plait.store import keys
 from plait.store.api import Delete, Put
 
@@ -121,13 +121,29 @@ def test_the_remedy_fits_the_containers_and_the_machine(plait) -> None:
     assert planned(plait) == {"application-data-left-behind": True}
 
 
-def test_a_labels_empty_service_follows_its_containers(plait) -> None:
-    plait.ok("backend", "remove", "shop", "a", "b")
+def declare(plait) -> Service:
+    """Make shop the service of a label."""
     service = in_store(plait, lambda store: Intent(store).services.get("shop"))
     plait.put(
         Put(keys.service(service.id), encode(replace(service, declared=Declaration(ports=service.ports))))
     )
-    declarers = (Declarer(service.id, "blog-web-1", "blog/web"),)
+    return service
+
+
+@pytest.mark.parametrize(("one_offs", "codes"), [((), {"service-dead", "site"}), (("a",), set())])
+def test_a_one_off_that_does_not_serve_is_no_problem_of_its_labels(plait, one_offs, codes) -> None:
+    plait.ok("backend", "remove", "shop", "b")
+    service = declare(plait)
+    kill(plait, "a")
+    containers = ContainerReport(declarers=(Declarer(service.id, "a", "blog/web"),), one_offs=one_offs)
+    plait.put(Put(keys.health("h1"), encode(Health(host="h1", containers=containers))))
+    plait.put(health("h2", Problem(kind="host", name="h2", text="502", code="site", service=service.id)))
+    assert verdict(plait).keys() == codes
+
+
+def test_a_labels_empty_service_follows_its_containers(plait) -> None:
+    plait.ok("backend", "remove", "shop", "a", "b")
+    declarers = (Declarer(declare(plait).id, "blog-web-1", "blog/web"),)
     report(plait, "h2", declarers=declarers, web="stopped")
     assert planned(plait) == {}
     report(plait, "h2", declarers=declarers, web="ended")

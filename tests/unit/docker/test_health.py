@@ -9,8 +9,10 @@ import pytest
 
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
+from plait.docker.containers.describing import member_of
 from plait.docker.containers.failures import DEPLOY_S, Events, Observed, fault_of, observed, state_of
 from plait.docker.containers.health import ApplicationHealth
+from plait.model.services import Readiness
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import DockerEvent, EventActor
 
@@ -166,3 +168,12 @@ async def test_a_worker_that_finishes_its_work_is_no_crash_loop(
     monkeypatch.setattr("time.time", lambda: 5 * every_s)
     host = Host()
     assert [host.sees(container, "die", code=exit_code) for container in crashes(5, every_s)][-1] == expected
+
+
+def test_a_one_off_is_reported_while_it_runs_and_is_a_backend_of_last_resort() -> None:
+    (host := Host()).sees(one_off := inspected(one_off="True"))
+    assert (host.faults.containers.one_offs, host.faults.containers.services) == (("shop-db-1",), ())
+    host.sees(inspected("exited", one_off="True"), "die")
+    assert host.faults.containers.one_offs == ()
+    members = [member_of(container, {}, Readiness.READY) for container in (one_off, inspected())]
+    assert [member.backend_readiness for member in members] == [Readiness.STOPPING, Readiness.READY]

@@ -2,6 +2,9 @@
 
 follower        follows the events, and inspects containers
 describing      an inspected container as the record that all engines share
+guests          containers in the network namespace of another one
+failures        the rule by which a Compose container is a problem
+health          the host's report of those problems, and of its services' states
 roster          containers until they are removed: their groups, addresses and services
 leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own

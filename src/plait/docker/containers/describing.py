@@ -52,6 +52,7 @@ def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Re
         settings=replace(member.settings, exposed=container.exposed_tcp_ports),
         readiness=readiness if container.state.running else None,
         swarm_service=_swarm_service(container),
+        is_one_off=container.is_one_off,
     )
 
 

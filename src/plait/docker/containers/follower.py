@@ -15,14 +15,15 @@ repeated for all of their inspections, so that the agent has time for the remova
 import asyncio
 from collections.abc import Collection
 from contextlib import aclosing, suppress
-from typing import Any, NamedTuple
+from typing import Any
 
 import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.docker.containers.describing import Describer, is_labelled, lacks_default_route, member_of
+from plait.docker.containers.describing import Describer, lacks_default_route, member_of
 from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.guests import Guest, Guests
 from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.leftovers import Leftovers
 from plait.docker.containers.placement import PlacementGuard
@@ -37,7 +38,7 @@ from plait.docker.swarm.catalog import SERVICE_ID
 from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels
-from plait.frontends.engines.containers import Member, problem_of
+from plait.frontends.engines.containers import problem_of
 from plait.frontends.engines.labels import is_ours
 from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
@@ -73,14 +74,6 @@ _CHANGES = (
     "update",
 )
 """Actions after which a container has another state, name or restart policy."""
-
-
-class _Guest(NamedTuple):
-    """A labelled container in the network namespace of `owner` (an id)."""
-
-    owner: str
-    member: Member
-    labels: tuple[str, ...] = ()
 
 
 class ContainerFollower:
@@ -134,12 +127,7 @@ class ContainerFollower:
         """The signals that each container has received since its start. An inspection does not show them."""
         self._postponed: set[str] = set()
         """The containers whose inspection waits until Docker takes connections again."""
-        self._guests = {
-            member.id: _Guest(id, member)
-            for id, record in self._reconciler.containers.items()
-            for member in record.members[1:]
-        }
-        """They begin as recorded, or an owner that is inspected first would lose their labels."""
+        self._guests = Guests(self._engine, self._reconciler.containers)
         swarm.catalogs.watchers.append(self._inspect_tasks)
         starting.running = lambda: set(map(self._titles.get, self._started))
         starting.outsiders = self._outsiders
@@ -177,24 +165,14 @@ class ContainerFollower:
             try:
                 async with aclosing(self._engine.events()) as events:
                     async for event in events:
-                        if event is not None and (event.scope == "swarm" or event.kind == "plugin"):
-                            self._swarm.survey_soon()
-                        if (
-                            event
-                            and event.action == "create"
-                            and ComposeOrigin.of(event.actor.attributes).project
-                        ):
-                            self._health.note_attempt(event.actor.id)
-                        if event is None:
-                            self._starting.has_started = True
-                            self._swarm.note_docker(answers=True)
-                            await self._inspect_all()
-                            self._site.engine.faults.clear(_ENGINE)
-                            retry.succeeded()
-                        elif (changed := _changed_container(event)) is not None:
-                            self._on_event(changed, event)
-                        elif (event.kind, event.action) == ("network", "create"):
-                            await self._on_new_network(event)
+                        if event is not None:
+                            await self._take(event)
+                            continue
+                        self._starting.has_started = True
+                        self._swarm.note_docker(answers=True)
+                        await self._inspect_all()
+                        self._site.engine.faults.clear(_ENGINE)
+                        retry.succeeded()
                 log.info("Docker has ended, waiting for it")
                 self._health.note_silence()
             except (*TROUBLE, StoreError) as error:
@@ -211,6 +189,16 @@ class ContainerFollower:
             self._leftovers.abandon()
             self._networks.settle()
             self._signals.clear()  # Events are missed, so their containers may start again.
+
+    async def _take(self, event: DockerEvent) -> None:
+        if event.scope == "swarm" or event.kind == "plugin":
+            self._swarm.survey_soon()
+        if event.action == "create" and ComposeOrigin.of(event.actor.attributes).project:
+            self._health.note_attempt(event.actor.id)
+        if (changed := _changed_container(event)) is not None:
+            self._on_event(changed, event)
+        elif (event.kind, event.action) == ("network", "create"):
+            await self._on_new_network(event)
 
     async def _on_new_network(self, event: DockerEvent) -> None:
         self._networks.know(await self._engine.networks())
@@ -233,7 +221,9 @@ class ContainerFollower:
             # The event of its start follows, or that of its end has come. A start that fails has neither.
             if event.action == "connect":
                 self._joining.add(id)
-            if event.action == "connect" or id not in self._joining:
+                return
+            # A current Docker connects a container only after it has found its mounts and its command.
+            if id not in self._joining and id not in self._health.idle:
                 return
             self._health.note_attempt(id)
         self._joining.discard(id)
@@ -252,7 +242,8 @@ class ContainerFollower:
 
     def _drain(self, id: str) -> None:
         """Drain a container that has received its stop signal, because its inspection may take too long."""
-        record = self._reconciler.record(self._guests[id].owner if id in self._guests else id)
+        guest = self._guests.by_id.get(id)
+        record = self._reconciler.record(guest.owner if guest else id)
         if record and id in self._running and self._readiness(self._running[id]) is Readiness.STOPPING:
             members = (replace(m, readiness=Readiness.STOPPING) if m.id == id else m for m in record.members)
             self._reconciler.put_later(replace(record, members=tuple(members)))
@@ -308,7 +299,7 @@ class ContainerFollower:
             *self._titles,
             *recorded,
             *self._running,
-            *self._guests,
+            *self._guests.by_id,
             *self._health.ids,
             *self._refused.losses,
             *self._roster.entries,
@@ -402,7 +393,7 @@ class ContainerFollower:
         if (
             container is None
             or not container.origin.project
-            or not (owner := await self._owner_of(container))
+            or not (owner := await self._guests.owner_of(container))
         ):
             return ""
         records = self._site.own.records
@@ -426,9 +417,10 @@ class ContainerFollower:
             self._running[id] = container
         await self._dns_servers.note(id, container)
         is_admin = container is not None and container.owner and container.has_net_admin
-        if container is not None and is_admin and (administered := await self._owner_of(container)):
+        if container is not None and is_admin and (administered := await self._guests.owner_of(container)):
             self._dns_servers.note_admin_of(administered.id)
-        await self._note_guest(id, container)
+        for owner in await self._guests.note(id, container, self._readiness):
+            self._inspect_later(owner)
         self._roster.put(id, None if container is None else await self._roster_entry(container))
         if container is None or container.owner is not None or not container.state.running:
             self._reconciler.forget(id)
@@ -447,8 +439,7 @@ class ContainerFollower:
             reason = "no manager of its swarm could read its service's labels and store them yet"
             return [f"container {container.name!r} waits: {reason}"]
         member = member_of(container, of_service, self._readiness(container))
-        sharing = [_Guest(id, member, (*container.labels, *of_service))]
-        sharing += (guest for guest in self._guests.values() if guest.owner == id)
+        sharing = [Guest(id, member, (*container.labels, *of_service)), *self._guests.of_owner(id)]
         record, described = await self._describer.describe(
             container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
         )
@@ -471,7 +462,7 @@ class ContainerFollower:
         ]
 
     async def _roster_entry(self, container: Container) -> RosterEntry | None:
-        guest, before = self._guests.get(container.id), self._roster.entries.get(container.id)
+        guest, before = self._guests.by_id.get(container.id), self._roster.entries.get(container.id)
         owner = self._roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
         for name, joined in container.networks.items():
@@ -490,29 +481,8 @@ class ContainerFollower:
         workload = labels.workload_of(container.labels, container.name)
         ipams = filter(None, (joined.ipam for joined in container.networks.values()))
         fixed = tuple(address for ipam in ipams for address in (ipam.address, ipam.address_v6) if address)
-        return RosterEntry(member, workload, addresses, container.restarts, fixed)
-
-    async def _note_guest(self, id: str, container: Container | None) -> None:
-        """Note whether a container is a labelled guest, and have its present and former owner inspected."""
-        before, owner = self._guests.get(id), None
-        if container is not None and container.owner and is_labelled(container):
-            owner = await self._owner_of(container)
-        if container is not None and owner is not None:
-            member = member_of(container, {}, self._readiness(container))
-            self._guests[id] = _Guest(owner.id, member, tuple(container.labels))
-        else:
-            self._guests.pop(id, None)
-        for guest in filter(None, (before, self._guests.get(id))):
-            self._inspect_later(guest.owner)
-
-    async def _owner_of(self, guest: Container) -> Container | None:
-        """Return the container that has a guest's network namespace. A guest may name another guest."""
-        owner: Container | None = guest
-        seen = {guest.id}
-        while owner is not None and owner.owner is not None and owner.owner not in seen:
-            seen.add(owner.owner)
-            owner = await self._engine.container(owner.owner)
-        return owner if owner is not None and owner.owner is None else None
+        is_finished = container.is_one_off and not container.state.running
+        return RosterEntry(member, workload, addresses, container.restarts, fixed, is_finished)
 
 
 def _changed_container(event: DockerEvent) -> str | None:

@@ -36,6 +36,8 @@ class ApplicationHealth:
         """By Compose project and id. A container's change has only its own project judged again."""
         self._events = records.notes(_NOTES, Events)
         self._services: dict[str, list[ServiceReport]] = {}
+        self._one_offs: dict[str, str] = {}
+        """The names of those that run, by id."""
         self._awaited: set[str] | None = None
         """The listed containers that are not inspected yet; None while Docker does not answer."""
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -45,7 +47,7 @@ class ApplicationHealth:
     @property
     def ids(self) -> Collection[str]:
         """The containers that it knows. They may have been removed while events were missed."""
-        return self._names.keys() | self._events.keys()
+        return self._names.keys() | self._events.keys() | self._one_offs.keys()
 
     @property
     def idle(self) -> list[str]:
@@ -93,6 +95,9 @@ class ApplicationHealth:
         """Take an inspection, and the project of the container's networks. None: the container is gone."""
         if self._awaited:
             self._awaited.discard(id)
+        self._one_offs.pop(id, None)
+        if container is not None and container.is_one_off and container.state.running:
+            self._one_offs[id] = container.name
         if container is not None and (name := container.origin.project):
             self._names[id], self._projects[id] = name, project
             seen = self._seen.setdefault(name, {})
@@ -163,4 +168,5 @@ class ApplicationHealth:
     def _report_services(self) -> None:
         is_complete = self._awaited is not None and not self._awaited
         services = tuple(chain.from_iterable(self._services.values())) if is_complete else None
-        self._faults.set_containers(replace(self._faults.containers, services=services))
+        one_offs = tuple(sorted(self._one_offs.values()))
+        self._faults.set_containers(replace(self._faults.containers, services=services, one_offs=one_offs))

@@ -38,6 +38,7 @@ class RosterEntry(msgspec.Struct, frozen=True):
     """`addresses`: those of its last run, by the id of each of its networks.
 
     `restarts`: it has a restart policy. `fixed`: the addresses of its `--ip` and `--ip6`.
+    `is_finished`: it is a one-off that does not run, and so declares no service.
     """
 
     member: Member
@@ -45,6 +46,7 @@ class RosterEntry(msgspec.Struct, frozen=True):
     addresses: dict[str, tuple[FixedAddress, ...]]
     restarts: bool = False
     fixed: tuple[str, ...] = ()
+    is_finished: bool = False
 
 
 class Roster:
@@ -112,7 +114,7 @@ class Roster:
     def _services_of(self, entry: RosterEntry | None) -> dict[str, Service]:
         """Return the services that a container's labels mean, by id: see `serving.find_service`."""
         records, ids = self._records, set[str]()
-        if entry is None or not (names := service_names(entry.member)):
+        if entry is None or entry.is_finished or not (names := service_names(entry.member)):
             return {}
         for network in filter(None, (records.find(Network, keys.network(id)) for id in entry.addresses)):
             dns_names = records.values(keys.service_on_network.prefix(network.id))

@@ -66,7 +66,7 @@ async def join_known_services(site: Site, owner: Member, plan: ContainerPlan) ->
     unknown = []
     for asked in plan.backends:
         for settings, endpoints in _services_to_join(asked):
-            readiness = asked.member.readiness or Readiness.UNREADY
+            readiness = asked.member.backend_readiness
             declared = Declaration(ports=settings.ports, health=settings.health, readiness=readiness)
             backend = await _backend_in(site, settings.service or "", endpoints)
             if backend is None:
@@ -221,7 +221,7 @@ class StoredBackends:
         if service.id in self._services_at(endpoint):
             raise Invalid(f"another container at its address is a backend of service {service.name!r}")
         self.joined[member.id, service.id] = endpoint.port
-        port, readiness = port_of(self._site, endpoint), member.readiness or Readiness.UNREADY
+        port, readiness = port_of(self._site, endpoint), member.backend_readiness
         await serving.serve(
             self._intent(port.project),
             port,

@@ -49,6 +49,14 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     traefik: TraefikLabels | None = None
     other_labels: Labels | None = None
     traefik_version: Version | None = None
+    is_one_off: bool = False
+
+    @property
+    def backend_readiness(self) -> Readiness:
+        """A one-off of Compose has its service's labels, but seldom its server, so it is the last resort."""
+        if self.is_one_off and self.readiness is Readiness.READY:
+            return Readiness.STOPPING
+        return self.readiness or Readiness.UNREADY
 
 
 class ContainerEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

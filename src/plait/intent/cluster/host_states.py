@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from plait.intent.errors import NotFound, SoughtName
 from plait.model import checks
 from plait.model.codec import decode
-from plait.model.entities import Health, Host, LiveHost
+from plait.model.entities import Health, Host, LiveHost, Port
 from plait.model.external import HostSnatAddresses
 from plait.model.pool import AgentlessHost, Controller
 from plait.model.reachability import HostReachability
@@ -150,3 +150,17 @@ def _state(
         agentless=pool.hosts.get(name),
         controller=pool.claims.get(name),
     )
+
+
+class OneOffs:
+    """The running containers of `docker compose run`. Their ports look like those of their services."""
+
+    def __init__(self, hosts: Sequence[HostState]) -> None:
+        reports = ((state.host.name, state.health.containers) for state in hosts if state.health)
+        self._located = {(host, name.lower()) for host, report in reports for name in report.one_offs}
+
+    def has(self, port: Port | None) -> bool:
+        return port is not None and self.has_named(port.host, port.shown_name)
+
+    def has_named(self, host: str | None, container: str) -> bool:
+        return (host, container.lower()) in self._located

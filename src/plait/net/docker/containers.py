@@ -229,6 +229,11 @@ class Container(EngineObject, frozen=True, kw_only=True):
         return self.state.status in ("running", "paused")
 
     @property
+    def is_one_off(self) -> bool:
+        """Whether `docker compose run` has created it."""
+        return self.labels.get("com.docker.compose.oneoff") == "True"
+
+    @property
     def has_run(self) -> bool:
         return self.state.started_at != _NEVER
 

@@ -75,11 +75,12 @@ function Application({ cluster, rows, title }) {
   const application = cluster.named("application", composeOf(rows[0]), project);
   const path = application && projectPath(project, `applications/${encodeURIComponent(application.name)}`);
   const listed = useResource(path, useTicks(INTERVAL_MS)).value?.services ?? [];
-  const dataOn = (name) => listed.find(({ service }) => service === name)?.data_on.join(", ");
   function cells([name, members]) {
     const containers = members.filter((row) => row.container);
     const ports = containers.flatMap((port) => [port, ...cluster.beside(port)]);
     const hosts = distinct(ports.map((port) => port.host));
+    // Only the listing can tell the containers of `docker compose run` from those of the service.
+    const { runs_on = hosts, data_on = [] } = listed.find(({ service }) => service === name) ?? {};
     const backends = ports.flatMap((port) => cluster.of(port, "backend", "name"));
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
@@ -87,7 +88,7 @@ function Application({ cluster, rows, title }) {
       serviceCell(cluster, rows[0], name),
       html`<${Links} rows=${containers} limit=${4} />`,
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
-      ...(application ? [...placementCells(application, name, hosts), dataOn(name)] : [hosts.join(", ")]),
+      ...(application ? [...placementCells(application, name, runs_on), data_on.join(", ")] : [hosts.join(", ")]),
       joined(distinct(sites), distinct(targets.flatMap((row) => row?.outside ?? []))),
     ];
   }
