@@ -24,6 +24,7 @@ from plait.store.api import (
 from plait.store.etcd.client import Login, Tls
 from plait.store.etcd.compaction import Compaction
 from plait.store.etcd.driver import EtcdStore
+from plait.store.etcd.errors import short
 from plait.store.etcd.pb import etcd_pb2 as pb
 from plait.store.etcd.quiet_grpc import grpc
 from plait.store.open import open_store
@@ -167,6 +168,11 @@ async def test_a_server_of_a_strange_authority_is_not_trusted(tmp_path, authorit
         assert not (await trusting.snapshot("a")).items
     finally:
         server.stop()
+
+
+def test_a_server_that_hangs_in_the_handshake_is_not_said_to_lack_tls():
+    """gRPC has this text when it gives up on a frozen server."""
+    assert short("UNAVAILABLE: ipv4:192.0.2.1:7954: Handshake read failed (Endpoint closing)") == "no answer"
 
 
 async def test_tls_to_a_server_without_it_says_so(server, authority, opened):

@@ -20,7 +20,7 @@ _NOT_DONE = (
     "etcdserver: revision of auth store is old",
 )
 _REASONS = (
-    (r"timed out|tcp handshaker shutdown", "no answer"),
+    (r"timed out|tcp handshaker shutdown|Handshake read failed \(Endpoint closing", "no answer"),
     (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", "its certificate has expired"),
     (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", "its certificate is not valid yet: check both clocks"),
     (r"CERTIFICATE_VERIFY_FAILED", "its certificate is not signed by the given CA"),
