@@ -91,7 +91,7 @@ def announcement(
         others = (ServiceData(placed, name) for name in names if name not in listed)
         where = "".join(f"; the data of {d.name} is on {', '.join(d.hosts)}" for d in others if d.current)
         if options := " ".join(f"--accept-data {shlex.quote(w)}" for n in names for w in words.get(n, ())):
-            where += f"; add '{options}' if the volumes without a name may start empty"
+            where += f"; add '{options}' to leave the anonymous volumes behind"
         problem = "some services wait for their data" if hosts else "some services have no host"
         commands.append(f"{problem}: run '{command}' on {', '.join(hosts) or 'one'}{where}")
     return lines, commands

@@ -98,8 +98,14 @@ class DataPath(NamedTuple):
 
 
 def data_paths(project: Project, service: str, recorded: Sequence[DataMount]) -> list[DataPath]:
-    mounts = ((mount, project.counterpart(service, mount)) for mount in recorded)
-    return [DataPath(mount, own, own and project.contents(own.location)) for mount, own in mounts]
+    """Compose reuses the anonymous volumes of a container that has stayed here."""
+    used = project.mounts_in(project.containers_of([service]))
+    anonymous, paths = {mount.path: mount.location for mount in used if not mount.source}, []
+    for mount in recorded:
+        own = project.counterpart(service, mount)
+        location = (own and own.location) or anonymous.get(mount.path)
+        paths.append(DataPath(mount, own, project.contents(location) if location else None))
+    return paths
 
 
 def advice(word: str, mount: LocalMount | None) -> str:

@@ -66,7 +66,7 @@ def test_the_first_host_lists_all_paths_with_a_command_that_works_after_the_copy
     *paths, command = leave(h1, "app", "cache", "db")
     listed = [re.search("in '(.*?)'", line)[1] for line in paths]
     assert listed == ["./config:/config", "/dump", "orders:/data", "./init:/init"]
-    assert command.endswith("add '--accept-data cache:/dump' if the volumes without a name may start empty")
+    assert command.endswith("add '--accept-data cache:/dump' to leave the anonymous volumes behind")
     with refused("'orders:/data' is empty here") as raised:
         pasted(h2, command)
     assert len(raised.value.lines) == 3
@@ -107,6 +107,16 @@ def test_a_volume_without_a_name_is_not_given_up_silently():
         h1.world.config = config_of(postgres=mounting(mount))
         warnings = str(h1.plan("postgres", removes_orphans=True).warnings)
         assert (f"mount the external volume {volume}" in warnings) == (mount == "/data")
+
+
+def test_the_evidence_has_the_anonymous_volume_that_a_returning_service_would_use():
+    h1, h2 = hosts({}, db=mounting("/data"))
+    h1.disk[h1.instances[0].volume] = FILES
+    leave(h1, "db")
+    h2.move("db", accepted=["db"])
+    h2.disk[h2.instances[0].volume] = replace(FILES, size_bytes=7, digest="b")
+    with refused("here 4,096 bytes .* on h2 7 bytes"):
+        pasted(h1, leave(h2, "db")[-1])
 
 
 def test_one_refusal_has_all_services_and_a_word_accepts_only_its_path():
