@@ -26,7 +26,8 @@ HAS_IPVS = Path("/proc/net/ip_vs").exists() or any(
 # dockerd turns it on.
 _FORWARD_IN_BALANCERS = """
 for balancer in /run/docker/netns/ingress_sbox /run/docker/netns/lb_*; do
-    [ ! -e "$balancer" ] || nsenter --net="$balancer" sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
+    # Docker can leave the plain file of a namespace that is gone.
+    ! mountpoint -q "$balancer" || nsenter --net="$balancer" sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward'
 done
 """
 
