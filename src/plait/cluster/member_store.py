@@ -37,9 +37,15 @@ class MemberStore(NamedTuple):
 
     async def run(self, work: Callable[[Store], Coroutine[None, None, None]]) -> None:
         """Run `work` for ever: once the store can be opened, and anew when the member's files change."""
+        was_member = False
         async for retry in Retry(first_s=POLL_S / 10, last_s=POLL_S):
             opened_with = self._access()
+            is_member = not self.url and membership.read(self.folder).is_member
+            was_member |= is_member
             try:
+                # Controllers often run another etcd at the default address, which admits every client.
+                if was_member and not is_member:
+                    raise StoreError("this host has left its cluster", "join again, or set option store")
                 store = self.open()
             except StoreError as error:
                 if retry.is_new(str(error)):
@@ -61,6 +67,13 @@ class MemberStore(NamedTuple):
             raise StoreError(
                 f"user {os.getuid()} can't read this host's key",
                 f"run 'setfacl -m u:{os.getuid()}:rX {pki} {pki / 'host.key'}' as root",
+            )
+        if not member.is_member:
+            log.warning(
+                "Plait's store is %s, because %s can't be read (%s): join a cluster, or set option store",
+                WITHOUT_CLUSTER,
+                self.folder / "cluster.toml",
+                member.damage or "it is missing",
             )
         return member.store or WITHOUT_CLUSTER
 

@@ -38,6 +38,28 @@ async def test_the_store_is_opened_when_that_works_and_again_after_each_change(
         await until(lambda: counts == [1, 2, 1])
 
 
+async def test_the_default_store_is_logged_and_not_used_after_the_host_has_left(
+    tmp_path: Path, monkeypatch, caplog
+) -> None:
+    monkeypatch.setattr(member_store, "POLL_S", 0.01)
+    monkeypatch.setattr(member_store, "WITHOUT_CLUSTER", "memory:")
+    files, opened = Files(tmp_path), []
+
+    async def work(store: Store) -> None:
+        opened.append(store)
+        await asyncio.Event().wait()
+
+    async with running(MemberStore(None, tmp_path).run(work)):
+        await until(lambda: len(opened) == 1)
+        assert "Plait's store is memory:, because" in caplog.text
+        files.host.write(Identity(b"certificate", b"key"))
+        options.change(files, {"store": f"sqlite://{tmp_path}/cluster.db"})
+        await until(lambda: len(opened) == 2)
+        files.remove()
+        await until(lambda: "has left its cluster" in caplog.text)
+        assert len(opened) == 2
+
+
 @pytest.mark.parametrize("content", ["store = ", 'host = "h1"'])
 async def test_a_damaged_file_is_an_error_unless_the_store_is_named(tmp_path: Path, content: str) -> None:
     Files(tmp_path).options.write_text(content)
