@@ -4,8 +4,9 @@ from neutron_lib.context import get_admin_context
 
 from plait_neutron.l3.floating import unserved_warnings
 from plait_neutron.l3.gateway_hosts import Uplinks, gateway_hosts
+from plait_neutron.sync.unsupported import unsupported
 from tests.l3.followed import Followed
-from tests.unit.neutron_case import appear
+from tests.unit.neutron_case import agent, appear
 
 ROUTERS = [f"router-{number}" for number in range(40)]
 UNPROVEN = [Uplinks(f"c{number}", "nova", frozenset({"out"})) for number in range(6)]
@@ -32,7 +33,7 @@ def test_routers_stay_when_all_heartbeats_are_late() -> None:
     assert scheduled(*(each._replace(is_alive=False) for each in hosts)) == scheduled(*hosts)
 
 
-class TestFloatingStatus(Followed):
+class TestHostWithoutUplink(Followed):
     hosts = ["host1", "host2"]  # noqa: RUF012
 
     def test_a_floating_ip_is_active_only_while_a_host_serves_it(self) -> None:
@@ -54,3 +55,18 @@ class TestFloatingStatus(Followed):
         assert state() == ("ACTIVE", [])
         self.do(appear(self.plait, "host2"))
         assert state() == unserved
+
+    def test_a_routers_vlan_is_reported_while_a_host_of_its_machines_lacks_the_uplink(self) -> None:
+        admin, router = get_admin_context(), self.add_router()
+
+        def warnings(*uplinks: str) -> list[str]:
+            self.driver.create_or_update_agent(admin, agent("host1", *uplinks))
+            return [line.rpartition(":")[0] for line in unsupported(admin)]
+
+        self.machine()
+        assert warnings() == []
+        place = {"provider:network_type": "vlan", "provider:physical_network": "physnet1"}
+        vlan = self.cloud.create("network", **place)["id"]
+        self.l3.add_router_interface(admin, router, {"subnet_id": self.add_subnet(vlan, "10.0.4")})
+        assert warnings() == [f"router {router}: its machines on 1 host (host1) don't reach network {vlan}"]
+        assert warnings("physnet1") == []

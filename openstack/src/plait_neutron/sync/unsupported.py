@@ -25,11 +25,13 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory
 
+from plait.intent.errors import some
 from plait.model.checks import Invalid
 from plait_neutron import sync
 from plait_neutron.kinds import bare_metal, claims
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.port import DRIVER
+from plait_neutron.ml2.agents import AGENT_TYPE, uplinks_of
 
 _SERVICES = {
     "bgpvpns": "BGP VPNs",
@@ -69,7 +71,7 @@ def unsupported(context: Context) -> list[str]:
     with db_api.CONTEXT_READER.using(context):
         checks = (_networks, _ports, _names, _broadcasts, _routers, _policies, _services)
         lines = [line for check in checks for line in check(context.session)]
-        return [*lines, *_subnets(context)]
+        return [*lines, *_subnets(context), *_routed_vlans(context)]
 
 
 def _networks(session: Any) -> Iterator[str]:
@@ -160,6 +162,29 @@ def _routers(session: Any) -> Iterator[str]:
             yield f"router {id}: BGP speakers look for the DVR agents of its floating IPs: create it anew"
     for (id,) in session.query(Router.id).filter(Router.flavor_id.is_not(None)):
         yield f"router {id}: Plait routes for it, in place of the driver of its flavor"
+
+
+def _routed_vlans(context: Context) -> Iterator[str]:
+    """Yield the routers with an interface on a physical network that a host of their machines lacks."""
+    query, port = context.session.query, models_v2.Port
+    agents = directory.get_plugin().get_agents(context, filters={"agent_type": [AGENT_TYPE]})
+    uplinks = {agent["host"]: uplinks_of(agent) for agent in agents if agent["alive"]}
+    interfaces = query(port.device_id).filter(port.device_owner.in_(constants.ROUTER_INTERFACE_OWNERS))
+    physicals: dict[tuple[str, str], set[str]] = {}
+    for router, network, physical in (
+        interfaces.add_columns(Segment.network_id, Segment.physical_network)
+        .join(Segment, Segment.network_id == port.network_id)
+        .filter(Segment.physical_network.is_not(None), ~Segment.is_dynamic)
+    ):
+        physicals.setdefault((router, network), set()).add(physical)
+    for (router, network), needed in sorted(physicals.items()):
+        joined = [id for _, id in interfaces.add_columns(port.network_id).filter(port.device_id == router)]
+        bound = query(PortBinding.host).join(port).filter(port.network_id.in_(joined)).distinct()
+        if hosts := sorted(host for (host,) in bound if needed.isdisjoint(uplinks.get(host, needed))):
+            yield (
+                f"router {router}: its machines on {some('host', hosts)} don't reach network {network}: "
+                f"add {min(needed)!r} to option bridge_mappings there"
+            )
 
 
 def _policies(session: Any) -> Iterator[str]:
