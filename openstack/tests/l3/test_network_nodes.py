@@ -3,7 +3,8 @@
 from neutron_lib.context import get_admin_context
 
 from plait_neutron.l3.floating import unserved_warnings
-from plait_neutron.l3.gateway_hosts import Uplinks, gateway_hosts
+from plait_neutron.l3.gateway_hosts import Uplinks, gateway_hosts, read_uplinks
+from plait_neutron.ml2.agents import unmap_removed_hosts
 from plait_neutron.sync.unsupported import unsupported
 from tests.l3.followed import Followed
 from tests.unit.neutron_case import agent, appear
@@ -70,3 +71,13 @@ class TestHostWithoutUplink(Followed):
         self.l3.add_router_interface(admin, router, {"subnet_id": self.add_subnet(vlan, "10.0.4")})
         assert warnings() == [f"router {router}: its machines on 1 host (host1) don't reach network {vlan}"]
         assert warnings("physnet1") == []
+
+    def test_a_host_that_has_left_the_cluster_gets_no_router(self) -> None:
+        admin = get_admin_context()
+        self.driver.create_or_update_agent(admin, agent("gone", "physnet1"))
+        unmap_removed_hosts(admin, ())
+        assert len(read_uplinks(admin)) == 3
+        unmap_removed_hosts(admin, self.hosts)
+        assert {each.host for each in read_uplinks(admin)} == {*self.hosts}
+        self.add_router()
+        assert self.agree() == []

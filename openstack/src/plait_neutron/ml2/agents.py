@@ -53,7 +53,9 @@ async def report_hosts(plait: Intent, neutron: Neutron) -> None:
         while True:
             has_changed.clear()
             with suppress(StoreError):
-                living = [host for host in await plait.hosts.list() if host.alive]
+                hosts = await plait.hosts.list()
+                living = [host for host in hosts if host.alive]
+                await neutron.call(unmap_removed_hosts, {host.host.name for host in hosts})
             await neutron.call(_report, [agent_of(host) for host in living])
             uplinks = {host.host.name: host.live.uplinks for host in living if host.live is not None}
             if uplinks != mapped:
@@ -92,6 +94,17 @@ def map_segments(context: Context, uplinks: Mapping[str, Collection[str]]) -> No
     for host, physical in uplinks.items():
         reached = segments.get_segments_with_phys_nets(context, physical)
         segments.update_segment_host_mapping(context, host, {each.id for each in reached})
+
+
+def unmap_removed_hosts(context: Context, known: Collection[str]) -> None:
+    """Clear the uplinks of agents whose host has left, because Plait refuses it as a router's gateway host.
+
+    Neutron keeps an agent until an operator deletes it. An empty store removes nothing.
+    """
+    plugin = directory.get_plugin()
+    for agent in plugin.get_agents(context, filters={"agent_type": [AGENT_TYPE]}) if known else ():
+        if agent["host"] not in known and uplinks_of(agent):
+            plugin.update_agent(context, agent["id"], {"agent": {"configurations": {"bridge_mappings": {}}}})
 
 
 def _report(context: Context, agents: Iterable[dict[str, Any]]) -> None:
