@@ -26,6 +26,8 @@ from tests.support.daemons.ovn import LabOvn
 
 PROJECT = "openstack"
 """Plait's project that holds the cloud."""
+COMPUTE = "h3"
+"""In a cloud of three hosts, the one without an uplink."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,12 +116,12 @@ class Cloud:
 
 
 @contextmanager
-def running(name: str, first: Options | None = None) -> Iterator[Cloud]:
+def running(name: str, first: Options | None = None, *, hosts: int = 2) -> Iterator[Cloud]:
     """Yield a cloud without users: each request may do everything. Its lab is called `name`.
 
     `first`: Neutron's options that go before all others.
     """
-    with _parts(name) as (lab, database, ear):
+    with _parts(name, hosts) as (lab, database, ear):
         _start_agents(lab, ear)
         neutron = Neutron(
             lab.directory, lab.journal, neutron_options(lab, database, ear.url, _without_users(lab))
@@ -141,10 +143,10 @@ def not_started(name: str) -> Iterator[Neutron]:
 
 
 @contextmanager
-def running_on_ovn(name: str) -> Iterator[tuple[Cloud, LabOvn]]:
+def running_on_ovn(name: str, *, hosts: int = 2) -> Iterator[tuple[Cloud, LabOvn]]:
     """Yield a cloud as `running` does, on OVN. No host has an agent of Plait."""
-    with _parts(name) as (lab, database, ear):
-        ovn = LabOvn(lab)
+    with _parts(name, hosts) as (lab, database, ear):
+        ovn = LabOvn(lab, without_uplink=[COMPUTE])
         neutron = Neutron(
             lab.directory, lab.journal, neutron_options(lab, database, ear.url, _without_users(lab))
         )
@@ -171,9 +173,9 @@ def running_with_users(name: str, first: Options | None = None) -> Iterator[tupl
 
 
 @contextmanager
-def _parts(name: str) -> Iterator[tuple[Lab, Database, nova.Nova]]:
+def _parts(name: str, hosts: int = 2) -> Iterator[tuple[Lab, Database, nova.Nova]]:
     with ExitStack() as stack:
-        lab = stack.enter_context(Lab.up(name, hosts=2, store="etcd", outside=True))
+        lab = stack.enter_context(Lab.up(name, hosts=hosts, store="etcd", outside=True))
         ear = stack.enter_context(nova.running(lab.host("h1")))
         database = Database(lab.directory, lab.journal)
         database.start()
@@ -183,7 +185,9 @@ def _parts(name: str) -> Iterator[tuple[Lab, Database, nova.Nova]]:
 
 def _start_agents(lab: Lab, ear: nova.Nova) -> None:
     for host in lab.hosts.values():
-        uplinks = f"{PHYSICAL}:{OUTSIDE_BRIDGE},{_into_rack(host, lab.settings.datapath)}"
+        uplinks = None
+        if host.name != COMPUTE:
+            uplinks = f"{PHYSICAL}:{OUTSIDE_BRIDGE},{_into_rack(host, lab.settings.datapath)}"
         # As installed, a host keeps its endpoints when its agent takes longer than a lease to restart.
         host.start_agent(
             bridge_mappings=uplinks, unattended_ttl_s=None, dns_upstreams="127.0.0.1", **ear.agent_options

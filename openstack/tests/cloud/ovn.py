@@ -1,5 +1,6 @@
 """The options by which Neutron runs on OVN, with its own driver, instead of those of the documentation."""
 
+from plait.lab.outside import FAR_V4
 from tests.cloud.api_server import Options
 from tests.support.daemons.ovn import LabOvn
 
@@ -17,5 +18,6 @@ def on_ovn(ovn: LabOvn) -> Options:
         "ovn": {
             "ovn_nb_connection": f"unix:{ovn.north}",
             "ovn_sb_connection": f"unix:{ovn.south}",
+            "dns_servers": FAR_V4,
         },
     }

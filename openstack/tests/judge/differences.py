@@ -8,6 +8,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import NamedTuple
 
+from tests.cloud.cloud import COMPUTE
 from tests.judge.layout import VLANS, WIRE, Layout, Probe, address, prefix, version_of
 from tests.judge.paths import (
     OUTSIDE,
@@ -191,6 +192,17 @@ def _machine_without_port(case: Case) -> bool:
     return is_concerned and is_routed and "i4" in case.layout.things and not case.plait.is_answered
 
 
+def _vlan_without_uplink(case: Case) -> bool:
+    """The probe or its answer begins on the host without an uplink, which has to route it into a VLAN."""
+    vlans = {f"n{each}" for each in VLANS}
+    return case.plait < case.ovn and any(
+        case.layout.body(machine).get("binding:host_id") == COMPUTE
+        and passed[-1] in vlans
+        and "n0" not in passed
+        for (machine, _), passed in zip(case.ends, case.ways, strict=True)
+    )
+
+
 def _ping_of_router(case: Case) -> bool:
     is_filtered = case.layout.body(case.probe.sender).get("port_security_enabled", False)
     return case.probe.destination in _ROUTERS and is_filtered and case.plait.is_answered
@@ -223,6 +235,7 @@ def _floating_from_inside(case: Case) -> bool:
 DIFFERENCES: dict[str, Callable[[Case], bool]] = {
     "IPv4 routed to a router with SNAT": _routed_beside_snat,
     "A machine without a port in a router's VLAN": _machine_without_port,
+    "A router's VLAN from a host without an uplink": _vlan_without_uplink,
     "Pings of a router": _ping_of_router,
     "Pings of a second router": _ping_of_second_router,
     "An inside source that comes from outside": _inside_source_from_outside,

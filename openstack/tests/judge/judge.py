@@ -100,7 +100,7 @@ def running() -> Iterator[Judge]:
 
 
 def _on_ovn(stack: ExitStack) -> Side:
-    cloud, ovn = stack.enter_context(clouds.running_on_ovn(f"ovn{os.getpid()}"))
+    cloud, ovn = stack.enter_context(clouds.running_on_ovn(f"ovn{os.getpid()}", hosts=3))
     # OVN routes a VLAN at the gateway host alone. It gets switches that flood, so that no packet is lost
     # because a switch has learned the router's MAC at another host.
     cloud.lab.outside.run("ip", "link", "set", BRIDGE, "type", "bridge", "ageing_time", "0")
@@ -114,7 +114,7 @@ def _on_ovn(stack: ExitStack) -> Side:
 
 
 def _on_plait(stack: ExitStack) -> Side:
-    cloud = stack.enter_context(clouds.running(f"plait{os.getpid()}"))
+    cloud = stack.enter_context(clouds.running(f"plait{os.getpid()}", hosts=3))
     check = stack.enter_context(checker.running(cloud.neutron.config))
 
     def settle() -> None:

@@ -1,7 +1,7 @@
 """Sends many probes at once, and finds the lost ones by a barrier instead of a timeout.
 
-The barrier is a round trip between two machines on different hosts. Its packets queue behind the probes in
-both switches, so the probes have ended when several barriers in a row pass and nothing else arrives.
+The barrier is a round trip from one machine to one on each other host. Its packets queue behind the probes in
+all switches, so the probes have ended when several barriers in a row pass and nothing else arrives.
 """
 
 import selectors
@@ -46,7 +46,10 @@ class Prober:
     """Each probe is a new connection, for the connection trackers too."""
 
     def __init__(
-        self, namespaces: Mapping[str, str], addresses: Mapping[str, Iterable[str]], barrier: Probe
+        self,
+        namespaces: Mapping[str, str],
+        addresses: Mapping[str, Iterable[str]],
+        barrier: Collection[Probe],
     ) -> None:
         self._namespaces = namespaces
         self._barrier = barrier
@@ -74,23 +77,24 @@ class Prober:
             quiet = 0
             while quiet < _QUIET_BARRIERS:
                 before = self._events
-                self._pass_barrier()
+                for trip in self._barrier:
+                    self._pass_barrier(trip)
                 quiet = quiet + 1 if self._events == before else 0
         self._sent.clear()
         return {probe: self._outcomes[probe] for probe in probes}
 
-    def _pass_barrier(self) -> None:
-        self._outcomes[self._barrier] = Outcome()
+    def _pass_barrier(self, trip: Probe) -> None:
+        self._outcomes[trip] = Outcome()
         for _ in range(_BARRIER_RETRIES):
             with ExitStack() as client:
-                self._open([self._barrier], client)
+                self._open([trip], client)
                 while ready := self._selector.select(_BARRIER_RETRY_S):
                     for key, _ in ready:
                         with suppress(OSError):  # An ICMP error or a reset: the probe has failed.
                             key.data()
-                    if self._outcomes[self._barrier].is_answered:
+                    if self._outcomes[trip].is_answered:
                         return
-        raise AssertionError(f"the barrier does not pass: {self._barrier}")
+        raise AssertionError(f"the barrier does not pass: {trip}")
 
     def _open(self, probes: Collection[Probe], stack: ExitStack) -> None:
         def open_all(sender: str) -> None:
@@ -131,7 +135,7 @@ class Prober:
 
     def _note(self, probe: Probe, outcome: Outcome) -> None:
         self._outcomes[probe] = outcome
-        self._events += probe != self._barrier
+        self._events += probe not in self._barrier
 
     def _listen(self, machine: str, addresses: Iterable[str]) -> None:
         for address in addresses:

@@ -1,6 +1,7 @@
 """The cloud of a seed.
 
 Network 0 is external, 1 to 3 are tunnels, and 4 and 5 are provider VLANs that a physical router joins.
+Two hosts are network nodes. Half of the machines in tunnels run on a third one, which has no uplink.
 
 A request costs Neutron more than all probes, so the cloud of a seed is a change of the one before: each
 choice is drawn anew at every `LIFE`th seed, and the choices take turns. Clouds that far apart share none.
@@ -13,6 +14,7 @@ from typing import Any
 
 from plait.lab.host import PHYSICAL
 from plait.lab.outside import FAR_V4, FAR_V6
+from tests.cloud.cloud import COMPUTE
 from tests.judge.layout import (
     FAR,
     VLANS,
@@ -212,6 +214,8 @@ class _Cloud:
         }
         usual = (network + host) % 2
         on = {"binding:host_id": f"h{1 + (usual ^ self._chance(f'{name} host', 0.12))}"}
+        if network not in (0, *VLANS) and self._chance(f"{name} without uplink", 0.5):
+            on = {"binding:host_id": COMPUTE}
         self.layout.add("port", name, settings, device_owner="compute:nova", **on, **place(network, host))
         gateway = PHYSICAL_ROUTER if network in VLANS and self._router_of[network] is None else GATEWAY
         self.layout.guests[name] = Guest(

@@ -19,7 +19,8 @@ from tests.judge.layout import FAR, WIRE, Guest, Layout, Probe, Request, address
 from tests.judge.probes import PORTS, Prober
 
 _NAME = re.compile(r"@([\w-]+)")
-_BARRIER = Probe("b1", "192.168.0.11", "192.168.0.12", "udp", PORTS[0])
+_OF_BARRIER = {f"b{number}": f"192.168.0.1{number}" for number in (1, 2, 3)}
+_BARRIER = [Probe("b1", _OF_BARRIER["b1"], _OF_BARRIER[to], "udp", PORTS[0]) for to in ("b2", "b3")]
 _GUEST: dict[str, int | str] = {"ipv4/ping_group_range": "0 0", "ipv4/conf/all/rp_filter": 0}
 
 
@@ -84,7 +85,7 @@ class Side:
         """Return a prober of all machines."""
         addresses = {name: plain(guest.addresses) for name, guest in self.layout.guests.items()}
         addresses |= {FAR: [FAR_V4, FAR_V6], WIRE: [address(4, 254, each) for each in (4, 6)]}
-        addresses["b2"] = [_BARRIER.destination]
+        addresses |= {name: [own] for name, own in _OF_BARRIER.items()}
         return Prober(self.namespaces, addresses, _BARRIER)
 
     @property
@@ -128,11 +129,11 @@ class Side:
         self.layout.guests, self.layout.routed = layout.guests, layout.routed
 
     def _start_barrier(self) -> None:
-        """Start the two machines of the barrier, on a network of their own."""
+        """Start the machines of the barrier, on a network of their own."""
         api = self.cloud.api
         network = api.create_network(is_port_security_enabled=False).id
         api.create_subnet(network_id=network, ip_version=4, cidr="192.168.0.0/24")
-        for number, own in enumerate((_BARRIER.source, _BARRIER.destination), 1):
+        for number, own in enumerate(_OF_BARRIER.values(), 1):
             port = {
                 "network_id": network,
                 "fixed_ips": [{"ip_address": own}],

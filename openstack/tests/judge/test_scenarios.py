@@ -8,6 +8,7 @@ import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from ipaddress import ip_address
 from typing import Any
 
 import pytest
@@ -18,6 +19,8 @@ from plait.lab.outside import FAR_V4
 from plait.lab.pinger import Pinger
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
+from tests.cloud.cloud import COMPUTE
+from tests.cloud.names import expect, resolve
 from tests.judge.judge import Judge
 from tests.judge.layout import FAR, VLANS, Guest, Layout, Probe, Request, Thing, address, with_length
 from tests.judge.random_cloud import (
@@ -32,6 +35,7 @@ from tests.judge.random_cloud import (
     place,
 )
 from tests.judge.side import Side
+from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.support.outside import outside_machine
 from tests.support.tagged import speak_vlan
 
@@ -122,10 +126,10 @@ def wait_for_arrival(side: Side, send: Callable[[], object], server: socket.sock
     wait_until(lambda: (send(), received(side, server))[1].endswith(data), f"{data[:20]!r} arrives")
 
 
-def lease(side: Side, namespace: str) -> str:
-    """Return the address, mask, router, MTU and domain that DHCP gives."""
+def lease(side: Side, namespace: str, values: str = "$ip/$mask $router $mtu $domain") -> str:
+    """Return these values of a DHCP lease, by udhcpc's names."""
     script = side.cloud.lab.directory / "lease.sh"
-    script.write_text('#!/bin/sh\n[ "$1" != bound ] || echo "$ip/$mask $router $mtu $domain"\n')
+    script.write_text(f'#!/bin/sh\n[ "$1" != bound ] || echo "{values}"\n')
     script.chmod(0o700)
     ask = ("udhcpc", "-i", "eth0", "-s", str(script), "-O", "mtu", "-fqn", "-t", "20", "-T", "1")
     return run(("ip", "netns", "exec", namespace, *ask)).splitlines()[-1]
@@ -144,20 +148,73 @@ def test_dhcp_gives_a_ports_own_options(judge: Judge) -> None:
     follow(judge, layout, steps)
 
 
-def test_a_machine_finds_another_one_by_its_name(judge: Judge) -> None:
+@contextmanager
+def operators_dns(side: Side) -> Iterator[None]:
+    """Run the server that OVN's leases name, and the upstream servers of Plait's hosts."""
+    lab = side.cloud.lab
+    with ExitStack() as stack:
+        for namespace in (lab.outside.far, *(host.namespace for host in lab.hosts.values())):
+            stack.enter_context(dns_server(netns.RUN_NETNS / namespace))
+        yield
+
+
+@pytest.mark.parametrize("servers", [[], [FAR_V4]], ids=["default", "named"])
+def test_the_server_of_a_lease_knows_neighbours_and_outside_names(judge: Judge, servers: list[str]) -> None:
     """dns_domain_and_name, create_and_update_port_with_dns_name"""
     layout = cloud()
+    add_machine(layout, "m11", COMPUTE, ["g1"])
+    layout.set("network", "n1", "dns_domain", "team.example.", unset="")
+    layout.set("subnet", "n1-4", "dns_nameservers", servers, unset=[])
 
     def steps(side: Side) -> None:
+        (guest := side.machines["m11"]).boot()
         for name in ("luke", "leia"):
             # OVN serves only the names of ports with a device.
             side.send(Request("PUT", "/ports/@m13", {"port": {"dns_name": name, "device_id": "machine"}}))
-            labels = b"".join(bytes([len(each)]) + each.encode() for each in (name, "cloud", "example", ""))
-            query = struct.pack("!6H", 1, 0x100, 1, 0, 0, 0) + labels + struct.pack("!2H", 1, 1)
-            with sockets(side, "m11") as (client,):
-                wait_for_arrival(
-                    side, partial(client.sendto, query, ("10.0.1.1", 53)), client, socket.inet_aton(M13)
-                )
+            expect(guest, f"{name}.cloud.example", M13)
+            expect(guest, f"{name}.team.example", M13)
+        with operators_dns(side):
+            expect(guest, OWN_NAMES[0], OWN_ANSWER)
+
+    follow(judge, layout, steps)
+
+
+def test_a_provider_network_resolves_outside_names_and_a_closed_one_does_not(judge: Judge) -> None:
+    """No scenario has it."""
+    layout = cloud()
+    add_network(layout, 3)
+    add_machine(layout, "m01", "h1", ["g1"])
+    add_machine(layout, "m31", COMPUTE, ["g1"])
+
+    def steps(side: Side) -> None:
+        provider, closed = side.machines["m01"], side.machines["m31"]
+        side.send(Request("PUT", "/ports/@m01", {"port": {"dns_name": "web", "device_id": "machine"}}))
+        provider.boot()
+        closed.boot()
+        with operators_dns(side):
+            expect(provider, OWN_NAMES[0], OWN_ANSWER)
+            expect(provider, ip_address(provider.address).reverse_pointer, "web.cloud.example.", "PTR")
+            assert resolve(closed.namespace, closed.dns_servers[0], OWN_NAMES[0]) in (None, "REFUSED")
+
+    follow(judge, layout, steps)
+
+
+def test_network_nodes_serve_the_floating_ip_of_a_host_without_an_uplink(judge: Judge) -> None:
+    """No scenario chooses the hosts. This is the default layout of ML2/OVN."""
+    layout, public = cloud(), FLOATING["f1"]
+    add_machine(layout, "m11", COMPUTE)
+    layout.add("floatingip", "f1", needs=("n0-4",), floating_network_id="@n0", floating_ip_address=public)
+    needs = "m11", "i1", "r1.external_gateway_info"
+    layout.set("floatingip", "f1", "port_id", "@m11", unset=None, needs=needs)
+    expected = {
+        Probe(FAR, FAR_V4, public, "tcp", 80): (True, "m11", FAR_V4),
+        Probe("m11", M11, FAR_V4, "tcp", 80): (True, FAR, public),
+    }
+
+    def steps(side: Side) -> None:
+        with side.prober() as prober:
+            wait_until(lambda: prober.send(expected) == expected, "both directions work", timeout_s=30)
+        wait_until(lambda: side.cloud.api.get_ip(side.ids["f1"]).status == "ACTIVE", "it is active")
 
     follow(judge, layout, steps)
 
@@ -341,7 +398,7 @@ def test_a_subport_reaches_its_network_by_its_tag(judge: Judge) -> None:
     follow(judge, layout, steps)
 
 
-def test_a_bare_metal_machine_gets_dhcp_and_a_router(judge: Judge) -> None:
+def test_a_bare_metal_machine_gets_dhcp_a_router_and_dns(judge: Judge) -> None:
     """No scenario has it, because they would need hardware."""
     layout = cloud()
     metal = {"binding:vnic_type": "baremetal", "binding:host_id": "node-1", "device_owner": "compute:nova"}
@@ -354,5 +411,10 @@ def test_a_bare_metal_machine_gets_dhcp_and_a_router(judge: Judge) -> None:
             assert lease(side, machine).startswith("10.0.4.20/24 10.0.4.1 1500")
             for to in (M41, M11, M13, FAR_V4):
                 wait_for_answer(machine, to)
+            server, *routes = lease(side, machine, "$dns $staticroutes").split()
+            if f"{server}/32" in routes:
+                netns.ip_batch([f"route add {server} dev eth0"], namespace=machine)
+            with operators_dns(side):
+                wait_until(lambda: resolve(machine, server, OWN_NAMES[0]) == OWN_ANSWER, "DNS answers")
 
     follow(judge, layout, steps)

@@ -1,32 +1,12 @@
 """Guests ask the DNS server of their lease."""
 
-import dns.exception
-import dns.message
-import dns.query
-import dns.rcode
 import dns.reversename
 
 from plait.lab import netns
 from plait.lab.waiting import wait_until
 from tests.cloud.cloud import Cloud
-from tests.cloud.machine import Machine
+from tests.cloud.names import expect
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
-
-
-def expect(guest: Machine, name: str, result: str, type: str = "A") -> None:
-    """Wait until the first record of the answer, or else its code, is `result`."""
-
-    def has_result() -> bool:
-        query = dns.message.make_query(name, type)
-        try:
-            answer = netns.inside(guest.namespace, lambda: dns.query.udp(query, guest.dns_servers[0], 1))
-        except dns.exception.Timeout:
-            return False
-        return result == (
-            answer.answer[0][0].to_text() if answer.answer else dns.rcode.to_text(answer.rcode())
-        )
-
-    wait_until(has_result, f"{name} is {result}", timeout_s=30, every_s=0.2)
 
 
 def test_names_work_in_every_kind_of_subnet_and_a_closed_network_forwards_none(cloud: Cloud) -> None:

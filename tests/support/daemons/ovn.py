@@ -5,6 +5,7 @@ Source: ovn-architecture(7), ovn-controller(8).
 """
 
 import subprocess
+from collections.abc import Container
 from functools import cache
 from pathlib import Path
 
@@ -40,9 +41,13 @@ def version() -> str:
 
 
 class LabOvn:
-    """`north` and `south` are the sockets of the databases. `monitor_all`: each host reads all of `south`."""
+    """`north` and `south` are the sockets of the databases. `monitor_all`: each host reads all of `south`.
 
-    def __init__(self, lab: Lab, *, monitor_all: bool = False) -> None:
+    In a lab with an outside, all hosts are gateways, except those `without_uplink`.
+    """
+
+    def __init__(self, lab: Lab, *, monitor_all: bool = False, without_uplink: Container[str] = ()) -> None:
+        self._without_uplink = without_uplink
         self._lab = lab
         self._directory = lab.directory / "ovn"
         self.north, self.south = (self._directory / f"{short}.sock" for short in ("nb", "sb"))
@@ -124,7 +129,7 @@ class LabOvn:
             "ovn-openflow-probe-interval": PROBE_MS // 1000,
             "ovn-monitor-all": "true" if monitor_all else "false",
         }
-        if settings.outside:
+        if settings.outside and host.name not in self._without_uplink:
             uplink = {"ovn-bridge-mappings": f"{PHYSICAL}:{OUTSIDE_BRIDGE}"}
             # Without it each host routes into VLANs with the router's MAC, and switches learn that anywhere.
             uplink["ovn-chassis-mac-mappings"] = f"{PHYSICAL}:02:ee:0c:00:00:{host.index:02x}"
