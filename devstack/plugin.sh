@@ -1,15 +1,33 @@
 #!/usr/bin/env bash
-# Runs devstack's Neutron, and its Octavia if that is enabled, on Plait: see docs/how-to/deploy-openstack.md.
+# Runs devstack's Neutron, and its Octavia if that is enabled, on Plait: see docs/how-to/openstack.md.
 
+# The agent has an environment of its own, so that its libraries replace none of OpenStack's.
 function install_plait {
-    install_package iproute2 ethtool nftables openvswitch-switch
-    pip_install "$PLAIT_DIR"
+    install_package iproute2 iptables ethtool libbpf1 nftables openvswitch-switch
+    if [[ $OFFLINE != True ]]; then
+        python3 -m venv "$PLAIT_VENV"
+        "$PLAIT_VENV/bin/pip" install "$PLAIT_DIR"
+    fi
     if is_service_enabled q-svc neutron-api; then
-        pip_install "$PLAIT_DIR/openstack"
+        install_plait_driver plait-neutron "$PLAIT_DIR/openstack"
     fi
     if is_service_enabled o-api; then
-        pip_install "$PLAIT_DIR/openstack/plait-octavia"
+        install_plait_driver plait-octavia "$PLAIT_DIR/openstack/plait-octavia"
     fi
+    sudo ln -sf "$PLAIT_VENV/bin/plait" /usr/local/bin
+}
+
+function install_plait_driver { # $1: its command, $2: its folder
+    pip_install --no-deps "$PLAIT_DIR" "$2"
+    pip_install click grpcio msgspec protobuf structlog
+    if [[ $GLOBAL_VENV == True ]]; then
+        sudo ln -sf "$DEVSTACK_VENV/bin/$1" /usr/local/bin
+    fi
+}
+
+# A bridge without a NIC leads somewhere only on the controller, which is the public network's gateway.
+function plait_has_uplink {
+    [[ -n $PUBLIC_INTERFACE ]] || is_service_enabled q-svc neutron-api
 }
 
 # All nodes have SERVICE_PASSWORD. Its digest needs no escaping in a URL.
@@ -32,7 +50,7 @@ function start_plait_store {
 }
 
 function configure_plait {
-    local store
+    local store mapping=
     store=${PLAIT_STORE_URL:-etcd://root:$(plait_store_password)@$SERVICE_HOST:$PLAIT_ETCD_PORT}
     if is_service_enabled q-svc neutron-api; then
         iniset "$NEUTRON_CONF" DEFAULT dhcp_agent_notification false
@@ -44,28 +62,75 @@ function configure_plait {
         iniset "$OCTAVIA_CONF" driver_agent enabled_provider_agents plait
         iniset "$OCTAVIA_CONF" plait store "$store"
     fi
-    sudo install -D -m 600 /dev/stdin /etc/plait/plait.toml <<END
+    if plait_has_uplink; then
+        mapping=\"$PUBLIC_PHYSICAL_NETWORK:$PUBLIC_BRIDGE\"
+    fi
+    sudo install -D -m 600 -o "$STACK_USER" /dev/stdin /etc/plait/plait.toml <<END
 host = "$(hostname)"
 store = "$store"
 state_dir = "$DATA_DIR/plait"
 underlay_address = "$HOST_IP"
-bridge_mappings = ["$PUBLIC_PHYSICAL_NETWORK:$PUBLIC_BRIDGE"]
+bridge_mappings = [$mapping]
 metadata_proxy = "http://$SERVICE_HOST:${METADATA_SERVICE_PORT:-8775}"
 metadata_proxy_secret = "$PLAIT_METADATA_SECRET"
 END
 }
 
-function start_plait {
-    sudo ovs-vsctl --may-exist add-br "$PUBLIC_BRIDGE"
+function create_plait_uplink {
+    local datapath=system
+    [[ -d /sys/module/openvswitch ]] || datapath=netdev
+    sudo ovs-vsctl --may-exist add-br "$PUBLIC_BRIDGE" -- set bridge "$PUBLIC_BRIDGE" datapath_type=$datapath
     sudo ip link set "$PUBLIC_BRIDGE" up
-    run_process plait-agent "$(get_python_exec_prefix)/plait agent" root root
+    # It adds PUBLIC_INTERFACE to the bridge, or else masquerades FLOATING_RANGE.
+    _configure_public_network_connectivity
+    if [[ -n $PUBLIC_INTERFACE ]]; then
+        sudo ip link set "$PUBLIC_INTERFACE" up
+    fi
 }
 
-# The controller is the gateway of devstack's public network.
+function start_plait {
+    start_service openvswitch-switch
+    if plait_has_uplink; then
+        create_plait_uplink
+    fi
+    run_process plait-agent "$PLAIT_VENV/bin/plait agent" root root
+}
+
+# The controller is the gateway of the public network. Devstack sets that up only for OVN and for Neutron's L3 agent.
 function route_public_network {
-    local gateway
-    gateway=$(openstack --os-cloud devstack-admin subnet show "$PUBLIC_SUBNET_NAME" -f value -c gateway_ip)
-    sudo ip address replace "$gateway/${FLOATING_RANGE#*/}" dev "$PUBLIC_BRIDGE"
+    local gateway router device
+    if [[ $IP_VERSION == 4* && $Q_ASSIGN_GATEWAY_TO_PUBLIC_BRIDGE == True ]]; then
+        gateway=$(openstack --os-cloud devstack-admin subnet show "$PUBLIC_SUBNET_NAME" -f value -c gateway_ip)
+        sudo ip address replace "$gateway/${FLOATING_RANGE#*/}" dev "$PUBLIC_BRIDGE"
+        sudo sysctl -w net.ipv4.ip_forward=1
+    fi
+    if [[ $IP_VERSION == *6 ]]; then
+        # A host that forwards would otherwise ignore router advertisements, and lose its default route.
+        for device in $default_v6_route_devs; do
+            sudo sysctl -w "net/ipv6/conf/$device/accept_ra=2"
+        done
+        sudo sysctl -w net.ipv6.conf.all.forwarding=1
+        sudo ip address replace "$IPV6_PUBLIC_NETWORK_GATEWAY/${IPV6_PUBLIC_RANGE#*/}" dev "$PUBLIC_BRIDGE"
+        router=$(openstack --os-cloud devstack-admin router show "$ROUTER_ID" -f json -c external_gateway_info |
+            sed -n 's/.*"ip_address": "\([^"]*:[^"]*\)".*/\1/p')
+        sudo ip route replace "$FIXED_RANGE_V6" via "$router" dev "$PUBLIC_BRIDGE"
+        sudo ip route replace "$SUBNETPOOL_PREFIX_V6" via "$router" dev "$PUBLIC_BRIDGE"
+    fi
+}
+
+function stop_plait {
+    local device
+    stop_process plait-agent
+    stop_process plait-etcd
+    # The next run has an empty store, which an agent with these flows and this state would refuse.
+    sudo "$PLAIT_VENV/bin/plait" cluster uninstall
+    sudo rm -rf "${DATA_DIR:?}/plait" "$DATA_DIR/plait-etcd"
+    if plait_has_uplink && [[ -z $PUBLIC_INTERFACE ]]; then
+        sudo ovs-vsctl --if-exists del-br "$PUBLIC_BRIDGE"
+        for device in $default_v4_route_devs; do
+            sudo iptables -t nat -D POSTROUTING -o "$device" -s "$FLOATING_RANGE" -j MASQUERADE
+        done
+    fi
 }
 
 case "$1 ${2-}" in
@@ -82,11 +147,7 @@ case "$1 ${2-}" in
         route_public_network
     fi
     ;;
-unstack*)
-    stop_process plait-agent
-    stop_process plait-etcd
-    # The next run has an empty store, which an agent with this state would refuse.
-    sudo rm -rf "${DATA_DIR:?}/plait" "$DATA_DIR/plait-etcd"
-    ;;
-clean*) sudo rm -f /etc/plait/plait.toml ;;
+"stack test-config") "$PLAIT_VENV/bin/plait" status --wait "$SERVICE_TIMEOUT" ;;
+unstack*) stop_plait ;;
+clean*) sudo rm -rf /etc/plait/plait.toml /usr/local/bin/plait{,-neutron,-octavia} "$PLAIT_VENV" ;;
 esac
