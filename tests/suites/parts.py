@@ -132,6 +132,7 @@ def machines() -> Iterator[Part]:
             "swarm",
             "controllers",
             "direct",
+            "openstack",
             "containers",
             "shapes",
             "release",

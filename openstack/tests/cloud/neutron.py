@@ -21,7 +21,9 @@ class Neutron(ApiServer):
 
     def __init__(self, directory: Path, journal: Journal, options: Options) -> None:
         super().__init__("neutron", "neutron.wsgi.api:application", directory / "neutron", journal, workers=2)
-        documented = dict(re.findall(r"^```ini \S*/(\S+)\n(.*?)^```", DOCUMENTATION.read_text(), re.M | re.S))
+        documented = dict(
+            re.findall(r"^```ini /etc/neutron\S*/(\S+)\n(.*?)^```", DOCUMENTATION.read_text(), re.M | re.S)
+        )
         for name, text in documented.items():
             (self.directory / name).write_text(text)
         self.configure(_OVERRIDES, options)

@@ -1,9 +1,8 @@
-"""Octavia's API and driver agent, configured by the file that docs/how-to/octavia.md shows."""
+"""Octavia's API and driver agent, configured by the file that docs/how-to/openstack.md shows."""
 
 import re
 import signal
 import subprocess
-from pathlib import Path
 from typing import Any
 
 import requests
@@ -14,8 +13,8 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from tests.cloud.api_server import BIN, ApiServer, Options
 from tests.cloud.cloud import Cloud
+from tests.cloud.neutron import DOCUMENTATION
 
-DOCUMENTATION = Path(__file__).parents[3] / "docs/how-to/octavia.md"
 TENANT = "0" * 32
 _AGENT = "octavia-driver-agent"
 _WITHOUT_USERS: Options = {
@@ -33,7 +32,9 @@ class Octavia(ApiServer):
     def __init__(self, cloud: Cloud, options: Options | None = None) -> None:
         lab = cloud.lab
         super().__init__("octavia", "octavia.wsgi.api:application", lab.directory / "octavia", lab.journal)
-        (documented,) = re.findall(r"^```ini \S+\n(.*?)^```", DOCUMENTATION.read_text(), re.M | re.S)
+        (documented,) = re.findall(
+            r"^```ini /etc/octavia/\S+\n(.*?)^```", DOCUMENTATION.read_text(), re.M | re.S
+        )
         (self.directory / "10-documented.conf").write_text(documented)
         sockets = {f"{each}_socket_path": self.directory / each for each in ("status", "stats", "get")}
         self.configure(

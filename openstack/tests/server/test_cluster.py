@@ -14,7 +14,7 @@ USER = "nobody"
 
 
 def test_neutron_reaches_the_store_after_one_step_and_follows_keys_and_managers() -> None:
-    (step,) = re.findall(r"^setfacl .*", DOCUMENTATION.read_text(), re.M)
+    (step,) = re.findall(r"^setfacl -m u:neutron.*", DOCUMENTATION.read_text(), re.M)
     with clouds.not_started(f"oc{os.getpid()}") as neutron, one_link(ROOT) as boot:
         first, member, successor = boot(), boot(), boot()
         for_managers = init(first)

@@ -42,16 +42,15 @@ def test_a_driver_names_a_package_that_is_missing_or_too_old(installed: dict[str
         check(**{"neutron": "27.0.4"} | installed)
 
 
-@pytest.mark.parametrize(
-    ("folder", "guide"), [("openstack", "openstack"), ("openstack/plait-octavia", "octavia")]
-)
-def test_the_guides_install_only_missing_libraries(folder: str, guide: str) -> None:
+@pytest.mark.parametrize("folder", ["openstack", "openstack/plait-octavia"])
+def test_the_guide_and_devstack_install_only_missing_libraries(folder: str) -> None:
     assert tomllib.loads((ROOT / folder / "pyproject.toml").read_text())["project"]["dependencies"] == [
         "plait"
     ]
     libraries = " ".join(library.name for library in LIBRARIES)
     commands = f"pip install --no-deps . ./{folder}\npip install {libraries}\n"
-    assert commands in (ROOT / f"docs/how-to/{guide}.md").read_text()
+    assert commands in (ROOT / "docs/how-to/openstack.md").read_text()
+    assert f"pip_install {libraries}\n" in (ROOT / "devstack/plugin.sh").read_text()
 
 
 @pytest.mark.ci
