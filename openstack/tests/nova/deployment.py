@@ -148,6 +148,7 @@ class Deployment:
                 "my_ip": host.address,
                 "state_path": libvirt.directory,
                 "compute_driver": "libvirt.LibvirtDriver",
+                "shutdown_timeout": 1,  # The guest ignores the power button.
             },
             "api_database": {"connection": ""},
             "libvirt": {

@@ -125,6 +125,23 @@ def test_neutrons_default_mtu_is_reported_on_hosts_that_encrypt(cloud: Deploymen
     wait_until(lambda: not faults(cloud), "all is well", timeout_s=60, every_s=3)
 
 
+def test_a_stopped_machine_is_no_problem_with_its_tap_and_without(cloud: Deployment) -> None:
+    """Nova keeps the tap of a stopped machine, until its host reboots."""
+    stopped, network = port(cloud), cloud.api.network
+    host = cloud.lab.host(stopped.host)
+    network.update_network(network.find_network("inside"), mtu=1370)
+    cloud.api.compute.stop_server(server(cloud))
+    wait_until(lambda: server(cloud).status == "SHUTOFF", "Nova has stopped it", timeout_s=BOOT_S, every_s=3)
+    assert "NO-CARRIER" in host.run("ip", "link", "show", stopped.device)
+    assert not faults(cloud)
+    host.run("ip", "link", "delete", stopped.device)
+    wait_until(lambda: network.get_port(stopped.name).status == "DOWN", "it is down", timeout_s=60, every_s=1)
+    assert not faults(cloud)
+    cloud.api.compute.start_server(server(cloud))
+    with shell(cloud) as guest:
+        assert guest.run("echo again") == "again"
+
+
 def test_a_host_that_nova_names_with_its_domain_is_logged(cloud: Deployment) -> None:
     network = cloud.api.network
     unbound = network.create_port(
