@@ -54,8 +54,8 @@ GATE = {
         "test_shares.py::test_the_status_names_a_port_before_it_reaches_its_limit",
     ),
     "services": ("services",),
-    # The kernel's tracker is small, and keeps closed connections for two minutes.
-    "load": ("load",),
+    # The kernel's tracker is small, and keeps closed connections for two minutes. Its cache saves upcalls.
+    "load": ("load", "outside/test_upcalls.py"),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.
     "mesh": ("mesh", "mesh/test_offloads.py::test_kernel_wireguard_gets_whole_segments"),
     # The kernel has plain VXLAN beside WireGuard, on the host's own NIC.

@@ -36,7 +36,7 @@ from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, Punted
 from plait.flows.tracker import Tracker
-from plait.model.entities import Port
+from plait.model.entities import LiveHost, Port
 from plait.model.external import V6Egress
 from plait.model.policy import Action, Group
 from plait.model.view.records import Change
@@ -54,10 +54,13 @@ BACKENDS = ((A,), (B,), (C,), (A, B, C))
 
 @cache
 def hosts(
-    gateways: tuple[str, ...], backends: tuple[Inside, ...], v6: V6Egress, *, is_filtered: bool
+    gateways: tuple[str, ...], backends: tuple[Inside, ...], v6: V6Egress, datapath: str, *, is_filtered: bool
 ) -> Hosts:
     things = (SHOP, PUBLISHED, *(backend(each, slot) for slot, each in enumerate(backends)))
     common = [Change(type(each), each.id, each) for each in things]
+    common += (
+        Change(LiveHost, name, LiveHost(name=name, vtep=at, datapath=datapath)) for name, at in VTEPS.items()
+    )
     common.append(router(*gateways, v6=v6))
     return Hosts(
         {
@@ -77,11 +80,12 @@ def _filtered(host: str) -> Iterator[Change]:
 
 
 @pytest.mark.parametrize("seed", range(sized(12)))
+@pytest.mark.parametrize("datapath", ["netdev", "system"])
 @pytest.mark.ci
-def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int) -> None:
+def test_filters_do_not_change_delivery_of_whole_packets_and_fragments(seed: int, datapath: str) -> None:
     chance = random.Random(f"long ways {seed}")
     world = chance.choice(GATEWAYS), chance.choice(BACKENDS), chance.choice((V6Egress.NAT66, V6Egress.ROUTED))
-    free, filtered = hosts(*world, is_filtered=False), hosts(*world, is_filtered=True)
+    free, filtered = hosts(*world, datapath, is_filtered=False), hosts(*world, datapath, is_filtered=True)
     arrived = 0
     for _ in range(TRIES):
         version = chance.choice((4, 6))

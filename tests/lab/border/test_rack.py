@@ -11,6 +11,7 @@ from tests.lab.evpn.fabric import assert_talk
 from tests.lab.observe.conftest import do, plait
 from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import Kind, carried
+from tests.support.traffic.upcalls import PORT, Connections, needs_kernel
 
 from plait.lab import netns
 from plait.lab.answering import TCP_PORT, Answering
@@ -79,6 +80,17 @@ def test_a_service_answers_the_rack_if_its_backend_s_group_allows_that(site: Sit
             do(lab, f"why {client} first:{TCP_PORT}")
         do(lab, "backend remove shop first")
         eventually(lambda: answerer(machine, addresses[0], 80) == "one", "the service moves to h1")
+
+
+@needs_kernel
+def test_new_connections_across_the_border_stay_in_the_kernel(site: Site) -> None:
+    lab, machine, addresses = site.lab, site.machine, ("10.1.0.81", "fd00:1::81")
+    servers = site.one.namespace, lab.endpoint("second", network="web", host="h1").namespace
+    create = f"service create counted --network web --port {PORT} --address {' --address '.join(addresses)}"
+    do(lab, create, "backend add counted one second")
+    for service, foreign in zip(addresses, machine.addresses, strict=True):
+        Connections(machine.namespace, service, servers).assert_cached(lab)
+        Connections(site.two.namespace, foreign, [machine.namespace]).assert_cached(lab)
 
 
 @pytest.mark.slow
