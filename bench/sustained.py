@@ -17,7 +17,6 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager
@@ -29,9 +28,10 @@ from typing import NamedTuple
 from tests.lab.load import scene
 from tests.lab.load.scene import PLACES, Side, Wrk
 
+from frame.counting import FRAME, agents_stopped, machine_busy_ns
 from frame.pair import take_large_packets
 from frame.record import Record
-from instructions import FRAME, LIKE_DOCKER, THEIRS, agents_stopped
+from instructions import LIKE_DOCKER, THEIRS
 from peers import plain_wireguard
 from plait.features.port_limits.tracker import KernelTracker
 from plait.intent import Intent
@@ -66,11 +66,6 @@ AS_POSTGRES = "setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups
 
 def postgres(program: str) -> str:
     return str(max(Path("/usr/lib/postgresql").glob(f"*/bin/{program}")))
-
-
-def machine_busy_ns() -> int:
-    idle_ns = re.findall(r"idle_sleeptime *: (\d+)", Path("/proc/timer_list").read_text())[0]
-    return time.monotonic_ns() - int(idle_ns)
 
 
 class Pgbench(NamedTuple):

@@ -43,7 +43,7 @@ services:
     stop_signal: SIGKILL
     deploy: {{replicas: 0, placement: {{constraints: [node.hostname==h2]}}}}
 networks:
-  default: {{driver: "{driver}", ipam: {{driver: "{ipam}"}}}}
+  default: {{driver: "{driver}", driver_opts: {{{options}}}, ipam: {{driver: "{ipam}"}}}}
 """
 TASKS, ECHO_PORT, REQUEST = 3, 7000, bytes(64)
 LOADS = {"requests by new connections": (500, 1), "requests by one connection": (1, 3000)}
@@ -108,7 +108,7 @@ def main() -> None:
         swarm.form()
         swarm.prepare()
         for stack, driver, ipam in STACKS.values():
-            swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam))
+            swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam, options=""))
         for number in range(turns):
             for who in sorted(STACKS, reverse=bool(number % 2)):
                 for what, unit, value in turn(swarm, STACKS[who][0]):

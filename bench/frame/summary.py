@@ -21,6 +21,12 @@ class Row(NamedTuple):
 _BRIDGE, _WORK = "Docker's bridge", "work per instruction against the bridge: "
 ROWS = (
     Row("DNS lookup of a service", _BRIDGE, "bridge-dns", "DNS, a service, ratio", is_time=True),
+    Row(
+        "Unencrypted traffic to a swarm service",
+        "Docker's overlay",
+        "instructions-docker",
+        ".*against Docker's overlay",
+    ),
     Row("PostgreSQL connections", "a Linux bridge", "sustained-counts", _WORK + "pgbench.*"),
     Row("Downloads and uploads", _BRIDGE, "host-uplink", "one stream.*to Docker's bridge"),
     Row("Starting one container", _BRIDGE, "bridge-run-compose", "docker run, ratio", is_time=True),
@@ -33,7 +39,6 @@ ROWS = (
         _WORK + "(?:short connections|bare connections within a host,).*",
     ),
     Row("Starting 20 Compose services", _BRIDGE, "bridge-run-compose", "compose up, ratio", is_time=True),
-    Row("New connections to a swarm service", "Docker's overlay", "swarm-kernel", "requests by new.*ratio"),
 )
 
 _HEAD = "| task | compared with | Plait's speed | measured with |\n|---|---|---|---|\n"
