@@ -22,12 +22,13 @@ _BRIDGE, _WORK = "Docker's bridge", "work per instruction against the bridge: "
 ROWS = (
     Row("DNS lookup of a service", _BRIDGE, "bridge-dns", "DNS, a service, ratio", is_time=True),
     Row(
-        "Unencrypted traffic to a swarm service",
+        "Swarm traffic, by instructions",
         "Docker's overlay",
         "instructions-docker",
         ".*against Docker's overlay",
     ),
     Row("PostgreSQL connections", "a Linux bridge", "sustained-counts", _WORK + "pgbench.*"),
+    Row("Swarm traffic, by CPU time", "Docker's overlay", "swarm-kernel", "requests by .*ratio"),
     Row("Downloads and uploads", _BRIDGE, "host-uplink", "one stream.*to Docker's bridge"),
     Row("Starting one container", _BRIDGE, "bridge-run-compose", "docker run, ratio", is_time=True),
     Row("Encrypted traffic between hosts", "plain WireGuard", "instructions", ".*against plain WireGuard"),
