@@ -70,15 +70,6 @@ class Cluster:
         print(f"after {time.monotonic() - began:.0f} s:", json.loads(body)["message"], flush=True)
         return news(body)
 
-    def next_events(self, count: int) -> set[str]:
-        """Unrelated failures share a message only if they begin together, and restarts may be slow."""
-        events = set[str]()
-        while len(events) < count:
-            further = self.next_message()
-            assert events.isdisjoint(further)
-            events |= further
-        return events
-
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
@@ -131,7 +122,7 @@ def test_failing_services_are_reported_but_no_deployment_and_no_restart(lab: Lab
     cluster.engines["h1"].docker("exec", "polls-db-1", "sh", "-c", ": >/broken")
     cluster.engines["h2"].docker("kill", "polls-app-1")
     cluster.deploy("h3", work="exit 1")
-    starts = cluster.next_events(3)
+    starts = cluster.next_message()
     assert starts == {
         "+application-service-unhealthy polls:db@h1",
         "+application-replica-stopped polls:app@h2",
@@ -143,7 +134,7 @@ def test_failing_services_are_reported_but_no_deployment_and_no_restart(lab: Lab
         lab.wait_ready(name)
     for name in lab.hosts:
         cluster.deploy(name)
-    assert cluster.next_events(3) == ends_of(starts)
+    assert cluster.next_message() == ends_of(starts)
 
 
 def test_a_dead_member_is_one_message_with_its_consequences(lab: Lab, cluster: Cluster) -> None:
