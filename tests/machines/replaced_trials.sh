@@ -23,6 +23,12 @@ set_up() { # $1: hosts, $2: the folder of the package. Without a registry, the A
         docker tag shop-api shop-base; echo "FROM shop-base" >shop/app/Dockerfile'
 }
 
+move_is_refused() { # $1: host, $2: a command, $3: words of a reason. A move lists its reasons above its last line.
+    local said
+    said=$(refused "$1" "$2" 'plait: ') && [[ $said == *"$3"* ]] || fail "'$2' lacks the refusal '$3': $said"
+    echo "$said"
+}
+
 order() { # Keep the item of each acknowledged order.
     local item=item-$EPOCHREALTIME
     quietly ip netns exec "$far" curl -fsm 10 --noproxy '*' "http://$(cat "$place/shop-address"):8080/api/orders" -d "$item" &&
@@ -68,11 +74,11 @@ the_upgrade_guards_the_data() {
 }
 
 a_placement_alone_moves_nothing() {
-    refused h4 'cd shop; plait docker move --all' 'would get an empty copy'
+    move_is_refused h4 'cd shop; plait docker move --all' 'would get an empty copy'
     on h1 <<<'plait application place shop db h2 h4'
-    refused h4 'cd shop; sh deploy.sh' 'would get an empty copy'
+    move_is_refused h4 'cd shop; sh deploy.sh' 'would get an empty copy'
     on h1 <<<'plait application place shop db h4'
-    refused h4 'cd shop; sh deploy.sh' 'still runs on h2'
+    move_is_refused h4 'cd shop; sh deploy.sh' 'still runs on h2'
     status_has h1 "belongs to h4, but its data is on h2.*'plait application place shop db h2'"
     on h1 <<<'plait application place shop db h2'
 }
@@ -103,8 +109,8 @@ the_backup_is_restored() {
     set_up h4 .
     on h4 <<<"plait cluster join $(token)"
     within 60 "the status asks for the data" status_has h1 "'db' runs nowhere.*needs the data first"
-    refused h4 'cd shop; plait docker move' 'the machine that was h4 before'
-    refused h4 'cd shop; sh deploy.sh' 'is empty here'
+    move_is_refused h4 'cd shop; plait docker move' 'the machine that was h4 before'
+    move_is_refused h4 'cd shop; sh deploy.sh' 'is empty here'
     cp "$place/orders.tar" "$place/h4/root"
     OWN_VALUES='s/^sh /DOCKER_BUILDKIT=0 &/' walk $guide '^## Replace a dead'
 }
@@ -155,8 +161,8 @@ a_cut_off_database_returns() {
     on_wire ip link set h4 nomaster
     block_tcp h4 -I
     within 180 "h4 is dead" status_has h2 '^h4 +dead'
-    refused h2 'cd shop; plait docker move --add db' 'which is down'
-    refused h2 'cd shop; plait application place shop db h2; plait docker move' 'older or separate copy'
+    move_is_refused h2 'cd shop; plait docker move --add db' 'which is down'
+    move_is_refused h2 'cd shop; plait application place shop db h2; plait docker move' 'older or separate copy'
     on h2 <<<'docker volume rm shop_orders; data=/var/lib/postgresql/data
         docker run --rm -i -v shop_orders:$data postgres:15 tar -C $data -x <orders.tar
         cd shop; plait docker move --accept-data db'
