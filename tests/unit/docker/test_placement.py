@@ -49,12 +49,13 @@ async def test_another_hosts_service_does_not_start(server, has_store):
     assert "shop/db belongs to h2, not to h1" in db.error
 
 
-@pytest.mark.parametrize("version", [28, 29])
+@pytest.mark.parametrize(("version", "has_events"), [(28, True), (29, True), (29, False)])
 @on_server
-async def test_a_refused_service_keeps_its_network_and_is_refused_again(server, version):
+async def test_a_refused_service_keeps_its_network_and_is_refused_again(server, version, has_events):
     server.docker.version = version
     await server.add_network("back", "10.1.0.0/27")
     await place(server, "h2")
+    server.agent.plugin._starting.has_started = has_events
     db = await server.run("db", "back", labels=of_service("db"))
     await server.docker.start(db)
     assert (db.state, db.networks) == ("created", ("back",))

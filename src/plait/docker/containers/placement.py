@@ -90,13 +90,20 @@ class PlacementGuard:
         stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
         return {application.name: application for application in stored if application.hosts - {self._host}}
 
-    async def check_start(self, docker: DockerNetwork, *, endpoint: str = "", name: str = "") -> None:
+    async def check_start(
+        self,
+        docker: DockerNetwork,
+        *,
+        endpoint: str = "",
+        name: str = "",
+        timeout_s: float = _ANSWERS_WITHIN_S,
+    ) -> None:
         """Raise Invalid if the container with this endpoint or name must not start, or StoreError."""
         await self._site.own.loaded()
         has_refusals = any(project == docker.project for project, _, _ in self._refusals)
         if not (has_refusals or self.data.lacks_any(docker.project)):
             return
-        if (starting := await self._refused_at(docker, endpoint, name)) is None:
+        if (starting := await self._refused_at(docker, endpoint, name=name, timeout_s=timeout_s)) is None:
             return
         await self._site.own.refresh()
         if error := self._start_error(starting, docker.project):
@@ -230,10 +237,12 @@ class PlacementGuard:
         refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
         return next(filter(None, refusals), None)
 
-    async def _refused_at(self, docker: DockerNetwork, endpoint: str, name: str) -> ListedContainer | None:
+    async def _refused_at(
+        self, docker: DockerNetwork, endpoint: str, *, name: str, timeout_s: float
+    ) -> ListedContainer | None:
         """Return the container with this endpoint or name, if it is starting and must not."""
         with suppress(*UNAVAILABLE):
-            async with asyncio.timeout(_ANSWERS_WITHIN_S):
+            async with asyncio.timeout(timeout_s):
                 refused = {
                     listed.name: listed
                     for listed in await self._engine.stopped_containers()

@@ -293,6 +293,8 @@ class DockerPlugin(Part):
         for returning in self._roster.entries.values():
             if returning.member.name == name:
                 self._containers.guard.check_return(docker, returning.workload or "")
+        # A dockerd that boots answers nothing, and requests a network's addresses in turn.
+        await self._containers.guard.check_start(docker, name=name, timeout_s=1)
 
     async def _release_address(self, request: PoolCall) -> Reply:
         if request.pool_id.startswith(OF_SWARM):
