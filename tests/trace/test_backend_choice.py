@@ -137,9 +137,13 @@ SHARED = FloatingAddress(
 
 @pytest.mark.parametrize(
     ("count", "gateways", "at_host", "at_floating_ip"),
-    [(1, ("h1",), [], []), (2, ("h1",), ["group"], ["group"]), (2, ("h1", "h2"), ["group"], ["multipath"])],
+    [
+        (1, ("h1",), [], []),
+        (2, ("h1",), ["group"], ["multipath"]),
+        (2, ("h1", "h2"), ["group"], ["multipath"]),
+    ],
 )
-def test_a_published_port_has_a_group_unless_a_standby_may_take_its_connections(
+def test_a_published_port_has_a_group_unless_another_host_may_take_its_connections(
     count: int, gateways: tuple[str, ...], at_host: list[str], at_floating_ip: list[str]
 ) -> None:
     twice = published.PUBLISHED, replace(published.PUBLISHED, id="second", floating=SHARED.id)

@@ -432,16 +432,10 @@ def _new_connections(
     select = select_group(
         lens, service, port, by_slot, slots=Table.ENTER_SLOT, number=number, version=version
     )
-    if select is not None and not _has_standby(lens, publication):
+    # Another gateway host can take a floating IP over, and must choose the same backends.
+    if select is not None and publication.floating is None:
         yield select
-        # The same port may also be published at an address that has a standby.
+        # The same port may also be published at a floating IP.
         yield flow(
             Table.ENTER_BACKEND, 201, match(**new | prefix_match(address, "dst")), apply(group(select.id))
         )
-
-
-def _has_standby(lens: Lens, publication: Publication) -> bool:
-    """Whether another gateway host can take the published address over, with its connections."""
-    floating = None if publication.floating is None else lens.floating(publication.floating)
-    router = None if floating is None or floating.router is None else lens.router(floating.router)
-    return router is not None and router.gateway is not None and len(router.gateway.hosts) > 1
