@@ -333,3 +333,26 @@ def test_the_tracker_has_seen_that_a_connection_is_closed(lab, network, endpoint
             return set(re.findall(r"state_\w+=(\w+)", tracked)) - {"TIME_WAIT"} == {"FIN_WAIT_2"}
 
         wait_until(is_closed, "both directions of each connection are closed", timeout_s=5)
+
+
+@pytest.mark.parametrize("client_host", ["h1", "h2"])
+def test_a_reused_source_port_does_not_inherit_the_translation(lab, network, endpoint, client_host):
+    """The tracker gives the next connection another source port while it remembers the former one."""
+    of = network()
+    server, client = endpoint(of, "h1"), endpoint(of, client_host)
+    with (
+        service_for(lab, of, server, client) as service,
+        netns.inside(server.namespace, lambda: socket.create_server((server.v4, 80))) as listening,
+    ):
+        listening.settimeout(5)
+        for port in [*range(20_000, 20_100, 10)] * 2:
+            with netns.inside(client.namespace, socket.socket) as asking:
+                asking.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                asking.settimeout(5)
+                asking.bind(("", port))
+                asking.connect((service, 80))
+                with listening.accept()[0] as answering:
+                    assert all(Connection(asking, answering).carries() for _ in range(3))
+                    asking.shutdown(socket.SHUT_WR)
+                    assert answering.recv(1) == b""
+                assert asking.recv(1) == b""

@@ -20,6 +20,8 @@
 //         way still holds, goes twice: past the switch, and as a copy through it, which comes out nowhere.
 // Rule 5: the FIN of a connection that the tracker knows goes only through the switch. A copy could be overtaken by
 //         its acknowledgement, and the tracker would take the next SYN from that port for the old connection's.
+// Rule 6: a SYN that goes through the switch ends the ways of an earlier connection from the same port, even if nothing is
+//         learned from it. The tracker may give it another backend, or another source port.
 //
 // A TCP connection opens by the ways of the last one that led from and to the same endpoints and port, if the agent
 // allows it. Most such connections are closed a moment later, and the switch never has work with them. For each that
@@ -343,6 +345,12 @@ static __always_inline struct flow reversed(struct flow *flow, __u32 at) {
 /* The flow of the answers to a flow that takes `way`, as they come in here. `vni`: that of the flow's sender. */
 static __always_inline struct flow answers_to(struct way *way, __u32 vni) {
     return reversed(&way->as, way->is_remote ? vni | WIRE : way->device);
+}
+
+/* See rule 6. A flow without an answer keeps its count of questions. */
+static __always_inline void end_way(struct flow *flow) {
+    struct way *way = bpf_map_lookup_elem(&ways, flow);
+    if (way && way->device) bpf_map_delete_elem(&ways, flow);
 }
 
 /* The way of a new connection: that of the last one between the same two, to the same port. Its answers get theirs, too. */
@@ -708,7 +716,10 @@ SEC("tc") int from_endpoint(struct __sk_buff *skb) {
     if (is_too_early(&p, s, port->vni, now)) return TC_ACT_SHOT; /* it is sent again */
     if (!p.is_opening && !is_within_share(skb, now, 1)) return TC_ACT_SHOT;
     count(SLOW);
-    if (p.is_opening) bpf_map_delete_elem(&openings, &p.flow); /* the switch hears of it now */
+    if (p.is_opening) { /* the switch hears of it now */
+        bpf_map_delete_elem(&openings, &p.flow);
+        end_way(&p.flow);
+    }
     /* The tracker has to see the acknowledgement that follows, or it takes the connection for open. */
     if (p.is_closing) bpf_map_delete_elem(&ways, &p.flow);
     int is_asked = port->learns && s->learns && !p.is_closing && asks(&p, s, now);
@@ -754,7 +765,7 @@ SEC("tc") int to_endpoint(struct __sk_buff *skb) {
     }
     if (q && learns && way->mtu) learn(q, &p, s, now, way, 0);
     if (q && q->is_copy) return turns_back(skb, 0, q, &p, device, now) ? bpf_redirect(me, 0) : TC_ACT_STOLEN;
-    if (p.is_closing) { /* see from_endpoint */
+    if (p.is_closing || p.is_opening) { /* see from_endpoint */
         struct flow answers = reversed(&p.flow, device);
         bpf_map_delete_elem(&ways, &answers);
     }
@@ -808,6 +819,10 @@ SEC("tc") int to_wire(struct __sk_buff *skb) {
     if (!parse(skb, OUTER, 0, &p)) return TC_ACT_UNSPEC;
     __u64 now = bpf_ktime_get_ns();
     struct question *q = question_of(&p, now);
+    if (!q && p.is_opening) {
+        struct flow answers = reversed(&p.flow, o.vni | WIRE);
+        end_way(&answers);
+    }
     if (!q) return TC_ACT_UNSPEC;
     __u32 from = q->flow.at;
     struct port *port = bpf_map_lookup_elem(&ports, &from);
@@ -899,6 +914,7 @@ static __always_inline int from_uplink(struct __sk_buff *skb, struct settings *s
     int is_learnable = parse(skb, 0, me, &p);
     __u64 now = bpf_ktime_get_ns();
     if (!is_left_out) {
+        if (p.is_opening) end_way(&p.flow);
         if (!is_learnable || !s->learns) return TC_ACT_UNSPEC;
         struct flow from = came_from(&p);
         struct question q = {};
@@ -935,7 +951,10 @@ SEC("tc") int from_wire(struct __sk_buff *skb) {
     if (!is_left_out) { /* Open vSwitch has a copy of it */
         struct question *own = is_learnable ? question_of(&p, now) : 0;
         if (!is_learnable || (own && own->is_copy && own->flow.at == p.flow.at)) return TC_ACT_UNSPEC;
-        if (p.is_opening) bpf_map_delete_elem(&openings, &p.flow);
+        if (p.is_opening) {
+            bpf_map_delete_elem(&openings, &p.flow);
+            end_way(&p.flow);
+        }
         if (!s->learns) return TC_ACT_UNSPEC;
         struct question q = {};
         note(&q, &p, s->generation, now, 0);
