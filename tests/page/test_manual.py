@@ -66,9 +66,11 @@ def search(tab, site):
     tab.page.locator(".md-search__button").click()
 
     def first_three(phrase):
-        tab.page.get_by_role("combobox").fill(phrase)
-        results = tab.page.get_by_role("option")
-        # A result's link has the words to highlight, which tells it from those of the former search.
+        field, results = tab.page.get_by_role("combobox"), tab.page.get_by_role("option")
+        # The former results stay until the new ones are found, and their links get the new phrase at once.
+        field.fill("")
+        expect(results).to_have_count(0)
+        field.fill(phrase)
         expect(results.first).to_have_attribute("href", re.compile(re.escape(f"?h={quote_plus(phrase)}")))
         return [urlsplit(url) for url in results.evaluate_all("links => links.map(link => link.href)")[:3]]
 
