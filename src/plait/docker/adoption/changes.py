@@ -160,16 +160,21 @@ def is_local(has: NetworkDefinition, wanted: NetworkDefinition) -> bool:
 
 def conflicts(shared: ClusterNetwork, files: NetworkDefinition) -> str:
     """Return the settings of the files that a network in Plait contradicts; "" if it contradicts none."""
-    gateways = {subnet.prefix: subnet.gateway for subnet in shared.subnets}
     versions = {subnet.version for subnet in shared.subnets}
     named = ["internal"] if files.is_internal != shared.network.is_internal else []
     if files.has_ipv6 and versions == {4}:
         named.append("enable_ipv6")
+    return ", ".join((*named, *other_subnets(shared, files)))
+
+
+def other_subnets(shared: ClusterNetwork, files: NetworkDefinition) -> Iterator[str]:
+    """Yield the subnets of the files that would replace one of a network in Plait, or its gateway."""
+    gateways = {subnet.prefix: subnet.gateway for subnet in shared.subnets}
+    versions = {subnet.version for subnet in shared.subnets}
     for pool in _declared(files):
         is_there = pool.prefix in gateways and pool.gateway in ("", gateways[pool.prefix])
         if span(pool.prefix).version in versions and not is_there:
-            named.append(f"subnet {pool.prefix}")
-    return ", ".join(named)
+            yield f"subnet {pool.prefix}"
 
 
 def _pools(has: NetworkDefinition, files: NetworkDefinition, version: int) -> list[AddressPool]:

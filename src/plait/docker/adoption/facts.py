@@ -13,10 +13,11 @@ from plait.agent.api.calls import CallFailed, call
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState
 from plait.frontends.engines.labels import workload_of
 from plait.intent.lookup import listing
+from plait.intent.lookup.additions import read_additions
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DockerNetwork, NetworkDefinition
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import EngineSettings, Network, Port, Subnet
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import dockerd, inventory, links, namespaces
@@ -124,12 +125,16 @@ class Kernel:
 
 @dataclass(frozen=True, slots=True)
 class ClusterNetwork:
-    """A network in Plait. Its `ports` are known only if it has Docker networks, or was asked for."""
+    """A network in Plait. `ties`: the routes and peerings for which it outlasts its Docker networks.
+
+    These and its `ports` are known only if it has Docker networks, or was asked for.
+    """
 
     network: Network
     subnets: Sequence[Subnet]
     dockers: Sequence[DockerNetwork] = ()
     ports: Sequence[Port] = ()
+    ties: Sequence[str] = ()
 
     @property
     def hosts(self) -> set[str]:
@@ -237,7 +242,8 @@ async def read_cluster(store: Store, names: Collection[str] = ()) -> Cluster:
         ports = await read_below(store, Port, keys.port.prefix(network.id)) if is_relevant else []
         ports = [port for port in ports if not port.is_auxiliary]
         own = [subnet for subnet in subnets if subnet.network == network.id]
-        networks[network.id] = ClusterNetwork(network, own, docked, ports)
+        ties = (await read_additions(store, network, EngineSettings())).ties if is_relevant else []
+        networks[network.id] = ClusterNetwork(network, own, docked, ports, ties)
     groups = {(group.project, group.name) for group in await listing.groups(store, None)}
     hosts = await screened.live_hosts(store)
     addresses = [address for host in hosts for address in (host.vtep, *host.addresses)]

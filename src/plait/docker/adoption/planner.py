@@ -170,9 +170,20 @@ class Planner:
         for other in self._overlapping(bridge):
             raise Invalid(f"it overlaps network {other!r}", "add --renumber")
         if own is not None:
-            self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+            self._check_replacement(own, bridge)
         wanted = self._on_plait(bridge, self._free_name(bridge) if own is None else own.network.name)
         self._add("adopt", Adoption(bridge=bridge, wanted=wanted))
+
+    def _check_replacement(self, own: ClusterNetwork, bridge: NetworkDefinition) -> None:
+        """A network with ties stays in Plait, with its subnets. Raises Invalid."""
+        if not own.ties:
+            lost = "any services and settings that commands have given it"
+            self.plan.note([f"network {bridge.name!r} is created anew, without {lost}"])
+        elif subnets := ", ".join(changes.other_subnets(own, bridge)):
+            raise Invalid(
+                f"it can't get the {subnets} beside {' and '.join(own.ties)}",
+                "remove that first, as 'plait router list' and 'plait router show' name it",
+            )
 
     def _has_outlived(self, bridge: NetworkDefinition, own: ClusterNetwork) -> bool:
         """Whether a network of this host alone has returned as a bridge with other settings."""
@@ -194,7 +205,7 @@ class Planner:
                 f"run 'plait docker adopt --undo {name}' there first",
             )
         if own is not None:
-            self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+            self._check_replacement(own, bridge)
         wanted = self._on_plait(bridge, self._free_name(bridge) if own is None else own.network.name)
         self._add("adopt" if own is None else "renumber", Adoption(bridge=bridge, wanted=wanted))
 

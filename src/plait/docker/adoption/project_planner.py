@@ -182,7 +182,7 @@ class ProjectPlanner(Planner):
         return replace(wanted, pools=has.pools, has_ipv4=has.has_ipv4)
 
     def _change(self, has: NetworkDefinition, bridge: NetworkDefinition, own: ClusterNetwork) -> None:
-        name, network, requested = bridge.name, own.network, options.read(driver_options(bridge))
+        network, requested = own.network, options.read(driver_options(bridge))
         if requested.network not in (None, network.name) or bridge.options.get(PROJECT_OPTION) not in (
             None,
             network.project,
@@ -203,5 +203,5 @@ class ProjectPlanner(Planner):
         wanted = self._on_plait(bridge, network.name)
         if requested.metadata is None and not network.reaches_metadata:
             wanted.options.pop("plait.metadata", None)  # Only an adopted bridge has had that access.
-        self.plan.note([f"network {name!r} loses the services and settings that commands have given it"])
+        self._check_replacement(own, bridge)
         self._add("change", Adoption(bridge=bridge, wanted=wanted))

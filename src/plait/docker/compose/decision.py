@@ -24,6 +24,7 @@ from plait.model.docker import (
     DRIVER,
     OVERRIDE_FILE,
 )
+from plait.model.messages import Message
 from plait.model.service_data import ServiceData
 
 
@@ -202,7 +203,10 @@ def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here
         others = ", ".join(sorted({*data.service.hosts} - {cluster.host}))
         mounts = project.mounts_in(own) or project.data_mounts(name)
         if others and name in here - former and project.has_data(mounts):
-            yield f"service {name!r} also belongs to {others}, and the copy here has data of its own"
+            yield Message(
+                f"service {name!r} also belongs to {others}, and the copy here has data of its own",
+                f"clients reach BOTH, so for a database, run the move here with '--remove {name}' at once",
+            )
         has_other_copy = cluster.runs_on.get(name) or {*data.hosts} - {cluster.host}
         retiring = project.mounts_in(container for container in own if not is_retired(container))
         if name not in here and has_other_copy and project.has_data(retiring):

@@ -148,7 +148,7 @@ def handovers(
 def warnings(
     project: Project, placed: Application, wanted: Collection[str], request: Request
 ) -> Iterator[str]:
-    """Yield the accepted paths that no service has, and the volumes that the files have replaced."""
+    """Yield the accepted paths that no service has, and the volumes that the files have replaced or moved."""
     for name in sorted(wanted):
         recorded = ServiceData(placed, name).mounts
         known = {mount.path for mount in recorded} | {mount.path for mount in project.mounts(name)}
@@ -158,6 +158,11 @@ def warnings(
             mount = project.counterpart(name, former)
             if former.source and mount and mount.source != former.source:
                 yield f"the files give {name!r} {mount.recorded}, but its data there was in {former.source}"
+            elif mount and mount.path != former.path:
+                yield Message(
+                    f"the files give {name!r} {mount.recorded}, but its data was at {former.path!r}",
+                    "make sure that it finds its data, because it may start empty",
+                )
 
 
 def _data_of(project: Project, cluster: ClusterFacts, placed: Application, name: str) -> ServiceData:
@@ -244,6 +249,9 @@ class _Arrival(NamedTuple):
                 state = f"the files name no volume for {path.path!r}"
             elif not (may_be_own or path.is_empty):
                 continue
+            elif self.cluster.live_hosts(name) and not path.is_empty:
+                state, word = f"{mount.recorded} may be an older or separate copy", ""
+                remedy = f"copy it after the service has stopped{_hint(mount)}"
             elif former is None and not path.is_empty:
                 state = f"{mount.recorded} may be an older or separate copy"
                 remedy = f"make sure that it is current, because the command below uses it{_hint(mount)}"
@@ -270,7 +278,8 @@ class _Arrival(NamedTuple):
             problem = f"service {name!r} also belongs to {hosts}, which is down and has its data"
             remedy = f"to replace that host, run 'plait application place {place}'"
         elif begins and (state := self._state_of_further_copy()):
-            paths = ", ".join(repr(path.path) for path in self.paths if path.needs_copy)
+            lacking = (path for path in self.paths if path.needs_copy and (path.is_empty or state != "empty"))
+            paths = ", ".join(repr(path.path) for path in lacking)
             problem = f"service {name!r} stays on {hosts}, and would get an {state} copy here ({paths})"
             remedy = f"to move it, first run '{self.request.other().command('--remove', name)}' there"
         else:

@@ -23,6 +23,7 @@ from plait.model.docker import (
     DRIVER,
     plait_name,
 )
+from plait.model.messages import Message
 from plait.model.service_data import ServiceData
 from plait.net.docker.containers import Container
 
@@ -55,10 +56,20 @@ def plan_undo(
     obstacles.check_variables(config, stale)
     networks.check()
     if missing_data:
-        warnings = [f"nothing is started, because services with data are not placed here: {missing_data}"]
+        warnings: list[str] = [
+            Message(
+                f"nothing is started here, because another host has the data of {missing_data}",
+                "don't run 'docker compose up' here",
+            )
+        ]
         started: list[str] = []
-        leaving = departures(
-            project, ClusterFacts(host=host, stored=known), known, here & config.services.keys(), request
+        cluster = ClusterFacts(host=host, stored=known)
+        leaving = list(departures(project, cluster, known, here & config.services.keys(), request))
+        warnings += (
+            f"the files of service {departure.service!r} in {mount.recorded} stay on this host"
+            for departure in leaving
+            for mount in departure.mounts
+            if project.has_data([mount])
         )
         ending = [*steps.retire(project.own), *steps.record_data(leaving if stored else ())]
         stale = [container for container in stale if container.has_anonymous_volumes]

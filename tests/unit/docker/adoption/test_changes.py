@@ -29,7 +29,9 @@ OF_ADDRESSES = [
 OF_ALL_HOSTS = [*OF_ADDRESSES, {"options": {MTU: "1300"}}]
 
 
-def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, of_files=(), is_here=True, **facts):
+def plan(
+    change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, of_files=(), is_here=True, ties=(), **facts
+):
     """Return h1's plan for changed files."""
     dockers = [
         DockerNetwork(
@@ -42,7 +44,7 @@ def plan(change, *, adopted_on=("h1",), bridge=BRIDGE, is_made=True, of_files=()
         for p in bridge.pools
     ]
     network = ClusterNetwork(
-        Network(id="n", name="web", vni=1, is_internal=bridge.is_internal), subnets, dockers
+        Network(id="n", name="web", vni=1, is_internal=bridge.is_internal), subnets, dockers, ties=ties
     )
     present, adoptions = bridge, {}
     if "h1" in adopted_on:
@@ -187,3 +189,10 @@ def test_a_dropped_option_of_all_hosts_refuses_the_move_of_a_shared_network():
 def test_an_option_that_no_move_has_set_stays_with_a_warning():
     result = plan({}, bridge=replace(BRIDGE, options={MTU: "1300"}))
     assert (result.steps, f"keeps the option {MTU}" in result.warnings[0]) == ([], True)
+
+
+@pytest.mark.parametrize("change", OF_ALL_HOSTS, ids=str)
+def test_a_route_refuses_another_subnet_before_any_step_and_outlasts_other_changes(change):
+    planned = plan(change, ties=["a route of its router"])
+    assert ("beside a route" in str(planned.obstacles)) == ("pools" in change) == (not planned.steps)
+    assert "created anew" not in str(planned.warnings)

@@ -246,6 +246,26 @@ def test_a_replaced_volume_is_named():
     h1, _ = hosts({"orders": FILES}, db=DB)
     h1.world.config = config_of(db=mounting("new:/data"))
     assert "its data there was in orders" in str(h1.plan().warnings)
+    h1.world.config = config_of(db=mounting("orders:/var"))
+    assert "but its data was at '/data'" in " ".join(h1.plan().warnings)
+
+
+def test_the_command_of_a_refusal_accepts_no_copy_of_a_service_that_still_runs():
+    h1, h2 = hosts({"/shop/data": FILES}, db=mounting("./data:/data"))
+    h2.disk["/shop/data"] = replace(FILES, digest="older")
+    h1.world.stored = h1.world.stored.with_host("h1", ())
+    with refused("still runs on h1") as raised:
+        h2.plan("db")
+    assert "--accept-data" not in str(raised.value)
+
+
+def test_the_first_host_of_a_move_back_names_the_files_that_stay():
+    h1, h2 = hosts({"orders": FILES}, db=DB, cache=mounting("/dump"))
+    leave(h1, "cache")
+    h2.move("cache", accepted=["cache"])
+    h2.disk[h2.instances[0].volume] = FILES
+    h2.world.config = config_of(db=DB, cache={})  # Only its image declares the volume.
+    assert "the files of service 'cache' in '/dump' stay on this host" in h2.plan_undo().warnings
 
 
 @pytest.mark.parametrize("seed", range(sized(1000, quick=30)))
