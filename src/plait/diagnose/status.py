@@ -193,7 +193,9 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
         elif state.host.is_unattended:
             yield fault_kinds.AGENT_DOWN(details=details)
         else:
-            alternative = "'plait host delete' it" if self.has_store else "check its power and link"
+            alternative = "check its power and link"
+            if self.has_store:
+                alternative += "; if it is gone for good, 'plait host delete' it"
             yield fault_kinds.HOST_DEAD(details=details, alternative=alternative)
 
 

@@ -662,7 +662,8 @@ SERVICE_RESTARTS = _of_replica(
 SERVICE_FAILED = _of_replica(
     "application-service-failed",
     "service {service!r} has failed on {host} ({reason})",
-    "see 'docker logs {container}' there, then run 'docker start {container}' or remove the container",
+    "see 'docker logs {container}' there, then run 'docker start {container}', or deploy a fix; remove the "
+    "container only if no service waits for it",
 )
 SERVICE_UNPLACED = _warning(
     "application-service-unplaced",

@@ -207,7 +207,7 @@ def test_maintenance_is_extended_expires_and_stays_in_the_list(plait, monkeypatc
 
 def test_maintenance_needs_a_clear_name_and_an_end(plait, refused) -> None:
     plait.ok("application", "create", "h1")
-    refused("maintenance", "start", "h9", says="'h9' is no host and no application")
+    refused("maintenance", "start", "h9", says="'h9' is neither a host nor an application")
     refused("maintenance", "start", "h1", code=2, says="write application:h1 or host:h1")
     refused("maintenance", "start", "h2", "--for", "0", code=2, says="can't last 0 s")
     refused("maintenance", "end", "h2", says="is not in maintenance")

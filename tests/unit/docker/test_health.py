@@ -31,6 +31,7 @@ def inspected(
     }
     state |= dict.fromkeys(("StartedAt", "FinishedAt"), datetime.fromtimestamp(started, UTC).isoformat())
     config = {"Labels": {f"com.docker.compose.{name}": value for name, value in labels.items()}}
+    config["StopTimeout"] = 120
     fields = {"Id": id, "Name": "/shop-db-1", "NetworkSettings": {"Networks": {}}, "RestartCount": restarts}
     fields["HostConfig"] = {"RestartPolicy": {"Name": policy}}
     return msgspec.convert(
@@ -57,7 +58,7 @@ class Host:
         self, container: Container | None, *actions: str, project: str = "default", code: int = 1
     ) -> list[str]:
         """Return the codes after some events and an inspection."""
-        actor = EventActor(attributes={"exitCode": str(code)})
+        actor = EventActor(attributes={"exitCode": str(code), "signal": str(code)})
         for action in actions:
             self.health.note_event("c", DockerEvent(action=action, actor=actor, time_ns=20 * 10**9))
         self.health.note("c", container, project)
@@ -177,3 +178,35 @@ def test_a_one_off_is_reported_while_it_runs_and_is_a_backend_of_last_resort() -
     assert host.faults.containers.one_offs == ()
     members = [member_of(container, {}, Readiness.READY) for container in (one_off, inspected())]
     assert [member.backend_readiness for member in members] == [Readiness.STOPPING, Readiness.READY]
+
+
+@pytest.mark.parametrize(("run", "expected"), [("first", []), ("second", FAILED)])
+def test_a_restart_of_docker_counts_although_the_agent_has_missed_it(run, expected) -> None:
+    (host := Host()).health.note_run("first")
+    host.sees(inspected())
+    host.start_agent()
+    host.health.note_run(run)
+    assert host.sees(inspected("exited", ExitCode=137, policy="unless-stopped")) == expected
+
+
+def test_dockers_pauses_between_restarts_do_not_count_as_work() -> None:
+    host, paused = Host(), [inspected("restarting", restarts=n, started=60 * n) for n in range(3, 8)]
+    assert [host.sees(container, "die", code=0) for container in paused] == [LOOP] * len(paused)
+
+
+@pytest.mark.parametrize(
+    ("health", "signal", "now", "is_problem"),
+    [
+        ("healthy", 15, 139, False),
+        ("healthy", 15, 140, True),
+        ("healthy", 1, 30, True),
+        ("unhealthy", 15, 30, True),
+    ],
+)
+async def test_a_container_may_turn_unhealthy_while_it_drains(
+    monkeypatch, health, signal, now, is_problem
+) -> None:
+    monkeypatch.setattr("time.time", lambda: now)
+    (host := Host()).sees(inspected(health=health))
+    assert bool(host.sees(inspected(health="unhealthy"), "kill", code=signal)) == is_problem
+    assert host.sees(inspected(health="unhealthy", started=25)), "the signal was for its former run"

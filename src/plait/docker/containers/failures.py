@@ -8,6 +8,7 @@ Rule 3: no exit code after `docker stop` is a failure. Only the event `stop` sho
 sends none (moby, daemon/stop.go). If the agent has missed the events, a stop signal's code counts as one.
 Rule 4: a container that had ended before the agent saw it in Plait's networks counts as stopped.
 Rule 5: Compose replaces all containers before it starts the first, so a new one has `DEPLOY_S` for its start.
+Rule 6: a container may fail its health check within its grace period after a stop signal, while it drains.
 """
 
 from collections.abc import Sequence
@@ -52,6 +53,19 @@ class Observed(NamedTuple):
     has_succeeded: bool = False
     events: Events | None = None
     """None for a container of rule 4."""
+    signalled_at: float = 0
+
+    def signalled(self, signal: int | None, at: float) -> "Observed":
+        """A container that was unhealthy before its stop stays so, or a restarter would hide that."""
+        begins_stop = signal in self.container.stop_signals and not _is_unhealthy(self.container)
+        return self._replace(signalled_at=at) if begins_stop else self
+
+    @property
+    def stop_due_at(self) -> float:
+        """The end of the grace period of rule 6; 0 if its present run has got no stop signal."""
+        if not self.signalled_at or self.container.state.has_started_after(self.signalled_at):
+            return 0
+        return self.signalled_at + (self.container.config.stop_timeout or 0)
 
     @property
     def stable_at(self) -> float:
@@ -82,11 +96,12 @@ def observed(before: Observed | None, container: Container) -> Observed:
     if not restarts:
         return before._replace(container=container)
     ran_s = _seconds(container.state.finished_at) - _seconds(before.container.state.started_at)
-    if before.has_succeeded and ran_s >= WORK_S and restarts == 1:
-        return Observed(container, 0)
     earlier = before.streak if ran_s < STREAK_S else 0
-    # If inspections have missed a run, that time includes Docker's pauses.
-    return Observed(container, earlier + restarts, ran_s if restarts == 1 else 0)
+    if restarts > 1 or before.container.state.status == "restarting":
+        ran_s = 0  # Inspections have missed a run, so that time includes Docker's pauses.
+    if before.has_succeeded and ran_s >= WORK_S:
+        return Observed(container, 0)
+    return Observed(container, earlier + restarts, ran_s)
 
 
 def _seconds(moment: str) -> float:
@@ -104,7 +119,7 @@ def fault_of(replicas: Sequence[Observed], host: str, now: float) -> Fault | Non
     for replica in replicas:
         if replica.is_looping(now):
             return fault_kinds.SERVICE_RESTARTS(container=replica.container.name, **named)
-    for container in (replica.container for replica in replicas):
+    for container in (replica.container for replica in replicas if now >= replica.stop_due_at):
         if _is_unhealthy(container):
             return fault_kinds.SERVICE_UNHEALTHY(container=container.name, **named)
     for replica in replicas:

@@ -291,6 +291,8 @@ class ContainerFollower:
         self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
         of_compose = (container.id for container in listed if ComposeOrigin.of(container.labels).project)
+        # Docker creates its default bridge anew at each start, unless `live-restore` has kept containers.
+        self._health.note_run(self._networks.names.get(BRIDGE, ""))
         self._health.note_list(of_compose, self.guard.data.machine.id)
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)

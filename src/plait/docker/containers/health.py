@@ -20,11 +20,11 @@ from plait.net.docker.containers import Container
 from plait.net.docker.objects import DockerEvent
 from plait.store import keys
 
-_NOTES = "events of container"
+_NOTES, _DOCKERS_RUN = "events of container", "run of Docker"
 
 
 class ApplicationHealth:
-    """Takes inspections and events. Only a crash loop or a deployment needs a timer."""
+    """Takes inspections and events. Only a crash loop, a deployment or a stop needs a timer."""
 
     def __init__(self, records: ReplicaRecords, faults: Faults) -> None:
         self._records, self._faults = records, faults
@@ -65,6 +65,12 @@ class ApplicationHealth:
         self._faults.set_containers(replace(self._faults.containers, machine_id=machine_id))
         self._report_services()
 
+    def note_run(self, id: str) -> None:
+        """Take an id that changes at each start of Docker, which may have ended while the agent was down."""
+        if self._records.notes(_DOCKERS_RUN, str).get("", id) != id:
+            self.note_silence()
+        self._records.note(_DOCKERS_RUN, "", id)
+
     def note_silence(self) -> None:
         """Take Docker's end. It stops containers as a user does, but lets nobody inspect them."""
         for id, events in self._events.items():
@@ -79,6 +85,9 @@ class ApplicationHealth:
         match event.action:
             case "start":
                 self._events[id] = replace(events, is_interrupted=False)
+            case "kill":
+                if seen := self._seen.get(self._names.get(id, "")):
+                    seen[id] = seen[id].signalled(event.signal, at)
             case "stop":
                 self._events[id] = replace(events, stopped_at=at)
             case "die":
@@ -157,6 +166,7 @@ class ApplicationHealth:
             )
         self._faults.replace(f"application {name}", problems)
         deadlines = [one.stable_at if one.is_looping(now) else one.start_due_at for one in seen]
+        deadlines += (one.stop_due_at for one in seen)
         if name in self._timers:
             self._timers.pop(name).cancel()
         if ends := [deadline for deadline in deadlines if deadline > now]:

@@ -60,7 +60,7 @@ async def start(context: Context, name: str, *, for_s: float | None, reason: str
         if kind != APPLICATION or not application:
             names = ", ".join(sorted(known, reverse=True)[:_NAMES_SHOWN]) or "none"
             raise NotFound(
-                f"{name!r} is no host and no application (known: {names})",
+                f"{name!r} is neither a host nor an application (known: {names})",
                 "correct it, or write application:NAME for a project that has no containers now",
             )
         scope = _application(application, context.project)

@@ -127,6 +127,7 @@ class ContainerConfig(EngineObject, frozen=True, kw_only=True):
     mac_address: str = ""
     hostname: str = ""
     stop_signal: str = ""
+    stop_timeout: int | None = None
     labels: dict[str, str] | None = None
     exposed_ports: dict[str, object] | None = None
 
