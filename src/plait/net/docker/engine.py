@@ -14,7 +14,14 @@ from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
 from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, Volume
-from plait.net.docker.swarm import ListedNode, ListedPlugin, ListedService, ListedTask, SwarmObject
+from plait.net.docker.swarm import (
+    AddressPools,
+    ListedNode,
+    ListedPlugin,
+    ListedService,
+    ListedTask,
+    SwarmObject,
+)
 from plait.net.unix_http import HttpError, whole
 
 T = TypeVar("T")
@@ -197,6 +204,9 @@ class DockerEngine:
         with _ignoring(_NO_MANAGER):
             return (await self._get("/swarm", SwarmObject)).id
         return None
+
+    async def swarm_pools(self) -> AddressPools:
+        return await self._get("/swarm", AddressPools)
 
     async def services(self) -> list[ListedService]:
         """All services of the swarm that this host manages."""
