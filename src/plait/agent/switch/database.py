@@ -102,6 +102,7 @@ class SwitchDatabase(Part):
             Vlans(engine, {uplink.physical: uplink.bridge for uplink in uplinks}),
         )
         self._has_names = config.dns
+        self._zone = config.dns_zone
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
         self._on_bridge = on_bridge
@@ -297,8 +298,8 @@ class SwitchDatabase(Part):
 
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:
-            return Change(HostServices, "", HostServices(0, SERVICES_MAC))
-        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names)
+            return Change(HostServices, "", HostServices(0, SERVICES_MAC, zone=self._zone))
+        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names, self._zone)
         return Change(HostServices, "", services)
 
     def _uplinks_change(self, ofports: Mapping[str, int]) -> Change:
