@@ -130,6 +130,7 @@ def machines() -> Iterator[Part]:
             "replaced",
             "evpn",
             "swarm",
+            "podman",
             "controllers",
             "direct",
             "openstack",
