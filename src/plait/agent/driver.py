@@ -50,7 +50,7 @@ from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
-from plait.model.border import HAS_BORDER
+from plait.model.border import HAS_BORDER, READS_WILDCARDS
 from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
@@ -80,6 +80,7 @@ _ABILITIES = (
     RETURNS_ECHOES,
     GROUPS_CONTAINERS,
     HAS_BORDER,
+    READS_WILDCARDS,
     RELAYS_FLOATING,
 )
 
