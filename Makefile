@@ -6,7 +6,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
 .PHONY: setup-labs can-run-labs ruff types ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
-.PHONY: api mutants manifests gossip worlds removals uplink chains upgrade parting outage
+.PHONY: api mutants manifests gossip worlds removals histories uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
 BIN := .venv/bin
@@ -252,6 +252,11 @@ worlds:
 removals:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(PYTEST) --slow -n 0 tests/lab/fast_path/test_removals.py
+
+# Compare random histories of TCP connections with and without the fast path (SEEDS=30).
+histories:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env PLAIT_HISTORIES=$(or $(SEEDS),6) $(PYTEST) --slow -n 0 tests/lab/fast_path/histories
 
 # Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30, KERNEL=yes).
 uplink: setup-labs
