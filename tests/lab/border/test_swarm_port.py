@@ -1,11 +1,12 @@
 """A swarm's manager and its worker, whose Docker does not name the data port."""
 
+import json
 import signal
 
 import pytest
 from tests.lab.border.conftest import eventually
 from tests.lab.conftest import lab_name
-from tests.lab.observe.conftest import do
+from tests.lab.observe.conftest import do, plait
 
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import LabHost
@@ -18,8 +19,14 @@ def has_port(host: LabHost) -> bool:
     return "plait-border" in host.switch.vsctl("show")
 
 
-def wait_yields(host: LabHost) -> None:
-    eventually(lambda: "--data-path-port" in str(host.ask("status")), f"{host.name} reports the swarm")
+def wait_yields(lab: Lab, host: LabHost) -> None:
+    def is_reported() -> bool:
+        problems = json.loads(plait(lab, "status -o json")[1])["problems"]
+        return any(
+            host.name in problem.values() and "--data-path-port" in str(problem) for problem in problems
+        )
+
+    eventually(is_reported, f"{host.name} reports the swarm")
     assert not has_port(host)
 
 
@@ -37,11 +44,11 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
         form()
         do(lab, f"bgp add {lab.host('h3').address} --as 65000")
         for host in lab.members.values():
-            wait_yields(host)
+            wait_yields(lab, host)
         worker.kill_dockerd(signal.SIGTERM, timeout_s=90)
         worker.host.kill_agent(signal.SIGTERM)
         lab.start_agents()
-        wait_yields(worker.host)
+        wait_yields(lab, worker.host)
 
         worker.start_dockerd(AS_INSTALLED)
         for host in lab.members.values():
