@@ -7,7 +7,8 @@ and then one of the shared network. The figures are the growth of resident memor
 host has both wanted MACs.
 
 Container: Compose replaces a container on the lab's fabric, while a machine at a leaf pings its address every
-20 ms. The time runs from Docker's `StartedAt` to the first answer.
+20 ms. The time runs from Docker's `StartedAt` to the first answer. It is negative if the link answers before
+Docker has started the process.
 """
 
 import argparse
