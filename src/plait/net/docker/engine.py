@@ -190,6 +190,15 @@ class DockerEngine:
         request = {"Container": container, "EndpointConfig": settings}
         await self._request("POST", f"{_path_of(network)}/connect", request)
 
+    async def reconnect(self, container: Container) -> None:
+        """Give a container its `lost_network` again, if any. A relay has a request of its own for that."""
+        if container.lost_network is None:
+            return
+        if self._socket is None:
+            await self._request("POST", f"/containers/{quote(container.id)}/reconnect")
+        else:
+            await self.connect(container.lost_network, container.id)
+
     async def disconnect(self, network: str, container: str) -> None:
         """This also takes a network that is gone out of a container's settings."""
         with _ignoring(_NOT_FOUND):

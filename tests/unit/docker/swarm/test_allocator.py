@@ -68,7 +68,7 @@ async def test_addresses_are_given_in_turn_and_once_also_by_a_restarted_agent(le
     assert later == [f"10.9.0.{number}" for number in (*range(5, 14), 2, 14)]
     assert (
         await leader.request(pool=SMALL)
-        == "pool 10.9.0.0/28 is full: create the network with a larger --subnet"
+        == "[plait] pool 10.9.0.0/28 is full: create the network with a larger --subnet"
     )
 
 
