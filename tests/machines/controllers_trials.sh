@@ -6,7 +6,8 @@ guide=docs/how-to/controllers.md
 all_trials() {
     the_hosts_are_prepared
     the_servers_join
-    walk $guide '^## (Create|The server)'
+    walk $guide '^## (Create|The server|Run)'
+    commands_name_the_missing_agent
     the_script_runs_again_without_loss
     the_remedies_work
     a_reboot_opens_and_closes_nothing
@@ -31,6 +32,14 @@ the_servers_join() {
     copy_script h4
     refused h4 "$(cat "$place/h2/root/join.sh")" 'this server lacks 192.0.2.12'
     walk $guide '^### Run'
+}
+
+commands_name_the_missing_agent() {
+    local command
+    for command in status doctor 'group create stray' flows 'docker adopt --all' 'docker swarm'; do
+        refused h2 "plait $command" 'this server has no agent'
+    done
+    within 30 "the project's services meet by name" fetches 'http://192.0.2.12:8090/cgi-bin/fetch?api/large'
 }
 
 the_script_runs_again_without_loss() {
@@ -86,7 +95,7 @@ a_reboot_opens_and_closes_nothing() {
 }
 
 a_server_leaves() {
-    refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red'"
+    refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red shop_default'"
     walk $guide '^## Remove'
     on h4 <<<'! { ovs-vsctl list open_vswitch; ovs-vsctl show; nft list tables; ls /etc/openvswitch /etc/docker; } | grep -E "plait|br-int|ssl:"'
     on h1 <<<'plait status --wait 60'
