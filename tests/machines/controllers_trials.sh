@@ -23,6 +23,7 @@ the_hosts_are_prepared() {
     walk $guide '^## Install'
     [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
     pull_images 'h2 h4'
+    start_bystanders 'h2 h4'
 }
 
 the_servers_join() {
@@ -32,6 +33,7 @@ the_servers_join() {
     copy_script h4
     refused h4 "$(cat "$place/h2/root/join.sh")" 'this server lacks 192.0.2.12'
     walk $guide '^### Run'
+    bystanders_are_unchanged 'h2 h4'
 }
 
 commands_name_the_missing_agent() {
@@ -90,6 +92,7 @@ a_reboot_opens_and_closes_nothing() {
         eventually $host 'docker exec closed ping -c 1 127.0.0.1'
         on $host <<<'nft list table bridge plait-relay | grep "arp saddr"; ! docker exec closed ping -c 1 -W 2 198.51.100.10'
     done
+    bystanders_are_unchanged 'h2 h4'
     on h4 <<<'docker rm -f closed red-web-4'
     on h1 <<<'plait why red-web 198.51.100.10; plait problem accept container-no-egress h2:closed; plait status --wait 60'
 }
@@ -97,6 +100,9 @@ a_reboot_opens_and_closes_nothing() {
 a_server_leaves() {
     refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red shop_default'"
     walk $guide '^## Remove'
+    bystanders_are_unchanged h4
+    reboot_host h4
+    bystanders_are_unchanged h4
     on h4 <<<'! { ovs-vsctl list open_vswitch; ovs-vsctl show; nft list tables; ls /etc/openvswitch /etc/docker; } | grep -E "plait|br-int|ssl:"'
     on h1 <<<'plait status --wait 60'
 }
@@ -122,6 +128,7 @@ a_bare_server_follows_the_remedies() {
     paste_remedy h2 "$leave" # Docker is stopped.
     paste_remedy h2 "$leave" # It has networks.
     paste_quoted h1 "$(on h2 <<<"$leave")" plait
+    on h2 <<<'! nft list tables | grep plait'
     power_off h1
 
     [ -z "$OWN_VALUES" ] || on h2 <<<'ifdown br-ex'

@@ -21,6 +21,7 @@ import structlog
 from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
 from plait.controller.docker.gateway_guard import GatewayGuard
+from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE
 from plait.net.docker.activation import EngineSocket
@@ -72,6 +73,7 @@ class Relay:
         self._waits_until = inf
         """The deadline of the first call that has found no controller in this outage."""
         self._guard = GatewayGuard()
+        self.translation = DnsTranslation()
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -100,6 +102,7 @@ class Relay:
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
             tasks.create_task(self._guard.run(self._reconnect))
+            tasks.create_task(self.translation.run())
             async for pool in pools:
                 for former in calls.keys() - pool:
                     calls.pop(former).cancel()
@@ -173,6 +176,7 @@ async def run(*, ovsdb: str, plugins: Path, engine: Path) -> None:
     """Run until SIGTERM or SIGINT. Raises SocketUnusable."""
     relay = Relay(ovsdb, engine)
     async with serving(plugins / protocol.SOCKET, relay.answer):
+        relay.translation.reconcile()  # Docker starts its containers next.
         Notifier().ready()
         calling = asyncio.create_task(relay.run())
         for number in (signal.SIGTERM, signal.SIGINT):

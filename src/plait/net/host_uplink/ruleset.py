@@ -33,6 +33,7 @@ from plait.model.host_uplink import (
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.net.conntrack import Connection
+from plait.net.host_uplink.docker_dns import QUERY
 from plait.net.host_uplink.link import DEVICE
 from plait.net.nftables import chain
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
@@ -188,10 +189,9 @@ class Ruleset:
 
     def _docker_dns(self) -> Iterator[str]:
         if self.docker_dns is not None:
-            query = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
             for device in self.guard.former.get(4, ()):
                 yield f'iifname "{device}" return'
-            query += f' oifname != "{HOST_NETWORKS}"'
+            query = f'{QUERY} oifname != "{HOST_NETWORKS}"'
             if self.resolved_bridges is not None and 4 in self.exits:
                 for source in ("meta iif 0", *(f'iifname "{each}"' for each in self.resolved_bridges)):
                     yield f"{query} {source} dnat ip to {self.exits[4]}"
