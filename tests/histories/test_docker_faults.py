@@ -131,6 +131,27 @@ async def test_a_refusal_without_a_note_is_recognized_by_its_text(host, docker):
 
 
 @on_host
+async def test_containers_that_restart_at_once_leave_a_fixed_address_to_its_owner(host, docker):
+    fixed = docker.create("fixed", {}, ("back",), 0)
+    fixed.settings["back"] = {"IPAMConfig": {"IPv4Address": "10.1.0.200"}}
+    await docker.start(fixed)
+    plain = await run(docker, "plain")
+    for container in (fixed, plain):
+        await docker.stop(container)
+    async with fixed.lock:  # Docker has begun its start.
+        await docker.start(plain)
+    await docker.start(fixed)
+    assert (plain.state, fixed.error) == ("running", "")
+
+
+@on_host
+async def test_a_withheld_address_is_not_chosen(host, docker):
+    await run(docker, "first")
+    host.agent.own.addresses.withheld = withheld = {f"10.1.0.{number}" for number in range(6)}
+    assert (await run(docker, "web")).endpoints["back"]["IPAddress"] not in withheld
+
+
+@on_host
 async def test_a_start_is_not_repeated_if_another_container_has_its_port(host, docker):
     holder, web = await run(docker, "holder", published=80), await run(docker, "web", published=80)
     await docker.stop(holder)

@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
@@ -114,8 +115,20 @@ def test_containers_return_after_a_boot_without_a_controller(lab: Lab, engine: E
     check_is_whole(lab, engine)
 
 
+def test_containers_return_after_a_boot_with_a_new_controller(lab: Lab, engine: Engine) -> None:
+    lab.pool.kill("c1")
+    power.cut(lab, "h1")
+    power.restore(lab, "h1")
+    lab.pool.start_relay(engine.host)
+    lab.pool.start_controller("c1")
+    engine.start(AS_INSTALLED)
+    check_is_whole(lab, engine)
+
+
 def test_a_crash_of_dockerd_is_reported_and_leaves_no_port(lab: Lab, engine: Engine) -> None:
     start(engine, "web", "once")
+    # Docker 20.10 ends the containers of a crashed dockerd, and then starts none with unless-stopped.
+    engine.docker("update", "--restart=always", "server", "client")
     engine.kill_dockerd()
     await_problem(lab, "Docker does not answer")
     engine.start_dockerd(AS_INSTALLED, timeout_s=120)
@@ -134,18 +147,24 @@ def test_a_lasting_refusal_is_a_problem_also_for_the_next_controller(lab: Lab, e
     check_is_whole(lab, engine)
 
 
-def test_a_failed_compose_container_is_a_problem(lab: Lab, engine: Engine, tmp_path) -> None:
+def test_the_guides_project_runs_and_its_failure_is_a_problem(lab: Lab, engine: Engine, tmp_path) -> None:
+    guide = (Path(__file__).parents[3] / "docs/how-to/controllers.md").read_text()
     (file := tmp_path / "compose.yaml").write_text(
-        "services: {app: {image: lab, command: sleep 600}}\nnetworks: {default: {name: web, external: true}}"
+        guide.partition("compose.yaml <<'END'")[2].partition("END")[0]
     )
-    compose = f"--file={file}", "--project-name=notes"
+    image = (
+        '--change=CMD ["httpd", "-f"]',
+        str(engine.host.directory / "image.tar"),
+    )
+    engine.docker("import", *image, "nginx")
+    compose = f"--file={file}", "--project-name=shop"
     engine.compose(*compose, "up", "-d")
-    await_(
-        lab, lambda: says(engine, "exec", "client", "ping", "-c1", "app.web.plait.internal"), "it is known"
-    )
-    crash(engine, "notes-app-1")
+    await_(lab, lambda: page(lab.settings.fabric, f"{engine.host.address}:8090"), "web is published")
+    await_(lab, lambda: says(engine, "exec", "shop-web-1", "ping", "-c1", "api"), "web reaches api")
+    engine.docker("update", "--restart=no", "shop-api-1")
+    crash(engine, "shop-api-1")
     await_problem(lab, "exit code 137")
-    engine.compose(*compose, "down")
+    engine.compose(*compose, "down", "--timeout=0")
     check_is_whole(lab, engine)
 
 

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from tests.histories.test_stores import rush
 
+from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import Channel
 from plait.controller.docker.gateway_guard import GatewayGuard
 from plait.controller.docker.relay import PATIENCE_S, HostSide, Relay
@@ -145,3 +146,16 @@ async def test_the_relay_connects_a_container_only_to_the_network_that_it_has_lo
             msgspec.json.decode(LOST.replace(b"red", b"host"), type=Container)
         )
         assert asked[-1].endswith("/networks/red/connect")
+
+
+async def test_fixed_addresses_are_read_from_dockers_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fixed = {"IPv4Address": "10.0.0.9", "IPv6Address": "fd00::9"}
+    networks = {"red": {"IPAMConfig": None, "IPAddress": "10.1.0.2"}, "blue": {"IPAMConfig": fixed}}
+    for id, text in {"cut": "{", "whole": json.dumps({"NetworkSettings": {"Networks": networks}})}.items():
+        (folder := tmp_path / "containers" / id).mkdir(parents=True)
+        (folder / "config.v2.json").write_text(text)
+    monkeypatch.setattr(saved_containers, "_data_root", lambda: tmp_path)
+    async with host(tmp_path) as (channel, _):
+        assert await channel.call("fixed_addresses", returns=frozenset[str]) == {*fixed.values()}

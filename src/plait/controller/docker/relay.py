@@ -197,7 +197,7 @@ class HostSide:
 
     def handlers(self) -> Handlers:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
-        of_engine = self.begin_request, self.read_answer, self.end_request
+        of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
         of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
         return {each.__name__: each for each in (*of_links, self.reached, *of_gateway, *of_engine)}
 
@@ -251,6 +251,9 @@ class HostSide:
 
     async def saved_container(self, sandbox: str) -> ListedContainer | None:
         return await asyncio.to_thread(saved_containers.saved_container, sandbox)
+
+    async def fixed_addresses(self) -> list[str]:
+        return await asyncio.to_thread(saved_containers.fixed_addresses)
 
     async def begin_request(self, method: str, target: str) -> int:
         """Return a number for the request, once Docker's answer has begun. Raises OSError, HttpError."""
