@@ -29,14 +29,14 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import Taken
-from plait.model.addresses import HOST_MACS, is_host_mac
+from plait.model.addresses import HOST_MACS, PODS_NETWORK, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.model.view.records import Key
 from plait.net import host_networks_guard, links, nftables
 from plait.net.links import LinkUnusable
-from plait.net.namespaces import NamespaceUnusable
+from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.threads import to_its_end
 from plait.retry import Retry
 from plait.tasks import notices, until_one_ends
@@ -61,6 +61,7 @@ class HostNetworks(Part):
             _KEYS + qualified(network): qualified(network) for network in site.config.host_networks
         }
         self._ports: dict[str, str] = {}
+        self._prefixes: dict[str, list[str]] = {}
         self._wake = asyncio.Event()
         self._guard = nftables.Table(host_networks_guard.TABLE)
         self._foreign = nftables.ForeignChanges()
@@ -75,7 +76,7 @@ class HostNetworks(Part):
         ours = {key.id for key in dirty if key.kind == "port"} & set(self._ports.values())
         ports = (self._site.engine.view.get(Port, id) for id in ours)
         is_gone = any(port is None or not is_host_mac(port.mac) for port in ports)
-        if is_gone or any(key.kind in ("room", "routes") for key in dirty):
+        if is_gone or any(key.kind in ("room", "routes", "subnet") for key in dirty):
             self._wake.set()
 
     async def run(self) -> None:
@@ -169,7 +170,7 @@ class HostNetworks(Part):
             return [subnet.prefix for subnet in await intent.subnets.list(name)]
 
         prefixes, interface = await self._site.transact(project, prepare), interface_of(network)
-        _refuse_overlaps(prefixes, interface)
+        refuse_overlaps(network, prefixes, links.reached())
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
         port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
         attached = await self._attachments.attach(
@@ -184,6 +185,9 @@ class HostNetworks(Part):
                     f"its filter can't be written ({self._guard_problem}): see that 'nft list ruleset' works"
                 )
             await to_its_end(partial(links.set_up, interface, end))
+        for prefix in {*self._prefixes.get(key, ())} - {*prefixes}:
+            await to_its_end(partial(run, "ip", "route", "del", prefix, "dev", interface, may_fail=True))
+        self._prefixes[key] = prefixes
         return attached
 
     async def _mac(self, key: str) -> str:
@@ -204,12 +208,18 @@ def interface_of(network: str) -> str:
     return f"to-{name[:7]}-{hashlib.blake2b(network.encode(), digest_size=2).hexdigest()}"
 
 
-def _refuse_overlaps(prefixes: Iterable[str], interface: str) -> None:
-    """Raises LinkUnusable where the host would lose what it reaches by another interface."""
+def refuse_overlaps(network: str, prefixes: Iterable[str], routes: Iterable[links.Reached]) -> None:
+    """Raises LinkUnusable where the host would lose what it reaches by another interface.
+
+    Providers route all of 10.0.0.0/8 to their gateway, and Kubernetes takes its ranges out of that.
+    """
+    interface, is_of_pods = interface_of(network), network.endswith(f"/{PODS_NETWORK}")
     # The host uplink gives up a subnet that another device reaches.
-    others = [route for route in links.reached() if route.device not in (interface, DEVICE)]
+    others = [route for route in routes if route.device not in (interface, DEVICE)]
     for own, other in product(map(ip_network, prefixes), others):
         prefix = ip_network(other.prefix)
+        if is_of_pods and other.has_gateway and prefix.prefixlen < own.prefixlen:
+            continue
         if own.version == prefix.version and own.overlaps(prefix):
             raise LinkUnusable(
                 f"subnet {own} overlaps {prefix}, which this host reaches by {other.device}: "
