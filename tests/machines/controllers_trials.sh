@@ -11,6 +11,7 @@ all_trials() {
     the_script_runs_again_without_loss
     the_remedies_work
     a_reboot_opens_and_closes_nothing
+    a_hundred_containers_outlast_power_cuts
     a_server_leaves
     a_new_manager_follows_the_remedies
     a_bare_server_follows_the_remedies
@@ -95,6 +96,52 @@ a_reboot_opens_and_closes_nothing() {
     bystanders_are_unchanged 'h2 h4'
     on h4 <<<'docker rm -f closed red-web-4'
     on h1 <<<'plait why red-web 198.51.100.10; plait problem accept container-no-egress h2:closed; plait status --wait 60'
+}
+
+a_hundred_containers_outlast_power_cuts() {
+    # shellcheck disable=SC2016
+    on h2 <<<'seq 100 199 | xargs -P 4 -I N docker run -d --restart unless-stopped --stop-signal KILL \
+        --name crowd-N --network red -p 9N:80 nginx >/dev/null'
+    the_crowd_answers
+    the_server_returns_first
+    the_controller_returns_first
+    on h2 <<<'docker ps -aq --filter name=crowd- | xargs docker rm -f >/dev/null'
+}
+
+the_server_returns_first() {
+    say "h1 and h2 lose their power, and h2 returns first"
+    cut_power h1
+    cut_power h2
+    power_on h2
+    await_boot h2
+    on h2 <<<'systemd-analyze blame | grep docker.service; docker inspect -f {{.State.Error}} crowd-199 | grep "no controller"'
+    bystanders_are_unchanged h2
+    power_on h1
+    the_crowd_answers
+}
+
+the_controller_returns_first() {
+    say "h2 and h1 lose their power, and h1 returns first"
+    cut_power h2
+    cut_power h1
+    power_on h1
+    await_boot h1
+    power_on h2
+    await_boot h2
+    the_crowd_answers
+}
+
+the_crowd_runs() { [ "$(on h2 <<<'docker ps -q --filter name=crowd- --filter status=running' | wc -l)" = 100 ]; }
+
+the_crowd_answers() {
+    local number
+    within 600 "all containers run" the_crowd_runs
+    on h1 <<<'plait status --wait 120'
+    for number in {100..199}; do
+        within 30 "crowd-$number has its port and its egress" fetches "http://192.0.2.12:9$number/cgi-bin/fetch?far.example/large"
+    done
+    eventually h4 "docker run --rm --network red alpine sh -ec 'for n in $(echo {100..199}); do wget -qO- crowd-\$n; done'"
+    say "100 containers answer at their published ports, and by name from h4"
 }
 
 a_server_leaves() {
