@@ -201,13 +201,13 @@ kernel:
 
 # plait-kubernetes with real kubelets (PYTEST_ARGS="-k everyday": some).
 kubernetes:
-	@scripts/setup $(LAB_TESTS) docker podman kernel openssl:openssl
+	@scripts/setup $(LAB_TESTS) docker podman https kernel openssl:openssl
 	@$(AS_ROOT) scripts/kubernetes $(PYTEST_ARGS)
 
 # The guide to libvirt with real guests, a power failure and live migrations.
 libvirt:
 	@scripts/setup $(LAB_TESTS)
-	@root=$$($(AS_ROOT) scripts/libvirt) && $(AS_ROOT) env PLAIT_LIBVIRT=$$root $(PYTEST) --slow -n 0 tests/lab/libvirt $(PYTEST_ARGS)
+	@root=$$($(AS_ROOT) scripts/libvirt --debian) && $(AS_ROOT) env PLAIT_LIBVIRT=$$root $(PYTEST) --slow -n 0 tests/lab/libvirt $(PYTEST_ARGS)
 
 # plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
 openstack:

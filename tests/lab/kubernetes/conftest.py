@@ -8,6 +8,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.kubernetes import objects
 from tests.lab.kubernetes.cluster import CLUSTER_DNS, PODS, SLOWLY_S, Cluster, missing
 from tests.lab.kubernetes.pods import start
+from tests.support.daemons.libvirt import blocks
 
 from plait.intent import audit
 from plait.lab.lab import Lab
@@ -87,7 +88,8 @@ def _start_dns(cluster):
         "--serviceaccount=kube-system:coredns",
     )
     labels = {"k8s-app": "kube-dns"}
-    script = r"echo -e '.:53 {\nready\nkubernetes cluster.local\n}' >Corefile; exec /coredns"
+    zones = ".:53 {\nready\nkubernetes cluster.local\n}\n" + blocks("mixed.md", "corefile")[0]
+    script = f"echo '{zones}' >Corefile; exec /coredns"
     container = {
         "command": ["sh", "-c", script],
         "volumeMounts": [{"name": "program", "mountPath": "/coredns"}],

@@ -13,6 +13,7 @@ from tests.support import power
 from tests.support.daemons.libvirt import (
     BOOT_S,
     COMMAND_LINE,
+    DEBIAN_INITRD,
     INITRD,
     KERNEL,
     Libvirt,
@@ -205,3 +206,21 @@ def test_a_clone_gets_its_own_port_and_never_that_of_a_pasted_original(lab, site
         assert original.run("cat /sys/class/net/eth0/address") == site.port("template").mac
     site.wait_for_faults()
     site.h1.follow("virsh destroy clone\nvirsh destroy template\nplait port delete clone template")
+
+
+def test_a_guest_with_systemd_resolves_short_names_and_has_egress_beside_an_internal_nic(lab, site):
+    site.plait("network create storage --internal --subnet 10.8.0.0/24")
+    disk, nics = lab.endpoint("disk", network="storage", host="h3"), ""
+    for network in ("machines", "storage"):
+        site.plait(f"port create debian-{network} --network {network}")
+        nics += f" --network network=plait,mac={site.port(f'debian-{network}').mac}"
+    install = re.sub(r"--network \S+ --autostart", nics, START.replace("vm-1", "debian"))
+    site.h2.follow(install, initrd=DEBIAN_INITRD, memory_mib=512)
+    with site.shell(site.port("debian-machines").ips[0]) as guest:
+        assert "nameserver 127.0.0.53" in guest.run("cat /etc/resolv.conf")
+        assert re.findall(r"default via (\S+)", guest.run("ip route")) == ["10.7.0.1"]
+        for neighbour in (site.client, disk):
+            assert f"from {neighbour.v4}" in guest.run(f"ping -c 3 {neighbour.name}")
+        assert guest.downloads(lab.settings.namespace("far"), FAR_V4)
+    site.wait_for_faults()
+    site.h2.virsh("destroy", "debian")

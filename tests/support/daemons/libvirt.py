@@ -29,6 +29,7 @@ KERNEL, INITRD = ROOT / "kernel", ROOT / "initrd"
 COMMAND_LINE = "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests tsc_early_khz=2500000"
 """On a busy machine, the kernel would measure a frequency that is many times too low."""
 BOOT_S = 240
+DEBIAN_INITRD = ROOT / "debian-initrd"
 
 _START = """set -e
 hostname "$1"
