@@ -99,13 +99,12 @@ class Route(msgspec.Struct, frozen=True):
 class Reached(msgspec.Struct, frozen=True):
     """A prefix that a host has a route to, and by which device ("several devices": it has several next hops).
 
-    `is_on_link`: without a router in between; only IPv4 has that scope. `has_gateway`: it names a next hop.
+    `is_on_link`: without a router in between.
     """
 
     prefix: str
     device: str
     is_on_link: bool
-    has_gateway: bool = False
 
 
 class End(msgspec.Struct, frozen=True, kw_only=True):
@@ -389,9 +388,7 @@ def _routes(is_wanted: Callable[[int, int], bool]) -> list[Reached]:
             except OSError:
                 continue  # The device has gone meanwhile, and its routes with it.
         prefix = f"{ipaddress.ip_address(fields[_RTA_DST])}/{bits}"
-        found.append(
-            Reached(prefix, device, scope == _ON_LINK, _RTA_GATEWAY in fields or _RTA_OIF not in fields)
-        )
+        found.append(Reached(prefix, device, scope == _ON_LINK))
     return found
 
 

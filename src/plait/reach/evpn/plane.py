@@ -20,7 +20,6 @@ from typing import Any
 import msgspec
 import structlog
 
-from plait.model.border import is_wildcard
 from plait.model.entities import Endpoint, LiveHost
 from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable, require_own
 from plait.reach.evpn import report
@@ -401,8 +400,7 @@ class EvpnReach:
         networks = self._listeners.networks & self.segments.keys()
         segments = [self.segments[network] for network in networks]
         learned = {target for each in self._given.routers.values() for target in each.imports}
-        imported = {target for each in segments for target in each.imports} | learned
-        return frozenset(target for target in imported if not is_wildcard(target))
+        return frozenset(target for each in segments for target in each.imports) | learned
 
     def _route(self) -> None:
         if self._was_connected:
