@@ -5,8 +5,7 @@
 The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
 client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
 waits until each has answered at the virtual address. Then it sends requests of 64 bytes there, each by a new
-connection, and then all by one. The CPU time is that of the whole machine. Its pace drifts by more than the
-networks differ, so they take turns six times within each load.
+connection, and then all by one. The CPU time is that of the whole machine.
 """
 
 import argparse
@@ -49,7 +48,6 @@ networks:
 TASKS, ECHO_PORT, REQUEST = 3, 7000, bytes(64)
 LOADS = {"requests by new connections": (500, 1), "requests by one connection": (1, 3000)}
 """The connections, and the requests of each."""
-WARM_UP, SLICES = 500, 6
 
 
 def scale(swarm: Swarm, service: str, client: str, address: str) -> None:
@@ -75,39 +73,24 @@ def exchange(listeners: selectors.BaseSelector, address: str, connections: int, 
                     assert client.recv(len(REQUEST)) == REQUEST
 
 
-def listen(swarm: Swarm, service: str, opened: ExitStack) -> selectors.BaseSelector:
-    listeners = opened.enter_context(selectors.DefaultSelector())
-    for task in of_service(swarm.tasks(), service):
-        listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
-        listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
-    return listeners
-
-
-def turn(swarm: Swarm, order: list[str]) -> Iterator[tuple[str, str, str, float]]:
-    """Yield each figure with its contender, unit and value."""
-    ends = {}
-    with ExitStack() as opened:
-        for who in order:
-            stack = STACKS[who][0]
-            service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
-            (address,) = swarm.virtual_addresses(service).values()
-            began, before = time.monotonic(), processor_s()
-            scale(swarm, service, client, address)
-            yield "time until a scaled service answers", who, "s", time.monotonic() - began
-            yield "CPU until a scaled service answers", who, "s", processor_s() - before
-            listeners = listen(swarm, service, opened)
-            netns.inside(client, partial(exchange, listeners, address, WARM_UP, 1))
-            ends[who] = client, listeners, address
+def turn(swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
+    """Yield each figure with its unit and value."""
+    service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
+    (address,) = swarm.virtual_addresses(service).values()
+    began, before = time.monotonic(), processor_s()
+    scale(swarm, service, client, address)
+    yield "time until a scaled service answers", "s", time.monotonic() - began
+    yield "CPU until a scaled service answers", "s", processor_s() - before
+    with ExitStack() as opened, selectors.DefaultSelector() as listeners:
+        for task in of_service(swarm.tasks(), service):
+            listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
+            listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
+        netns.inside(client, partial(exchange, listeners, address, 100, 1))
         for what, (connections, requests) in LOADS.items():
-            spent_s = dict.fromkeys(order, 0.0)
-            for who in order * SLICES:
-                client, listeners, address = ends[who]
-                before = processor_s()
-                netns.inside(client, partial(exchange, listeners, address, connections, requests))
-                spent_s[who] += processor_s() - before
-            for who in order:
-                yield what, who, "a CPU second", SLICES * connections * requests / spent_s[who]
-    swarm.manager.docker("service", "scale", "--detach", *(f"{STACKS[who][0]}_web=0" for who in order))
+            before = processor_s()
+            netns.inside(client, partial(exchange, listeners, address, connections, requests))
+            yield what, "a CPU second", connections * requests / (processor_s() - before)
+    swarm.manager.docker("service", "scale", "--detach", f"{service}=0")
     swarm.wait(lambda: not swarm.engines["h2"].ask("GET", "/containers/json?all=true"), "the tasks are gone")
 
 
@@ -127,8 +110,9 @@ def main() -> None:
         for stack, driver, ipam in STACKS.values():
             swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam, options=""))
         for number in range(turns):
-            for what, who, unit, value in turn(swarm, sorted(STACKS, reverse=bool(number % 2))):
-                figures[what, unit][who].append(value)
+            for who in sorted(STACKS, reverse=bool(number % 2)):
+                for what, unit, value in turn(swarm, STACKS[who][0]):
+                    figures[what, unit][who].append(value)
     record = Record("swarm", part="kernel" if uses_kernel_datapath() else "")
     for (what, unit), values in figures.items():
         for who in STACKS:
