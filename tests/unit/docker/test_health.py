@@ -210,3 +210,10 @@ async def test_a_container_may_turn_unhealthy_while_it_drains(
     (host := Host()).sees(inspected(health=health))
     assert bool(host.sees(inspected(health="unhealthy"), "kill", code=signal)) == is_problem
     assert host.sees(inspected(health="unhealthy", started=25)), "the signal was for its former run"
+
+
+@pytest.mark.parametrize(("stop_timeout", "due_at"), [(None, 30), (0, 20), (-1, 620)])
+def test_a_grace_period_has_dockers_default_and_an_end(stop_timeout, due_at) -> None:
+    config = msgspec.structs.replace(inspected().config, stop_timeout=stop_timeout)
+    container = msgspec.structs.replace(inspected(), config=config)
+    assert Observed(container, 0).signalled(15, 20).stop_due_at == due_at

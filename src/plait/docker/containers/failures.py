@@ -27,6 +27,7 @@ STREAK_S = 600.0
 STABLE_S = 20.0
 WORK_S = 10.0
 DEPLOY_S = 45.0
+_USUAL_GRACE_S, _UNLIMITED_GRACE_S = 10, 600
 _SIGNALLED = 128
 """A process that a signal ends has this exit code, plus the signal's number."""
 _ERROR_SHOWN = 200
@@ -65,7 +66,10 @@ class Observed(NamedTuple):
         """The end of the grace period of rule 6; 0 if its present run has got no stop signal."""
         if not self.signalled_at or self.container.state.has_started_after(self.signalled_at):
             return 0
-        return self.signalled_at + (self.container.config.stop_timeout or 0)
+        grace_s = self.container.config.stop_timeout
+        if grace_s is None:
+            grace_s = _USUAL_GRACE_S
+        return self.signalled_at + (grace_s if grace_s >= 0 else _UNLIMITED_GRACE_S)
 
     @property
     def stable_at(self) -> float:
