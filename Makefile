@@ -6,7 +6,7 @@
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
 .PHONY: setup-labs can-run-labs ruff types ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
-.PHONY: api mutants manifests gossip worlds removals uplink chains upgrade parting outage
+.PHONY: api mutants manifests gossip worlds removals histories uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
 BIN := .venv/bin
@@ -103,7 +103,7 @@ coverage: ## Measure which lines the tests without root run; fails below the flo
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, notified, replaced, evpn, swarm, controllers, direct, openstack, containers, shapes, release, virtual, kubeadm or arm64: one kind)
+machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, notified, replaced, evpn, swarm, controllers, direct, openstack, containers, shapes, release, virtual, podman, kubeadm or arm64: one kind)
 	$(AS_ROOT) env KEEP=$(KEEP) RECORD=$(RECORD) $(if $(KIND),KIND=$(KIND) scripts/machines,$(call SUITE,machines))
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
@@ -201,13 +201,13 @@ kernel:
 
 # plait-kubernetes with real kubelets (PYTEST_ARGS="-k everyday": some).
 kubernetes:
-	@scripts/setup $(LAB_TESTS) docker podman kernel openssl:openssl
+	@scripts/setup $(LAB_TESTS) docker podman https kernel openssl:openssl
 	@$(AS_ROOT) scripts/kubernetes $(PYTEST_ARGS)
 
 # The guide to libvirt with real guests, a power failure and live migrations.
 libvirt:
 	@scripts/setup $(LAB_TESTS)
-	@root=$$($(AS_ROOT) scripts/libvirt) && $(AS_ROOT) env PLAIT_LIBVIRT=$$root $(PYTEST) --slow -n 0 tests/lab/libvirt $(PYTEST_ARGS)
+	@root=$$($(AS_ROOT) scripts/libvirt --debian) && $(AS_ROOT) env PLAIT_LIBVIRT=$$root $(PYTEST) --slow -n 0 tests/lab/libvirt $(PYTEST_ARGS)
 
 # plait-neutron with a real Neutron (SUITES=server PYTEST_ARGS="-x": some).
 openstack:
@@ -252,6 +252,11 @@ worlds:
 removals:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env PLAIT_REMOVALS=125 $(PYTEST) --slow -n 0 tests/lab/fast_path/test_removals.py
+
+# Compare random histories of TCP connections with and without the fast path (SEEDS=30).
+histories:
+	@scripts/setup $(LAB_TESTS)
+	@$(AS_ROOT) env PLAIT_HISTORIES=$(or $(SEEDS),6) $(PYTEST) --slow -n 0 tests/lab/fast_path/histories
 
 # Test the host uplink beside ufw and firewalld, and with more Compose projects (SEEDS=30, KERNEL=yes).
 uplink: setup-labs

@@ -39,12 +39,20 @@ function plait_etcdctl {
     "$ETCD_BIN_DIR/etcdctl" --endpoints "http://$SERVICE_HOST:$PLAIT_ETCD_PORT" --dial-timeout 60s --command-timeout 60s "$@"
 }
 
+# Devstack's units start once, and may do so before the host has its address. The agent also relies on a restart after a failure.
+function run_plait_process { # $1: its service, $2: its command
+    local unit=$SYSTEMD_DIR/devstack@$1.service
+    iniset -sudo "$unit" Service Restart always
+    iniset -sudo "$unit" Service RestartSec 3
+    run_process "$1" "$2" root root
+}
+
 # Guests reach the controller, and devstack's own etcd admits every client. Plait's needs a password.
 function start_plait_store {
     local clients=http://$SERVICE_HOST:$PLAIT_ETCD_PORT peers=http://127.0.0.1:$((PLAIT_ETCD_PORT + 1)) password
     password=$(plait_store_password)
     local command="$ETCD_BIN_DIR/etcd --data-dir $DATA_DIR/plait-etcd --listen-peer-urls $peers"
-    run_process plait-etcd "$command --listen-client-urls $clients --advertise-client-urls $clients" root root
+    run_plait_process plait-etcd "$command --listen-client-urls $clients --advertise-client-urls $clients"
     plait_etcdctl user add "root:$password"
     plait_etcdctl auth enable
 }
@@ -93,7 +101,7 @@ function start_plait {
     if plait_has_uplink; then
         create_plait_uplink
     fi
-    run_process plait-agent "$PLAIT_VENV/bin/plait agent" root root
+    run_plait_process plait-agent "$PLAIT_VENV/bin/plait agent"
 }
 
 # The controller is the gateway of the public network. Devstack sets that up only for OVN and for Neutron's L3 agent.

@@ -154,6 +154,7 @@ def test_only_an_admin_opens_the_border(served, member):
     admin, peer = served.client("admin"), {"addresses": ["192.0.2.50"], "as": "65000"}
     assert member("POST", "/bgp/peers", peer).status_code == 403
     admin.ok("POST", "/bgp/peers", peer)
+    admin.ok("POST", "/bgp/peers", peer | {"as": 65000, "local_as": 65000})
     assert "192.0.2.50" in admin("GET", "/bgp/peers").text
     admin.ok("DELETE", "/bgp/peers/192.0.2.50")
     member.ok("POST", "networks", {"name": "closed"})

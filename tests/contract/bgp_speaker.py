@@ -4,32 +4,42 @@ Source: RFC 4271, 4 (messages, attributes); RFC 4760, 3 and 8 (other families); 
 """
 
 import socket
+from contextlib import suppress
 from ipaddress import ip_address
 from struct import pack
 
 from tests.support.daemons.gobgp import ASN
 from tests.support.daemons.local_gobgp import PORT
 
-_OPEN, _UPDATE, _KEEPALIVE = 1, 2, 4
+from plait.lab import netns
+from plait.lab.host import LabHost
+from plait.lab.waiting import wait_until
+from plait.model.border import BGP_PORT
+
+_OPEN, _UPDATE, _NOTIFICATION, _KEEPALIVE = 1, 2, 3, 4
 _EVPN = bytes((0, 25, 0, 70))
-_HOLD_S = 90
+_HOLD_S = 0
+"""The session needs no keepalives."""
 _WELL_KNOWN, _OPTIONAL, _OPTIONAL_TRANSITIVE = 0x40, 0x80, 0xC0
 
 
 class Speaker:
     """Speaks with the GoBGP at `daemon`, as the neighbour `own`. `vni` is its network's."""
 
-    def __init__(self, own: str, daemon: str, vni: int) -> None:
+    def __init__(self, own: str, daemon: str, vni: int, port: int = PORT) -> None:
         self._own = ip_address(own).packed
         self._vni = vni
-        self._end = socket.create_connection((daemon, PORT), source_address=(own, 0))
+        self._end = socket.create_connection((daemon, port), source_address=(own, 0))
         capability = bytes((1, 4)) + _EVPN
         parameter = bytes((2, len(capability))) + capability
-        self._say(_OPEN, pack("!BHH4sB", 4, ASN, _HOLD_S, self._own, len(parameter)) + parameter)
-        self._say(_KEEPALIVE, b"")
+        with suppress(ConnectionError):  # See `is_greeted`.
+            self._say(_OPEN, pack("!BHH4sB", 4, ASN, _HOLD_S, self._own, len(parameter)) + parameter)
+            self._say(_KEEPALIVE, b"")
 
-    def announce(self, mac: str, *, vni: int = 0, record: bytes = b"", missing: int = 0) -> None:
-        """Announce `mac` from here, in another `vni` if one is given.
+    def announce(
+        self, mac: str, *, vni: int = 0, record: bytes = b"", missing: int = 0, target: str = ""
+    ) -> None:
+        """Announce `mac` from here, with another `vni` or `target` if one is given.
 
         So many bytes of the route are `missing` at its end.
         """
@@ -40,16 +50,49 @@ class Speaker:
         reach = pack("!HBB", 25, 70, 4) + self._own + b"\0" + route
         attributes = _attribute(_WELL_KNOWN, 1, b"\0") + _attribute(_WELL_KNOWN, 2, b"")
         attributes += _attribute(_WELL_KNOWN, 5, pack("!I", 100)) + _attribute(_OPTIONAL, 14, reach)
-        attributes += _attribute(_OPTIONAL_TRANSITIVE, 16, pack("!BBHI", 0, 2, ASN, self._vni))
+        attributes += _attribute(_OPTIONAL_TRANSITIVE, 16, _target(target or f"{ASN}:{self._vni}"))
         if record:
             attributes += _attribute(_OPTIONAL_TRANSITIVE, 255, record)
         self._say(_UPDATE, pack("!HH", 0, len(attributes)) + attributes)
+
+    def notify(self, code: int, subcode: int) -> None:
+        self._say(_NOTIFICATION, bytes((code, subcode)))
+
+    def is_greeted(self) -> bool:
+        """Whether the daemon has taken the connection; otherwise that is closed."""
+        with suppress(ConnectionError):
+            if self._end.recv(1):
+                return True
+        self.close()
+        return False
 
     def close(self) -> None:
         self._end.close()
 
     def _say(self, kind: int, body: bytes) -> None:
         self._end.sendall(bytes((255,)) * 16 + pack("!HB", 19 + len(body), kind) + body)
+
+
+def speaker_on(own: LabHost, host: LabHost, vni: int) -> Speaker:
+    """Return a neighbour of a host's border, once its GoBGP takes the connection."""
+
+    def attempt() -> Speaker | None:
+        with suppress(ConnectionError):
+            speaker = netns.inside(own.namespace, lambda: Speaker(own.address, host.address, vni, BGP_PORT))
+            return speaker if speaker.is_greeted() else None
+        return None
+
+    speaker = wait_until(attempt, f"{host.name} takes a session", timeout_s=60, every_s=0.2)
+    assert speaker is not None
+    return speaker
+
+
+def _target(target: str) -> bytes:
+    admin, number = target.split(":")
+    if "." in admin:
+        return pack("!BB4sH", 1, 2, ip_address(admin).packed, int(number))
+    layout, kind = ("!BBIH", 2) if int(admin) > 0xFFFF else ("!BBHI", 0)
+    return pack(layout, kind, 2, int(admin), int(number))
 
 
 def _attribute(flags: int, kind: int, value: bytes) -> bytes:

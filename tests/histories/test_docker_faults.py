@@ -10,6 +10,7 @@ from tests.histories.test_docker import VERSIONS, docker_host
 from tests.histories.test_stores import rush
 
 from plait.docker.adoption.keeper import AdoptedNetworks
+from plait.docker.driver.protocol import refusal
 from plait.net.links import LinkUnusable
 
 
@@ -105,6 +106,49 @@ async def test_a_start_is_repeated_with_growing_pauses_until_its_obstacle_is_gon
     await asyncio.sleep(30)
     await host.check_settled()
     assert (web.state, host.status()) == ("running", "ok")
+
+
+@on_host
+async def test_a_refusal_without_a_note_is_recognized_by_its_text(host, docker):
+    errors = {
+        "old-relay": "remote: no controller serves Docker on this host: see 'plait status'",
+        "old-agent": "remote: no memory; Plait tries again, if it is to restart",
+        "absent": 'plugin "plait" not found',
+        "silent": "dial unix /run/docker/plugins/plait.sock: connect: connection refused",
+        "wrong": "remote: " + refusal("/NetworkDriver.Join", "its option is wrong")["Err"],
+        "foreign": "network shop_plait: remote: another plugin refuses",
+    }
+    containers = [docker.create(name, {}, ("back",), 0) for name in errors]
+    for container in containers:
+        container.error = errors[container.name]
+    host.restart_agent()
+    await asyncio.sleep(10)
+    assert [container.name for container in containers if container.state != "running"] == [
+        "wrong",
+        "foreign",
+    ]
+    assert host.status() == "container 'wrong' could not start, because its option is wrong"
+
+
+@on_host
+async def test_containers_that_restart_at_once_leave_a_fixed_address_to_its_owner(host, docker):
+    fixed = docker.create("fixed", {}, ("back",), 0)
+    fixed.settings["back"] = {"IPAMConfig": {"IPv4Address": "10.1.0.200"}}
+    await docker.start(fixed)
+    plain = await run(docker, "plain")
+    for container in (fixed, plain):
+        await docker.stop(container)
+    async with fixed.lock:  # Docker has begun its start.
+        await docker.start(plain)
+    await docker.start(fixed)
+    assert (plain.state, fixed.error) == ("running", "")
+
+
+@on_host
+async def test_a_withheld_address_is_not_chosen(host, docker):
+    await run(docker, "first")
+    host.agent.own.addresses.withheld = withheld = {f"10.1.0.{number}" for number in range(6)}
+    assert (await run(docker, "web")).endpoints["back"]["IPAddress"] not in withheld
 
 
 @on_host

@@ -6,10 +6,12 @@ guide=docs/how-to/controllers.md
 all_trials() {
     the_hosts_are_prepared
     the_servers_join
-    walk $guide '^## (Create|The server)'
+    walk $guide '^## (Create|The server|Run)'
+    commands_name_the_missing_agent
     the_script_runs_again_without_loss
     the_remedies_work
     a_reboot_opens_and_closes_nothing
+    a_hundred_containers_outlast_power_cuts
     a_server_leaves
     a_new_manager_follows_the_remedies
     a_bare_server_follows_the_remedies
@@ -22,6 +24,7 @@ the_hosts_are_prepared() {
     walk $guide '^## Install'
     [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
     pull_images 'h2 h4'
+    start_bystanders 'h2 h4'
 }
 
 the_servers_join() {
@@ -31,6 +34,15 @@ the_servers_join() {
     copy_script h4
     refused h4 "$(cat "$place/h2/root/join.sh")" 'this server lacks 192.0.2.12'
     walk $guide '^### Run'
+    bystanders_are_unchanged 'h2 h4'
+}
+
+commands_name_the_missing_agent() {
+    local command
+    for command in status doctor 'group create stray' flows 'docker adopt --all' 'docker swarm'; do
+        refused h2 "plait $command" 'this server has no agent'
+    done
+    within 30 "the project's services meet by name" fetches 'http://192.0.2.12:8090/cgi-bin/fetch?api/large'
 }
 
 the_script_runs_again_without_loss() {
@@ -81,13 +93,63 @@ a_reboot_opens_and_closes_nothing() {
         eventually $host 'docker exec closed ping -c 1 127.0.0.1'
         on $host <<<'nft list table bridge plait-relay | grep "arp saddr"; ! docker exec closed ping -c 1 -W 2 198.51.100.10'
     done
+    bystanders_are_unchanged 'h2 h4'
     on h4 <<<'docker rm -f closed red-web-4'
     on h1 <<<'plait why red-web 198.51.100.10; plait problem accept container-no-egress h2:closed; plait status --wait 60'
 }
 
+a_hundred_containers_outlast_power_cuts() {
+    # shellcheck disable=SC2016
+    on h2 <<<'seq 100 199 | xargs -P 4 -I N docker run -d --restart unless-stopped --stop-signal KILL \
+        --name crowd-N --network red -p 9N:80 nginx >/dev/null'
+    the_crowd_answers
+    the_server_returns_first
+    the_controller_returns_first
+    on h2 <<<'docker ps -aq --filter name=crowd- | xargs docker rm -f >/dev/null'
+}
+
+the_server_returns_first() {
+    say "h1 and h2 lose their power, and h2 returns first"
+    cut_power h1
+    cut_power h2
+    power_on h2
+    await_boot h2
+    on h2 <<<'systemd-analyze blame | grep docker.service; docker inspect -f {{.State.Error}} crowd-199 | grep "no controller"'
+    bystanders_are_unchanged h2
+    power_on h1
+    the_crowd_answers
+}
+
+the_controller_returns_first() {
+    say "h2 and h1 lose their power, and h1 returns first"
+    cut_power h2
+    cut_power h1
+    power_on h1
+    await_boot h1
+    power_on h2
+    await_boot h2
+    the_crowd_answers
+}
+
+the_crowd_runs() { [ "$(on h2 <<<'docker ps -q --filter name=crowd- --filter status=running' | wc -l)" = 100 ]; }
+
+the_crowd_answers() {
+    local number
+    within 600 "all containers run" the_crowd_runs
+    on h1 <<<'plait status --wait 120'
+    for number in {100..199}; do
+        within 30 "crowd-$number has its port and its egress" fetches "http://192.0.2.12:9$number/cgi-bin/fetch?far.example/large"
+    done
+    eventually h4 "docker run --rm --network red alpine sh -ec 'for n in $(echo {100..199}); do wget -qO- crowd-\$n; done'"
+    say "100 containers answer at their published ports, and by name from h4"
+}
+
 a_server_leaves() {
-    refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red'"
+    refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red shop_default'"
     walk $guide '^## Remove'
+    bystanders_are_unchanged h4
+    reboot_host h4
+    bystanders_are_unchanged h4
     on h4 <<<'! { ovs-vsctl list open_vswitch; ovs-vsctl show; nft list tables; ls /etc/openvswitch /etc/docker; } | grep -E "plait|br-int|ssl:"'
     on h1 <<<'plait status --wait 60'
 }
@@ -113,6 +175,7 @@ a_bare_server_follows_the_remedies() {
     paste_remedy h2 "$leave" # Docker is stopped.
     paste_remedy h2 "$leave" # It has networks.
     paste_quoted h1 "$(on h2 <<<"$leave")" plait
+    on h2 <<<'! nft list tables | grep plait'
     power_off h1
 
     [ -z "$OWN_VALUES" ] || on h2 <<<'ifdown br-ex'

@@ -1,7 +1,9 @@
 # shellcheck shell=bash
-# The machines of the guide to EVPN, as containers: a cluster of h1 and h2, the rack h4, and a second cluster on h5.
+# The machines of the guide to EVPN, as containers: a cluster of h1 and h2, a second one on h5, the spines h6 and h7,
+# and the leaves h8 and h9.
 
 . tests/machines/containers.sh
-hosts="h1 h2 h4 h5"
+hosts="h1 h2 h5 h6 h7 h8 h9"
 newer_host=none
 released= # No trial upgrades.
+needs+=" docker"

@@ -95,6 +95,34 @@ pull_images() { # $1: hosts
 
 pull_postgres() { on "$1" <<<'docker import --change "CMD [\"httpd\", \"-f\", \"-p\", \"5432\"]" image.tar postgres'; }
 
+start_bystanders() { # $1: hosts, which get containers that are not on Plait. Their behaviour now is the judge.
+    local host
+    # shellcheck disable=SC2016
+    on_each "$1" 'docker network create own; docker network create --internal inner
+        run="docker run -d --restart always --stop-signal KILL"
+        $run --name on-own --network own -p 7080:80 nginx
+        for network in bridge inner host; do $run --name on-$network --network $network nginx sleep 99999; done' >/dev/null
+    for host in $1; do
+        observe_bystanders "$host" | tee "$place/$host.bystanders"
+        [ "$(grep -c paid "$place/$host.bystanders")" = 3 ] || fail "the containers of $host lack their egress"
+    done
+}
+
+observe_bystanders() { # $1: host; a container would ask its second DNS server only after 4 s
+    within 60 "$1 publishes the port of its bridge" fetches "http://$(address_of "$1"):7080/large"
+    # shellcheck disable=SC2016
+    on "$1" <<<'for name in on-own on-bridge on-inner on-host; do
+        echo "$name: $(docker exec $name busybox timeout 3 wget -qO- http://far.example/ 2>/dev/null)"
+    done'
+}
+
+bystanders_are_unchanged() { # $1: hosts
+    local host
+    for host in $1; do
+        observe_bystanders "$host" | diff "$place/$host.bystanders" - || fail "$host has changed for other containers"
+    done
+}
+
 quietly() { "$@" >/dev/null 2>&1; }
 
 within() { # $1: seconds of the hosts' time, $2: what is awaited; the others: a command that has to succeed by then

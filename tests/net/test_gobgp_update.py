@@ -31,5 +31,7 @@ async def test_gobgp_ends_only_if_a_new_program_can_replace_it(tmp_path, monkeyp
         if change == "updated":
             shutil.copy(source, program)
         with pytest.raises(Configuring):
-            await Speaker(driver, Mock(side_effect=Configuring), asyncio.Event())._keep_daemon()
+            await Speaker(
+                driver, Mock(side_effect=Configuring), asyncio.Event(), asyncio.Event()
+            )._keep_daemon()
         assert (child.poll() is None) == is_kept

@@ -59,7 +59,7 @@ GATE = {
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.
     "mesh": ("mesh", "mesh/test_offloads.py::test_kernel_wireguard_gets_whole_segments"),
     # The kernel has plain VXLAN beside WireGuard, on the host's own NIC.
-    "border": ("border",),
+    "border": ("border", "leaves"),
     # The kernel keeps cached flows and connections while the agent or the switch is down.
     "failures": (
         *("failures/test_agent_restart.py", "failures/test_store_loss.py", "failures/test_switch_restart.py"),
@@ -130,6 +130,7 @@ def machines() -> Iterator[Part]:
             "replaced",
             "evpn",
             "swarm",
+            "podman",
             "controllers",
             "direct",
             "openstack",

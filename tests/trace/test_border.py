@@ -2,6 +2,7 @@
 
 from functools import cache
 from ipaddress import ip_address
+from operator import attrgetter
 
 import pytest
 from msgspec.structs import replace
@@ -28,15 +29,15 @@ from plait.apps.external import _forbidden
 from plait.compile import app_of, compile_all
 from plait.features.border import faults
 from plait.features.border.exports import own_routes
-from plait.features.border.model import Border
+from plait.features.border.model import Border, ForeignNeighbour
 from plait.features.on_demand.networks import asked_networks
 from plait.flows import packet as packets
-from plait.flows.address_numbers import ipv6_number, mac_number
+from plait.flows.address_numbers import ALL_NODES_MAC, ipv6_number, mac_number
 from plait.flows.flow import Flow
-from plait.flows.packet import Packet
+from plait.flows.packet import BROADCAST_MAC, Packet
 from plait.flows.pipeline import USUALLY_EMPTY, Table
-from plait.flows.punt import meter_of_asker
-from plait.flows.trace import Answered, Delivered, Sent, Switch
+from plait.flows.punt import Punt, meter_of_asker
+from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import FixedAddress, LiveHost, Network, ReachMode, Subnet
 from plait.model.policy import Protocol
@@ -62,7 +63,9 @@ SHOP = Service(
 )
 
 
-def put(*records: Foreign | Network | Router | Subnet | Service | Backend) -> tuple[Change, ...]:
+def put(
+    *records: Foreign | ForeignNeighbour | Network | Router | Subnet | Service | Backend,
+) -> tuple[Change, ...]:
     return tuple(Change(type(record), record.id, record) for record in records)
 
 
@@ -86,12 +89,17 @@ LEARNED = put(
     ForeignVtep("r1", RACK),
     ForeignMac("web", MACHINE.mac, RACK, (MACHINE.ip, MACHINE.ip6)),
     ForeignPrefix("r1", "192.168.0.0/24", ((RACK, MACHINE.mac),)),
+    ForeignNeighbour("web", "10.1.0.202", MACHINE.mac),
     # The rack also claims members.
+    ForeignNeighbour("web", A2.ip, MACHINE.mac),
     ForeignMac("web", A2.mac, RACK),
     ForeignMac("web", "02:00:00:00:01:00", RACK, (A.ip, A2.ip, A2.ip6)),
     ForeignPrefix("r1", f"{B2.ip}/32", ((RACK, MACHINE.mac),)),
 )
 ALL = (*OPEN, *SHARED, *LEARNED)
+UNSHARED_ROUTER = put(Router(id="r1", name="r1", vni=VNI["r1"]))
+ONLY_BRIDGING = (Change(ForeignVtep, f"r1/{RACK}", None),)
+ANYCAST = put(ForeignMac("web", "02:aa:00:00:00:01", RACK, ("10.1.0.1",)))
 
 
 def view_with(*changes: Change) -> View:
@@ -101,13 +109,13 @@ def view_with(*changes: Change) -> View:
 
 
 @cache
-def flows() -> list[Flow]:
-    return [Flow(key, entry.instructions) for key, entry in compile_all(view_with(*ALL)).flows.items()]
+def flows(*more: Change) -> list[Flow]:
+    return [Flow(key, entry.instructions) for key, entry in compile_all(view_with(*ALL, *more)).flows.items()]
 
 
 @cache
-def switch() -> Switch:
-    return Switch(flows(), (), (*TUNNELS.values(), PORT))
+def switch(*more: Change) -> Switch:
+    return Switch(flows(*more), (), (*TUNNELS.values(), PORT))
 
 
 def ping(source_mac: str, target_mac: str, source: str, target: str) -> Packet:
@@ -126,8 +134,8 @@ def reply(mac: str, address: str) -> Packet:
     return replace(packet, fields={**packet.fields, **fields, "eth_dst": mac_number(A.mac)})
 
 
-def arrivals(packet: Packet, *, vni: int = 100, vtep: str = RACK) -> list[type]:
-    trace = switch().trace(packet, PORT, tun_id=vni, tun_src=int(ip_address(vtep)))
+def arrivals(packet: Packet, *more: Change, vni: int = 100, vtep: str = RACK) -> list[type]:
+    trace = switch(*more).trace(packet, PORT, tun_id=vni, tun_src=int(ip_address(vtep)))
     return [type(end) for end in trace.arrivals]
 
 
@@ -185,6 +193,7 @@ def test_a_reply_passes_if_its_mac_has_a_route_and_it_claims_no_member(free: str
 def test_no_route_takes_a_packet_between_members_to_the_border() -> None:
     assert tunnels(A, ping(A.mac, A2.mac, A.ip, A2.ip)) == [(False, VTEPS["h2"])]
     assert tunnels(A, ping(A.mac, gateway_mac("web", 4), A.ip, B2.ip)) == [(False, VTEPS["h2"])]
+    assert tunnels(B, ping(B.mac, gateway_mac("db", 4), B.ip, A2.ip)) == [(False, VTEPS["h2"])]
     assert tunnels(A, ping(A.mac, QUIET.mac, A.ip, QUIET.ip)) == []
     for own, asked in ((A.ip, A2.ip), (A.ip6, A2.ip6)):
         (answer,) = switch().trace(packets.request(A.mac, own, asked), 1).arrivals
@@ -192,9 +201,71 @@ def test_no_route_takes_a_packet_between_members_to_the_border() -> None:
         assert answer.packet.fields["eth_src"] == mac_number(A2.mac)
 
 
-def test_a_shared_network_s_router_joins_no_other_network_to_its_machines() -> None:
-    assert tunnels(B, ping(B.mac, gateway_mac("db", 4), B.ip, MACHINE.ip)) == []
-    assert arrivals(ping(MACHINE.mac, gateway_mac("web", 4), MACHINE.ip, B.ip)) == []
+def test_an_unshared_router_joins_no_other_network_to_foreign_machines() -> None:
+    for address in (MACHINE.ip, QUIET.ip):
+        (end,) = switch(*UNSHARED_ROUTER).trace(ping(B.mac, gateway_mac("db", 4), B.ip, address), 2).arrivals
+        assert end.userdata[0] == Punt.NO_HOST
+    assert arrivals(ping(MACHINE.mac, gateway_mac("web", 4), MACHINE.ip, B.ip), *UNSHARED_ROUTER) == []
+
+
+@pytest.mark.parametrize(("version", "ip"), [(4, attrgetter("ip")), (6, attrgetter("ip6"))])
+def test_a_shared_router_routes_between_foreign_machines_and_only_its_own_networks(version: int, ip) -> None:
+    assert tunnels(B, ping(B.mac, gateway_mac("db", version), ip(B), ip(MACHINE))) == [(True, RACK)]
+    for sender, target, reason in (
+        (B, QUIET, Punt.FOREIGN_HOP),
+        (F, QUIET, Punt.NO_HOST),
+        (F, MACHINE, Punt.NO_HOST),
+    ):
+        packet = ping(sender.mac, gateway_mac(sender.network, version), ip(sender), ip(target))
+        assert [end.userdata[0] for end in switch().trace(packet, sender.ofport).arrivals] == [reason]
+    for mac, vni, relayed in ((router_mac(HERE), VNI["r1"], []), (gateway_mac("web", version), 100, [Sent])):
+        ends = [arrivals(ping(MACHINE.mac, mac, ip(MACHINE), ip(to)), vni=vni) for to in (B, B2, F)]
+        assert ends == [[Delivered], relayed, []]
+
+
+def test_an_address_that_a_probe_has_found_needs_the_agent_no_more() -> None:
+    assert tunnels(B, ping(B.mac, gateway_mac("db", 4), B.ip, "10.1.0.202")) == [(True, RACK)]
+
+
+def test_a_member_is_guarded_in_each_stretched_network_of_its_router() -> None:
+    both = put(replace(NETWORKS[1], export_targets=TARGETS))
+    assert arrivals(ping(MACHINE.mac, A.mac, "10.2.0.200", A.ip)) == []
+    assert arrivals(ping(MACHINE.mac, A.mac, "10.2.0.200", A.ip), *both) == [Delivered]
+    assert arrivals(ping(MACHINE.mac, A.mac, B2.ip, A.ip), *both) == []
+
+
+@pytest.mark.ci
+def test_the_gateway_answers_foreign_machines_only_if_the_fabric_has_none() -> None:
+    request = packets.request(MACHINE.mac, MACHINE.ip, "10.1.0.1")
+    assert arrivals(request, *ONLY_BRIDGING) == [Answered]
+    for changes in ((), (*ONLY_BRIDGING, *ANYCAST), (*ONLY_BRIDGING, *UNSHARED_ROUTER)):
+        assert Answered not in arrivals(request, *changes)
+
+
+def test_only_an_unshared_router_hides_the_fabric_s_gateway() -> None:
+    assert not [*faults.hidden_gateways(view_with(*ALL, *ANYCAST))]
+    (fault,) = faults.hidden_gateways(view_with(*ALL, *ANYCAST, *UNSHARED_ROUTER))
+    assert "the unshared router 'r1' answers" in fault.text
+
+
+def test_a_wildcard_is_a_fault_in_the_reach_plane() -> None:
+    view = view_with(*SHARED, *put(replace(NETWORKS[1], import_targets=("*:200",))))
+    assert [fault.subject for fault in faults.wildcards_in_plane(view)] == ["network 'db'"]
+
+
+@pytest.mark.parametrize("address", [QUIET.ip, QUIET.ip6, A2.ip, A2.ip6, "10.1.0.1", "10.1.0.80"])
+def test_the_agent_gets_no_announcement_of_the_cluster_s_addresses(address: str) -> None:
+    packet, everybody = reply(QUIET.mac, address), ALL_NODES_MAC if ":" in address else BROADCAST_MAC
+    ends = arrivals(replace(packet, fields={**packet.fields, "eth_dst": everybody}))
+    assert ends == ([Punted] if address in (QUIET.ip, QUIET.ip6) else [])
+
+
+def test_only_its_receiver_s_host_reports_a_packet_that_is_too_large() -> None:
+    for receiver, ends in ((A, [Punted]), (A2, []), (QUIET, [])):
+        assert (
+            arrivals(replace(ping(MACHINE.mac, receiver.mac, MACHINE.ip, receiver.ip), size_bytes=1514))
+            == ends
+        )
 
 
 def test_a_shared_router_shares_its_own_networks_and_not_its_peer_s() -> None:
@@ -214,7 +285,7 @@ def test_only_unanswered_requests_go_to_the_vteps_with_a_type_3_route(
     assert tunnels(A, packets.request(A.mac, own, known)) == []
     assert tunnels(X, packets.request(X.mac, own, unknown)) == []
     assert arrivals(packets.request(MACHINE.mac, known, own)) == [Answered]
-    assert arrivals(packets.request(MACHINE.mac, known, unknown)) == []
+    assert arrivals(packets.request(MACHINE.mac, known, unknown)) == ([] if ":" in own else [Punted])
     copying = switch().trace(packets.request(A.mac, own, unknown), 1).steps[-1].flow
     assert copying is not None
     assert copying.instructions.startswith(meter(meter_of_asker(1).id))
@@ -242,7 +313,7 @@ def test_a_shared_network_is_not_looked_up_on_demand() -> None:
 
 def test_foreign_claims_of_own_addresses_are_faults() -> None:
     view = view_with(*ALL)
-    assert [fault.problem for fault in (*faults.duplicates(view), *faults.overlaps(view))] == [
+    assert [fault.problem for fault in (*faults.duplicates(view), *faults.Overlaps(view))] == [
         f"{A.ip} of port 'a' in network 'web' is also behind VTEP {RACK}",
         f"VTEP {RACK} announces {B2.ip}/32, which lies in this cluster's subnet 10.2.0.0/24 and is ignored",
     ]

@@ -44,6 +44,10 @@ class ApiFailed(Exception):
     """The API server is unreachable or has refused a request. The message has the reason."""
 
 
+class NotServed(ApiFailed):
+    """The API server lacks a resource, or forbids it to this client."""
+
+
 class Api:
     """A client of the API server. Every method may raise ApiFailed."""
 
@@ -92,7 +96,7 @@ class Api:
 
     async def _list_each_kind(self) -> None:
         with self._asking():
-            for kind in KINDS:
+            for kind in (kind for kind in KINDS if not kind.is_optional):
                 async for _ in self._client.list(_resource(kind), namespace=_everywhere(kind), chunk_size=1):
                     break
 
@@ -168,7 +172,9 @@ class Api:
         try:
             yield
         except (httpx2.HTTPError, ConfigError, msgspec.DecodeError) as error:
-            raise ApiFailed(f"API server {self.server}: {str(error) or type(error).__name__}") from None
+            is_absent = isinstance(error, httpx2.HTTPStatusError) and error.response.status_code in (403, 404)
+            failure = NotServed if is_absent else ApiFailed
+            raise failure(f"API server {self.server}: {str(error) or type(error).__name__}") from None
 
 
 class Watches:
@@ -196,7 +202,16 @@ class Watches:
                 known.pop(uid) if found is None else known.update({uid: found})
 
         async for retry in Retry(last_s=5):  # noqa: B007 (`take` uses it)
-            self._objects[kind], version = await self._api.list(kind)
+            try:
+                self._objects[kind], version = await self._api.list(kind)
+            except NotServed:
+                if not kind.is_optional:
+                    raise
+                if self._objects.get(kind) != {}:
+                    self._objects[kind] = {}
+                    self._wake.set()
+                await asyncio.sleep(_RENEW_S)
+                continue
             self._wake.set()
             try:
                 await self._api.watch(kind, version, take)

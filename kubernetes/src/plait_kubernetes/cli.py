@@ -39,7 +39,7 @@ def cli() -> None:
 
 @local_command(
     "plait-kubernetes node",
-    "plait-kubernetes node --pods 10.244.0.0/16,fd00:244::/64 --services 10.96.0.0/12,fd00:96::/112",
+    "plait-kubernetes node --pods 10.244.0.0/16,fd00:244::/64",
     "plait-kubernetes node --subports eth0",
     group=cli,
 )
@@ -50,7 +50,7 @@ def cli() -> None:
     "--services",
     multiple=True,
     metavar="PREFIX",
-    help="The API server's range of ClusterIPs [default: 10.96.0.0/12].",
+    help="The range of ClusterIPs [default: the API server's; before Kubernetes 1.33, 10.96.0.0/12].",
 )
 @click.option(
     "--subports", metavar="INTERFACE", help="This node is a virtual machine with this port of Plait."

@@ -23,6 +23,7 @@ from plait_kubernetes.mirror import PREFIXES, LeaderStore, Mirror
 from plait_kubernetes.network import NETWORK, reporter
 from plait_kubernetes.objects import KINDS, MAX_TEXT, Refusal
 from plait_kubernetes.sync.pods import sync_pods
+from plait_kubernetes.sync.ranges import add_ranges, remove_ranges
 from plait_kubernetes.sync.round import Round
 from plait_kubernetes.sync.services import sync_services
 from plait_kubernetes.sync.subports import announce_subports, create_subports
@@ -53,7 +54,9 @@ async def sync(round: Round) -> None:
     await create_subports(round)
     await sync_pods(round)
     await announce_subports(round)
+    await add_ranges(round)
     await sync_services(round)
+    await remove_ranges(round)
 
 
 async def _lead(api: Api, intent: Intent, retry: Retry, term: Term) -> None:

@@ -8,7 +8,7 @@ kind: ClusterRole
 metadata: {name: plait-kubernetes}
 rules:
   - {apiGroups: [""], resources: [namespaces, nodes, pods, services], verbs: [list, watch]}
-  - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+  - {apiGroups: [networking.k8s.io], resources: [networkpolicies, servicecidrs], verbs: [list, watch]}
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
   # For the condition by which a node inside a virtual machine learns a pod's subport.

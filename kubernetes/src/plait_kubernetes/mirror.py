@@ -16,6 +16,7 @@ from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, Subnet
 from plait.model.external import Publication
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
+from plait.model.routers import RouterInterface
 from plait.model.services import Backend, Service
 from plait.store.api import (
     ABSENT,
@@ -35,7 +36,19 @@ from plait.store.kinds import kind_of
 
 E = TypeVar("E", bound=Entity)
 
-_KINDS = (Network, Subnet, Port, Group, Rule, AddressGroup, AddressEntry, Service, Backend, Publication)
+_KINDS = (
+    Network,
+    Subnet,
+    Port,
+    Group,
+    Rule,
+    AddressGroup,
+    AddressEntry,
+    Service,
+    Backend,
+    Publication,
+    RouterInterface,
+)
 _PATTERNS = {kind: re.compile(re.sub(r"\{\w+\}", "[^/]+", kind_of(kind).pattern)) for kind in _KINDS}
 PREFIXES = sorted({kind_of(kind).prefix for kind in _KINDS})
 

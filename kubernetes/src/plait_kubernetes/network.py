@@ -2,11 +2,14 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
+from ipaddress import ip_address
+from itertools import count
 
 from plait.intent import Intent, IntentError, InUse, NotFound, Taken, egress
 from plait.intent.errors import some
 from plait.intent.lookup.listing import routers_on
 from plait.model import checks
+from plait.model.addresses import PODS_NETWORK
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Ipv6Mode, Network, Problem, ProblemReport
@@ -14,12 +17,12 @@ from plait.store import keys
 from plait.store.api import Delete, Put
 from plait_kubernetes import names
 
-NETWORK, ROUTER = "pods", "kubernetes"
+NETWORK, ROUTER = PODS_NETWORK, "kubernetes"
 IPAM = "Kubernetes"
 """Marks the subnets of ClusterIPs, from which Plait chooses no address itself."""
-DEFAULT_PODS, DEFAULT_SERVICES = ("10.244.0.0/16",), ("10.96.0.0/12",)
+DEFAULT_PODS, DEFAULT_SERVICES = ("10.244.0.0/16",), "10.96.0.0/12"
 _GATEWAYS = {4: "198.19.80.2", 6: "fd70:6c61:6974:1::2"}
-"""The router's addresses for those subnets. They lie outside, because Kubernetes may assign any inside."""
+"""The router's first addresses for those subnets lie outside, because Kubernetes may assign any inside."""
 
 
 def reporter(project: str) -> str:
@@ -28,14 +31,14 @@ def reporter(project: str) -> str:
 
 
 async def create(intent: Intent, pods: Sequence[str], services: Sequence[str]) -> Network:
-    """Create the missing parts; without prefixes, those that exist or else the defaults count.
+    """Create the missing parts; without `services`, the controller adds their range (`sync/ranges.py`).
 
     Several nodes may call this at once. Raises IntentError, Invalid.
     """
     pods, services = _canonical(pods, "--pods"), _canonical(services, "--services")
     for one in pods or DEFAULT_PODS:
-        for other in services or DEFAULT_SERVICES:
-            if (pods or services) and checks.prefix(one).overlaps(checks.prefix(other)):
+        for other in services:
+            if checks.prefix(one).overlaps(checks.prefix(other)):
                 raise Invalid(f"the pods' {one} overlaps the Services' {other}: choose other --pods")
     with suppress(Taken):
         await intent.networks.create(NETWORK, subnets=pods or DEFAULT_PODS)
@@ -45,11 +48,11 @@ async def create(intent: Intent, pods: Sequence[str], services: Sequence[str]) -
     has_services = {each.prefix for each in subnets if each.ipam == IPAM}
     if pods and set(pods) != has_pods:
         raise _differs("--pods", has_pods)
-    if services and not has_services <= set(services):
+    if services and not (has_services <= set(services) or has_services >= set(services)):
         raise _differs("--services", has_services)
-    for prefix in set(services or has_services or DEFAULT_SERVICES) - has_services:
-        await _add_range(intent, prefix)
-    await _connect(intent, network)
+    for prefix in set(services) - has_services:
+        await add_range(intent, prefix)
+    await connect(intent, network)
     await expect_controller(intent)
     return network
 
@@ -111,8 +114,11 @@ def _differs(option: str, existing: set[str]) -> IntentError:
     )
 
 
-async def _add_range(intent: Intent, prefix: str) -> None:
-    gateway = _GATEWAYS[checks.prefix(prefix).version]
+async def add_range(intent: Intent, prefix: str) -> None:
+    """Add a subnet of ClusterIPs. Raises IntentError, Invalid."""
+    first = ip_address(_GATEWAYS[checks.prefix(prefix).version])
+    taken = {subnet.gateway for subnet in await intent.subnets.list(NETWORK)}
+    gateway = next(address for step in count() if (address := str(first + step)) not in taken)
     try:
         await intent.subnets.create(
             NETWORK, prefix, gateway=gateway, ipam=IPAM, dhcp=False, ipv6_mode=Ipv6Mode.OFF
@@ -122,7 +128,7 @@ async def _add_range(intent: Intent, prefix: str) -> None:
             raise
 
 
-async def _connect(intent: Intent, network: Network) -> None:
+async def connect(intent: Intent, network: Network) -> None:
     """Put a router on all subnets. One that the operator has put there stays, and so does its gateway."""
     if routers := await routers_on(intent.store, network.id):
         router = routers[0]

@@ -42,6 +42,7 @@ class Object(_Part, frozen=True):
     api_version: ClassVar[str] = "v1"
     plural: ClassVar[str]
     is_namespaced: ClassVar[bool] = True
+    is_optional: ClassVar[bool] = False
 
     metadata: Metadata
 
@@ -271,7 +272,22 @@ class EndpointSlice(Object, frozen=True):
     ports: tuple[EndpointPort, ...] | None = None
 
 
-KINDS: tuple[type[Object], ...] = (Namespace, Node, Pod, NetworkPolicy, Service, EndpointSlice)
+class ServiceCIDRSpec(_Part, frozen=True):
+    cidrs: tuple[str, ...] = ()
+
+
+class ServiceCIDR(Object, frozen=True):
+    """A range of ClusterIPs. Kubernetes before 1.33 lacks this kind, and an earlier RBAC forbids it."""
+
+    api_version: ClassVar[str] = "networking.k8s.io/v1"
+    plural: ClassVar[str] = "servicecidrs"
+    is_namespaced: ClassVar[bool] = False
+    is_optional: ClassVar[bool] = True
+
+    spec: ServiceCIDRSpec = ServiceCIDRSpec()
+
+
+KINDS: tuple[type[Object], ...] = (Namespace, Node, Pod, NetworkPolicy, Service, EndpointSlice, ServiceCIDR)
 
 
 @dataclass(frozen=True)
@@ -284,6 +300,7 @@ class Cluster:
     networkpolicies: tuple[NetworkPolicy, ...] = ()
     services: tuple[Service, ...] = ()
     endpointslices: tuple[EndpointSlice, ...] = ()
+    servicecidrs: tuple[ServiceCIDR, ...] = ()
 
 
 MAX_TEXT = 1024

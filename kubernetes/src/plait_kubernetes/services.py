@@ -160,6 +160,7 @@ def _in_range(text: str, ranges: Sequence[str]) -> str:
     if not any(address in ip_network(each) for each in ranges):
         raise Invalid(
             f"ClusterIP {address} lies outside {', '.join(ranges) or 'all subnets'}: "
+            "apply 'plait-kubernetes manifests' again; before Kubernetes 1.33, "
             "give 'plait-kubernetes node --services' the API server's --service-cluster-ip-range"
         )
     return str(address)

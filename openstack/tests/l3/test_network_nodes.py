@@ -2,8 +2,9 @@
 
 from neutron_lib.context import get_admin_context
 
+from plait.intent.routing.gateways import MAX_HOSTS
 from plait_neutron.l3.floating import unserved_warnings
-from plait_neutron.l3.gateway_hosts import Uplinks, gateway_hosts, read_uplinks
+from plait_neutron.l3.gateway_hosts import GATEWAY_HOSTS, Uplinks, gateway_hosts, read_uplinks
 from plait_neutron.ml2.agents import unmap_removed_hosts
 from plait_neutron.sync.unsupported import unsupported
 from tests.l3.followed import Followed
@@ -24,9 +25,15 @@ def test_silent_hosts_displace_no_working_one_and_each_gets_a_network_to_probe()
     assert {host for hosts in chosen for host in hosts} > {each.host for each in UNPROVEN}
 
 
+def test_all_hosts_probe_until_a_live_one_gets_an_answer() -> None:
+    names, dead = {each.host for each in UNPROVEN}, WORKING[0]._replace(is_alive=False)
+    assert all(names <= set(hosts) for hosts in (*scheduled(*UNPROVEN), *scheduled(*UNPROVEN, dead)))
+    assert all("n1" in hosts and len(hosts) == GATEWAY_HOSTS for hosts in scheduled(*UNPROVEN, WORKING[0]))
+
+
 def test_dead_hosts_displace_no_live_one() -> None:
-    dead = [each._replace(is_alive=False) for each in (*WORKING, *UNPROVEN[1:])]
-    assert all("c0" in hosts for hosts in scheduled(*dead, UNPROVEN[0]))
+    dead = [WORKING[0]._replace(host=f"n{number}", is_alive=False) for number in range(2 * MAX_HOSTS)]
+    assert all("c0" in hosts and len(hosts) == MAX_HOSTS for hosts in scheduled(*dead, UNPROVEN[0]))
 
 
 def test_routers_stay_when_all_heartbeats_are_late() -> None:

@@ -20,7 +20,7 @@ from plait.store import keys
 from plait.store.memory import MemoryStore
 from plait_neutron import sync
 from plait_neutron.l3 import gateway_hosts
-from plait_neutron.l3.gateway_hosts import GATEWAY_HOSTS, follow_uplinks
+from plait_neutron.l3.gateway_hosts import follow_uplinks
 from plait_neutron.sync import Impossible
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.kind import Ref
@@ -113,7 +113,7 @@ class TestRouters(WithPlait, ml2.Ml2PluginV2TestCase):
 
             audit = Audit(settler)
             first, *others = (await way_out()).hosts
-            assert len(others) == GATEWAY_HOSTS - 1
+            assert {first, *others} == {*self.hosts}
             self._enable(first, is_enabled=False)
             assert (await way_out()).hosts[: len(others)] == tuple(others)
             for host in self.hosts:

@@ -24,6 +24,7 @@ from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machines.arrivals import Arrivals
+from plait.agent.machines.finder import PortFinder
 from plait.agent.machines.taps import MachineTaps
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part, Parts, Task, UnderlayPart
@@ -49,7 +50,7 @@ from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
-from plait.model.border import HAS_BORDER
+from plait.model.border import HAS_BORDER, READS_WILDCARDS
 from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
@@ -79,6 +80,7 @@ _ABILITIES = (
     RETURNS_ECHOES,
     GROUPS_CONTAINERS,
     HAS_BORDER,
+    READS_WILDCARDS,
     RELAYS_FLOATING,
 )
 
@@ -225,6 +227,7 @@ class Driver:
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
         if access.is_local:
             parts.add(OpenConnections(engine))
+        parts.add(PortFinder(engine, self.store))
         parts.add(Arrivals(engine, self.store), MachineTaps(engine, is_local=access.is_local))
 
     def _wire_reports(self) -> None:

@@ -40,6 +40,7 @@ from plait.model.view.records import KeyKind
 _CHAIN, _MIRROR = FeatureKey("chain"), FeatureKey("mirror")
 _RESOLVED, _FORWARD = FeatureKey("resolved address"), FeatureKey("forward")
 _FOREIGN_MAC, _FOREIGN_PREFIX = FeatureKey("foreign mac"), FeatureKey("foreign prefix")
+_FOREIGN_NEIGHBOUR = FeatureKey("foreign neighbor")
 
 WAYS_TO_ENDPOINTS = (
     App(4, "resolve", "station", resolve.endpoint),
@@ -79,6 +80,9 @@ BORDER = (
     App(213, "shared services", "service", load("border.service_flows:service")),
     App(214, "foreign machines", _FOREIGN_MAC, load("border.flows:foreign_mac")),
     App(215, "foreign prefixes", _FOREIGN_PREFIX, load("border.flows:foreign_prefix")),
+    App(216, "meters of the border", "switch", load("border.gateway_flows:meters")),
+    App(217, "stretched networks", "network", load("border.gateway_flows:network")),
+    App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour")),
 )
 """Their flows follow from BGP, so a trace from the store lacks them."""
 
@@ -188,7 +192,7 @@ _IN_ORDER: tuple[KeyKind, ...] = (
     *("host", "network", "router", "interface", "rule", "slot", "policy", "prefix", _CHAIN),
     *("station", "service", "backends", "backends of port", "exit", "neighbour", "publication", "floating"),
     *("remote prefix", _MIRROR, "question", "direct connection", "withheld", _RESOLVED, _FORWARD),
-    *(_FOREIGN_MAC, _FOREIGN_PREFIX),
+    *(_FOREIGN_MAC, _FOREIGN_PREFIX, _FOREIGN_NEIGHBOUR),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
 FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}

@@ -11,7 +11,7 @@ import click
 from plait.cli.commands import given, refuse_given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
-from plait.lab import directory, rack
+from plait.lab import directory, leaves, rack
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
@@ -100,6 +100,12 @@ def lab(ctx: click.Context) -> None:
     help="Add a DNS server, a CA, an HTTPS proxy on h1, and a laptop; implies --cluster.",
 )
 @click.option("--evpn", is_flag=True, help="Add a rack with FRR and one machine; implies --cluster.")
+@click.option(
+    "--leaves",
+    "has_leaves",
+    is_flag=True,
+    help="Add an EVPN fabric of two spines and two leaves; implies --cluster.",
+)
 @click.option("--direct", is_flag=True, help="Give the hosts address ranges for the direct transport.")
 @click.option("--no-agents", is_flag=True, help="Do not start the agents; start them yourself.")
 @click.option(
@@ -121,6 +127,7 @@ def up(
     docker: bool,
     internet: bool,
     evpn: bool,
+    has_leaves: bool,
     direct: bool,
     no_agents: bool,
     controllers: int,
@@ -135,12 +142,16 @@ def up(
     if evpn:
         refuse_given("hidden", "v6_underlay", "internet", "controllers", beside="--evpn")
         cluster = True
+    if has_leaves:
+        refuse_given("hidden", "v6_underlay", "internet", "controllers", "evpn", "direct", beside="--leaves")
+        cluster = True
+    routers = leaves.SWITCHES if has_leaves else int(evpn)
     if controllers and (cluster or encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
     made = Lab.up(
         name,
-        hosts=hosts + 1 if evpn and hosts > 0 else hosts,
-        rack=evpn,
+        hosts=hosts + routers if hosts > 0 else hosts,
+        rack=routers,
         direct=direct,
         store=store or ("etcd" if cluster else "sqlite"),
         underlay_mtu_bytes=underlay_mtu,
@@ -165,6 +176,8 @@ def up(
             start_internet(made)
         if evpn:
             rack.start_rack(made)
+        if has_leaves:
+            leaves.Fabric(made).start()
         made.journal.keep()
     except BaseException:
         made.down()
@@ -189,6 +202,8 @@ def up(
             f"{last.name} is a rack at {last.address} in AS {rack.ASN}; "
             f"its {rack.MACHINE!r} has {' and '.join(rack.ADDRESSES)} in VNI {rack.VNI}"
         )
+    if has_leaves:
+        lines += leaves.Fabric(made).description()
     if direct:
         lines.append("networks with '--transport direct' cross the underlay without tunnels")
     lines.append(f"next: eval $(plait lab env --name {made.name})")

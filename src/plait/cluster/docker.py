@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from plait import agentless
 from plait.cluster import services
 from plait.cluster.files import write
 from plait.cluster.services import MachineError
@@ -26,7 +27,7 @@ from plait.model.docker import DRIVER
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import dns_redirect, dockerd, host_dns
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, with_resolver
+from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, stand_in, with_resolver
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
@@ -150,6 +151,11 @@ def set_up(file: Path = FILE) -> str | None:
     configuration = Configuration(file)
     if file == FILE and (daemon := dockerd.running()):
         _refuse_flags(daemon)
+    if agentless.has_joined() and not (stand_in(file) or LINK_LOCAL_V4 in host_dns.of_containers()):
+        return (
+            f"start the containers in Plait's networks with '--dns {LINK_LOCAL_V4}' (Compose's dns), because "
+            "other containers can reach none of this host's DNS servers by IPv4"
+        )
     is_new = configuration.add_resolver()
     if configuration.servers() == [*RESOLVERS]:
         return (

@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
+from plait.controller.docker import other_containers
 from plait.controller.docker.gateway_rules import TABLES
 from plait.model.pool import HOST_FOLDER, AgentlessHost, Controller
 
@@ -109,6 +110,8 @@ if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
     plait docker setup --undo
     systemctl disable --quiet --now plait-docker-relay
     for table in {shlex.join(reversed(TABLES))}; do nft "delete table $table" 2>/dev/null || true; done
+    # Running containers ask Plait's resolver until Docker restarts. Then this table ends with the next boot.
+    [ -n "$(docker ps -q)" ] || nft "delete table {other_containers.TABLE}" 2>/dev/null || true
 fi
 vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"
 for port in $(vsctl --bare --columns=name find interface type=patch external_ids:plait=owned); do

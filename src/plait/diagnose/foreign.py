@@ -45,6 +45,12 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
         return beyond
     routers = {interface.router for interface in stored.interfaces if interface.network == network.id}
     segments = [id for id, router in stored.routers.items() if id in routers and router.speaks_bgp]
+    routed = {
+        at.network for at in stored.interfaces if at.router in segments and stored.routers[at.router].enabled
+    }
+    segments += [
+        id for id, other in stored.networks.items() if id in routed - {network.id} and other.is_shared
+    ]
     if network.is_shared or network.derives_target:
         segments.append(network.id)
     for report in readable(
@@ -55,8 +61,8 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
                 beyond.senders[subnet.prefix] = report.vteps
         for machine in report.macs:
             name = FOREIGN_HOST + machine.vtep.replace(":", "-")
-            id = f"{FOREIGN_PORT}{network.vni}-{machine.mac.replace(':', '')}"
-            endpoint = Endpoint(network=network.id, port=id, mac=machine.mac, host=name, ips=machine.ips)
+            id = f"{FOREIGN_PORT}{stored.networks[report.segment].vni}-{machine.mac.replace(':', '')}"
+            endpoint = Endpoint(network=report.segment, port=id, mac=machine.mac, host=name, ips=machine.ips)
             host = LiveHost(name=name, vtep=machine.vtep, underlay_mtu_bytes=MAX_MTU_BYTES)
             beyond.endpoints.append(ForeignEndpoint(endpoint, host))
         for foreign in report.prefixes:

@@ -155,6 +155,7 @@ _NEEDS_AGENT = "run the container on a host with an agent, or remove the cause t
 _REPLACE_PAIR = "replace the certificate and its key, as the message describes"
 REMEDIES = {
     "bgp-neighbor-unused": "correct the host or the neighbor, as the message describes",
+    "border-gateway-hidden": "move the resolver to another address, or share or remove the router",
     "conntrack-full": _RAISE_CONNTRACK,
     "conntrack-nearly-full": _RAISE_CONNTRACK,
     "conntrack-zones-shared": "separate the zones of OVN and Plait, as the message describes",

@@ -187,7 +187,7 @@ FEATURES = (
     ),
     Feature(
         "border",
-        (RECORDS, VIEW, SOURCES, PARTS, API, OPENINGS, REMOVAL),
+        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, OPENINGS, REMOVAL),
         (Command("bgp", "BGP EVPN to racks and other clusters.", "Hosts and daemons", before="gossip"),),
     ),
     Feature("domains", (VIEW, OPTIONS)),

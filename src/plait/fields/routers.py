@@ -17,7 +17,9 @@ class RouterFields:
     title: str = table.title()
     vni: int | None = table.vni("router")
     import_targets: tuple[str, ...] = table.route_targets(
-        "import", "Learn prefixes with this BGP route target, such as 65000:5000; repeatable, '' for none."
+        "import",
+        "Learn prefixes with this BGP route target, such as 65000:5000, or '*:5000' for any AS; "
+        "repeatable, '' for none.",
     )
     export_targets: tuple[str, ...] = table.route_targets(
         "export", "Announce its endpoints with this BGP route target; repeatable, '' for none."

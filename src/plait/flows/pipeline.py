@@ -282,7 +282,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.BORDER,
         "may a machine beyond the cluster's border send this?",
-        f"reg0 eth_src arp_op arp_spa arp_tpa nd_target nw_ttl {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
+        f"reg0 eth_src eth_dst arp_op arp_spa arp_tpa nd_target nw_ttl {_ADDRESSES} {_PORTS} {_IP_FIELDS}",
         (Table.ANSWER, Table.BORDER_TO, Table.L2),
         "drop: it has a source of this cluster, or is of a kind that does not cross the border",
     ),
@@ -357,7 +357,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.BORDER_TO,
         "from beyond the border: to which endpoint, service or subnet?",
-        f"reg0 eth_dst arp_op icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
+        f"reg0 reg2 eth_dst arp_op icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
         (Table.BORDER_BACKEND, Table.ROUTE, Table.L2, Table.DELIVER),
         "drop: its receiver is not shared, or not on this host",
     ),
@@ -542,7 +542,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.NEIGHBOUR,
         "which MAC has the next hop?",
-        f"ct_state reg0 reg2 reg10 reg12 reg13 reg14 reg15 metadata {_IP_FIELDS}",
+        f"ct_state reg0 reg2 reg9 reg10 reg12 reg13 reg14 reg15 metadata {_IP_FIELDS}",
         (Table.NEIGHBOUR, Table.L2, Table.ASK),
         "the sender gets an ICMP error: no endpoint has the address",
     ),
@@ -637,7 +637,7 @@ PIPELINE: tuple[Declaration, ...] = (
     _declare(
         Table.ENCAPSULATE,
         "out to the other host; the sender of a packet that is too large gets an ICMP error",
-        "ct_state reg2 reg3 tun_dst tun_ipv6_dst eth_type",
+        "ct_state in_port reg2 reg3 tun_dst tun_ipv6_dst eth_type",
         (),
         "output to the tunnel",
     ),

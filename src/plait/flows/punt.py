@@ -60,6 +60,8 @@ class Punt(IntEnum):
     DIRECT_MESSAGE = 63
     DIRECT_CLOSING = 64
     DIRECT_ECHO = 65
+    FOREIGN_CLAIM = 70
+    FOREIGN_HOP = 71
 
 
 def packets_per_s(id: int, rate: int, *, burst: int = 0) -> Meter:
@@ -99,6 +101,7 @@ _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
         *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL, Punt.SCREENED),
+        *(Punt.FOREIGN_CLAIM, Punt.FOREIGN_HOP),
     )
 )
 
@@ -131,6 +134,10 @@ HINTS_METER = packets_per_s(Punt.HINT, 500)
 
 SCREEN_METER = packets_per_s(Punt.SCREENED, 20)
 """The meter for the refused packets of confined hosts, while there are such hosts."""
+
+FOREIGN_CLAIMS_METER = packets_per_s(Punt.FOREIGN_CLAIM, 500)
+FOREIGN_HOPS_METER = packets_per_s(Punt.FOREIGN_HOP, _USUAL_PACKETS_PER_S)
+"""On hosts with a border: the meters for foreign ARP and ND, and for packets that wait for these."""
 
 METERS: tuple[Meter, ...] = (
     *METER_OF.values(),
@@ -196,6 +203,8 @@ METER_LABELS = {
     **{meter.id: "first_packet" for meter in METERS_OF_FIRST_PACKETS},
     HINTS_METER.id: "hint",
     SCREEN_METER.id: "screened",
+    FOREIGN_CLAIMS_METER.id: "foreign_claim",
+    FOREIGN_HOPS_METER.id: "foreign_hop",
     NAMES_METER.id: "names",
     OUTSIDERS_NAMES_METER.id: "names",
 }

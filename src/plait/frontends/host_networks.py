@@ -7,11 +7,13 @@ same flows. Its port is in a group that denies all incoming traffic. It gets rou
 subnets. A network is refused if the host reaches one of its subnets otherwise: tenants may use any addresses.
 
 Security groups treat the host like any client. Using the host's own address would need NAT in each network.
+An interface is up only behind `net/host_networks_guard.py`, which drops the packets that the host forwards.
 """
 
 import asyncio
 import hashlib
 import os
+import socket
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
@@ -27,15 +29,17 @@ from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, TROUBLE, Attachments
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import Taken
-from plait.model.addresses import HOST_MACS, is_host_mac
+from plait.model.addresses import HOST_MACS, PODS_NETWORK, is_host_mac
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.model.view.records import Key
-from plait.net import links
+from plait.net import host_networks_guard, links, nftables
 from plait.net.links import LinkUnusable
+from plait.net.namespaces import NamespaceUnusable, run
 from plait.net.threads import to_its_end
 from plait.retry import Retry
+from plait.tasks import notices, until_one_ends
 
 log = structlog.get_logger("plait.joining")
 
@@ -57,7 +61,13 @@ class HostNetworks(Part):
             _KEYS + qualified(network): qualified(network) for network in site.config.host_networks
         }
         self._ports: dict[str, str] = {}
+        self._prefixes: dict[str, list[str]] = {}
         self._wake = asyncio.Event()
+        self._guard = nftables.Table(host_networks_guard.TABLE)
+        self._foreign = nftables.ForeignChanges()
+        self._guard_problem: str | None = None
+        self._is_guard_suspect = asyncio.Event()
+        self._linking = asyncio.Lock()
         if self._wanted:
             site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -66,11 +76,53 @@ class HostNetworks(Part):
         ours = {key.id for key in dirty if key.kind == "port"} & set(self._ports.values())
         ports = (self._site.engine.view.get(Port, id) for id in ours)
         is_gone = any(port is None or not is_host_mac(port.mac) for port in ports)
-        if is_gone or any(key.kind in ("room", "routes") for key in dirty):
+        if is_gone or any(key.kind in ("room", "routes", "subnet") for key in dirty):
             self._wake.set()
 
     async def run(self) -> None:
         """For ever: join the configured networks, and leave all others."""
+        if not self._wanted:
+            await self._keep_networks()
+            return
+        with notices({nftables.subscribe: self._read_notices}):
+            await self._write_guard()
+            await until_one_ends(self._keep_guard(), self._keep_networks())
+
+    def _read_notices(self, changes: socket.socket) -> None:
+        try:
+            tables = {table for table, _ in self._foreign.chains(changes.recv(1 << 16, socket.MSG_DONTWAIT))}
+        except OSError:  # ENOBUFS: notices were lost.
+            tables = {host_networks_guard.NAME}
+        if host_networks_guard.NAME in tables:
+            self._is_guard_suspect.set()
+
+    async def _keep_guard(self) -> None:
+        """Restore the table after a firewall's reload. Unlike joining, this never waits for the store."""
+        while True:
+            if self._guard_problem is None:
+                await self._is_guard_suspect.wait()
+            async for _ in Retry():
+                await self._write_guard()
+                if self._guard_problem is None:
+                    break
+
+    async def _write_guard(self) -> None:
+        """Write the table, or else take the interfaces down."""
+        self._is_guard_suspect.clear()
+        interfaces, problem = list(map(interface_of, self._wanted.values())), None
+        chain = host_networks_guard.forward_chain(interfaces, self._site.config.host_networks_from)
+        async with self._linking:
+            try:
+                await to_its_end(partial(self._guard.write, chain))
+            except NamespaceUnusable as error:
+                problem = " ".join(str(error).split())
+                for interface in filter(links.exists, interfaces):
+                    links.set_state(interface, is_up=False)
+            if problem != self._guard_problem:
+                self._guard_problem = problem
+                self._wake.set()
+
+    async def _keep_networks(self) -> None:
         await self._site.engine.gate.opened()
         while True:
             # Problems are retried, because no event reports a network that is created later.
@@ -85,10 +137,13 @@ class HostNetworks(Part):
 
     async def _leave_networks(self) -> list[str]:
         try:
-            for key in await self._attachments.keys(_KEYS):
+            joined = await self._attachments.keys(_KEYS)
+            for key in joined:
                 if key not in self._wanted:
                     await self._attachments.detach(key)
                     log.info("host has left a network", network=key.removeprefix(_KEYS))
+            if joined and not self._wanted:
+                await to_its_end(self._guard.remove)
         except TROUBLE as error:
             return [f"a network can't be left: {error}"]
         return []
@@ -115,7 +170,7 @@ class HostNetworks(Part):
             return [subnet.prefix for subnet in await intent.subnets.list(name)]
 
         prefixes, interface = await self._site.transact(project, prepare), interface_of(network)
-        _refuse_overlaps(prefixes, interface)
+        refuse_overlaps(network, prefixes, links.reached())
         port_name = f"host-{self._site.config.host}-{name}"[:_LONGEST_NAME]
         port = PortSpec(name=port_name, network=name, groups=(GROUP,), mac=await self._mac(key))
         attached = await self._attachments.attach(
@@ -124,7 +179,15 @@ class HostNetworks(Part):
         # No routes but those to the network's subnets: the host has its own.
         routes = tuple(route for route in attached.config.inside if route.destination in prefixes)
         end = msgspec.structs.replace(attached.config.end, routes=routes)
-        await to_its_end(partial(links.set_up, interface, end))
+        async with self._linking:
+            if self._guard_problem is not None:
+                raise LinkUnusable(
+                    f"its filter can't be written ({self._guard_problem}): see that 'nft list ruleset' works"
+                )
+            await to_its_end(partial(links.set_up, interface, end))
+        for prefix in {*self._prefixes.get(key, ())} - {*prefixes}:
+            await to_its_end(partial(run, "ip", "route", "del", prefix, "dev", interface, may_fail=True))
+        self._prefixes[key] = prefixes
         return attached
 
     async def _mac(self, key: str) -> str:
@@ -145,12 +208,18 @@ def interface_of(network: str) -> str:
     return f"to-{name[:7]}-{hashlib.blake2b(network.encode(), digest_size=2).hexdigest()}"
 
 
-def _refuse_overlaps(prefixes: Iterable[str], interface: str) -> None:
-    """Raises LinkUnusable where the host would lose what it reaches by another interface."""
+def refuse_overlaps(network: str, prefixes: Iterable[str], routes: Iterable[links.Reached]) -> None:
+    """Raises LinkUnusable where the host would lose what it reaches by another interface.
+
+    Providers route all of 10.0.0.0/8 to their gateway, and Kubernetes takes its ranges out of that.
+    """
+    interface, is_of_pods = interface_of(network), network.endswith(f"/{PODS_NETWORK}")
     # The host uplink gives up a subnet that another device reaches.
-    others = [route for route in links.reached() if route.device not in (interface, DEVICE)]
+    others = [route for route in routes if route.device not in (interface, DEVICE)]
     for own, other in product(map(ip_network, prefixes), others):
         prefix = ip_network(other.prefix)
+        if is_of_pods and other.has_gateway and prefix.prefixlen < own.prefixlen:
+            continue
         if own.version == prefix.version and own.overlaps(prefix):
             raise LinkUnusable(
                 f"subnet {own} overlaps {prefix}, which this host reaches by {other.device}: "

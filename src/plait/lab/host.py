@@ -58,7 +58,7 @@ class LabHost:
         self.namespace = settings.namespace(self.name)
         self.directory = directory / self.name
         self.address = settings.underlay_address(index)
-        self.is_rack = settings.rack and index == settings.hosts
+        self.is_rack = index > settings.hosts - settings.rack
         self.mac = f"02:ee:00:00:{index >> 8:02x}:{index & 255:02x}"
         self.switch = Switch(
             self.name, namespace=self.namespace, rundir=self.directory / "ovs", journal=journal

@@ -88,7 +88,7 @@ class Lab:
         provider: bool = False,
         cluster: bool = False,
         offload: bool = False,
-        rack: bool = False,
+        rack: int = 0,
         direct: bool = False,
         persistent: bool = False,
     ) -> "Lab":
@@ -101,6 +101,7 @@ class Lab:
         `store` None: the variable PLAIT_LAB_STORE, or else "etcd" with `cluster` and "sqlite" without.
         `userspace`: use the userspace datapath even if the kernel has one. PLAIT_LAB_DATAPATH=userspace does
         the same for a whole run; with PLAIT_LAB_DATAPATH=kernel, a kernel without a datapath is an error.
+        `rack`: so many of the last hosts get no agent, because they are to run FRR.
         `offload`, or PLAIT_LAB_OFFLOAD=on: the kernel's datapath offloads its flows to tc, in software.
 
         Leftovers of killed labs are removed first; on error nothing is left.

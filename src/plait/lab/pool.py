@@ -78,7 +78,7 @@ class LabPool:
                 raise LabError(f"controller {name} has ended: {self.log(name).read_text()[-500:].strip()}")
             return name in self.records().controllers
 
-        wait_until(is_known, f"controller {name} is in the store", timeout_s=30, every_s=0.05)
+        wait_until(is_known, f"controller {name} is in the store", timeout_s=30, every_s=0.05, of=[process])
         return process
 
     def add(

@@ -56,12 +56,12 @@ class Rack:
         options = [option for command in commands for option in ("-c", command)]
         return run(("vtysh", "--vty_socket", str(self._directory), *options))
 
-    def segment(self, vni: int, *addresses: str) -> None:
-        """Take part in a network; `addresses`, with prefix length, are the bridge's."""
+    def segment(self, vni: int, *addresses: str, mac: str = "") -> None:
+        """Take part in a network; `addresses`, with prefix length, and `mac` are the bridge's."""
         bridge, vxlan = f"br{vni}", f"vx{vni}"
         netns.ip_batch(
             [
-                f"link add {bridge} type bridge",
+                f"link add {bridge} {mac and f'address {mac}'} type bridge",
                 f"link add {vxlan} type vxlan id {vni} local {self.host.address} dstport 4789 nolearning",
                 f"link set {vxlan} master {bridge}",
                 f"link set {bridge} up",

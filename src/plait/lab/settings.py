@@ -49,7 +49,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     provider: bool = False
     cluster: bool = False
     offload: bool = False
-    rack: bool = False
+    rack: bool | int = False
     direct: bool = False
 
     def __post_init__(self) -> None:
@@ -97,7 +97,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_underlay_bridge(self) -> bool:
         """Whether hosts have their address on a bridge, as the userspace datapath needs for plain tunnels."""
-        return not self.encryption or (self.rack and self.datapath == USERSPACE)
+        return not self.encryption or (bool(self.rack) and self.datapath == USERSPACE)
 
     @property
     def fabric(self) -> str:

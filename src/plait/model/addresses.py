@@ -112,6 +112,8 @@ def check_autonomous(subnet: Subnet, address: str, mac: str) -> None:
         )
 
 
+PODS_NETWORK = "pods"
+"""The name of Kubernetes' network, which its nodes join by option host_networks."""
 HOST_MACS = "06:68:6f:73"
 """The first four bytes of the MAC of a host's own port (option host_networks).
 

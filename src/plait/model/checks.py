@@ -178,8 +178,13 @@ def packed(value: str, what: str = "address") -> bytes:
 
 
 def route_target(value: str) -> str:
-    """A BGP route target in canonical form (RFC 4360, 3.1 and 3.2; RFC 5668): `65000:5000`, `192.0.2.1:7`."""
+    """A BGP route target in canonical form (RFC 4360, 3.1 and 3.2; RFC 5668): `65000:5000`, `192.0.2.1:7`.
+
+    `*:5000` stands for any AS in an import, and for the cluster's in an export.
+    """
     admin, _, number = value.rpartition(":")
+    if admin == "*" and re.fullmatch("0|[1-9][0-9]{0,9}", number) and int(number) <= 0xFFFFFFFF:
+        return value
     by_address = "." in admin
     if by_address:
         ip(admin, "route target's address")
@@ -190,7 +195,9 @@ def route_target(value: str) -> str:
         or int(number) > most
         or value != f"{admin if by_address else int(admin)}:{int(number)}"
     ):
-        raise Invalid(f"route target {value!r} is not valid", "write it like 65000:5000 or 192.0.2.1:7")
+        raise Invalid(
+            f"route target {value!r} is not valid", "write it like 65000:5000, 192.0.2.1:7 or *:5000"
+        )
     return value
 
 

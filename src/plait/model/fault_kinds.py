@@ -438,8 +438,9 @@ MTU_KEPT = _warning(
 _NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}' prints"
 TAP_MAC = FaultKind(
     "machine-mac",
-    "the machine at port {port!r} has the MAC {found} instead of {mac}, so its frames are dropped",
-    _NEW_INTERFACE,
+    "{machine} names port {port!r}, but has the MAC {found} instead of {mac}, so its frames are dropped",
+    "if it is a clone, run 'plait port create NAME --network NETWORK --mac {found}'; otherwise "
+    + _NEW_INTERFACE,
     subject="{id}",
 )
 TAP_OFFLOADS = FaultKind(
@@ -456,8 +457,14 @@ MACHINE_MTU = _warning(
 )
 TAP_WITHOUT_PORT = FaultKind(
     "machine-without-port",
-    "the machine at device {device} names port {port}, which is deleted or has another device",
-    "give the machine the interface that 'plait port libvirt PORT' prints",
+    "{machine} has no port, because it {reason}",
+    "run 'plait port create NAME --network NETWORK --mac {mac}'",
+    subject="{device}",
+)
+MAC_TWICE = FaultKind(
+    "machine-mac-ambiguous",
+    "{machine} has the MAC {mac} of several ports ({ports}), so it finds none of them when it starts",
+    "give the other ports other MACs, or the machine the interface that 'plait port libvirt PORT' prints",
     subject="{device}",
 )
 MACHINE_TWICE = FaultKind(

@@ -31,6 +31,11 @@ def port_in(iface_id: str) -> str | None:
     return None if found is None else found[1] + found[2]
 
 
+def admits(port: Port, mac: str | None) -> bool:
+    """Return whether a machine can send from the MAC that its hypervisor wrote, if it wrote one."""
+    return not port.security or mac in (None, port.mac, *(pair.mac for pair in port.address_pairs))
+
+
 def interface_xml(port: Port, *, bridge: str, mtu_bytes: int | None, has_offloads: bool) -> str:
     """Return the element. libvirt opens the port's tap if it has one, and else adds its own to `bridge`."""
     lines = [f"<mac address='{port.mac}'/>", "<model type='virtio'/>"]

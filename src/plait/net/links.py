@@ -99,12 +99,13 @@ class Route(msgspec.Struct, frozen=True):
 class Reached(msgspec.Struct, frozen=True):
     """A prefix that a host has a route to, and by which device ("several devices": it has several next hops).
 
-    `is_on_link`: without a router in between.
+    `is_on_link`: without a router in between; only IPv4 has that scope. `has_gateway`: it names a next hop.
     """
 
     prefix: str
     device: str
     is_on_link: bool
+    has_gateway: bool = False
 
 
 class End(msgspec.Struct, frozen=True, kw_only=True):
@@ -388,7 +389,9 @@ def _routes(is_wanted: Callable[[int, int], bool]) -> list[Reached]:
             except OSError:
                 continue  # The device has gone meanwhile, and its routes with it.
         prefix = f"{ipaddress.ip_address(fields[_RTA_DST])}/{bits}"
-        found.append(Reached(prefix, device, scope == _ON_LINK))
+        found.append(
+            Reached(prefix, device, scope == _ON_LINK, _RTA_GATEWAY in fields or _RTA_OIF not in fields)
+        )
     return found
 
 

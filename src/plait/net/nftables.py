@@ -13,6 +13,7 @@ _OF_RULES = {10 << 8 | kind for kind in (0, 2, 3, 5, 6, 8)}
 """NFT_MSG_NEW* and NFT_MSG_DEL* of tables, chains and rules. Sets change often, and matter to no check."""
 _GENERIC_BYTES, _NEW_RULE, _TABLE, _CHAIN = 4, 6, 1, 2  # nfgenmsg, NFT_MSG_NEWRULE, NFTA_RULE_*
 _NEW_CHAIN, _NEW_GENERATION, _CHAIN_NAME = 10 << 8 | 3, 10 << 8 | 15, 3  # NFT_MSG_*, NFTA_CHAIN_NAME
+_NOTICE_BYTES = 256 * 1024
 _MARK = "written-by-plait"
 """A chain that each write adds and deletes first. Its notice tells Plait's transactions from others."""
 _RULE = re.compile(r"[^{] # handle \d+$", re.MULTILINE)
@@ -90,6 +91,17 @@ class ForeignChanges:
     def __init__(self) -> None:
         self._own_generation: bytes | None = None
         """The number of Plait's transaction whose notices are arriving, in any number of datagrams."""
+
+    def concern(self, name: str, notices: socket.socket) -> bool:
+        """Read all waiting notices; return whether another program may have changed a table of this name."""
+        changed: set[str] = set()
+        try:
+            while True:
+                changed.update(table for table, _ in self.chains(notices.recv(_NOTICE_BYTES)))
+        except BlockingIOError:
+            return name in changed
+        except OSError:  # ENOBUFS: notices are lost.
+            return True
 
     def chains(self, notice: bytes) -> Iterator[tuple[str, str]]:
         """Yield the table's name for each changed table, chain or rule; for a rule also its chain's name."""

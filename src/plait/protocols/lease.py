@@ -80,7 +80,7 @@ def leases_of(
     interfaces = tuple(interfaces)
     on_link = tuple(address for address in served if ":" not in address)
     leases = tuple(
-        _lease(fixed.address, port, subnet, router_of(port, subnet, interfaces), mtu_bytes, on_link)
+        _lease(fixed.address, port, network, subnet, router_of(port, subnet, interfaces), mtu_bytes, on_link)
         for fixed in port.addresses
         if (subnet := of_id.get(fixed.subnet)) is not None
     )
@@ -104,9 +104,15 @@ def router_of(port: Port, subnet: Subnet, interfaces: Iterable[RouterInterface])
     return None if port.is_gateway_of(subnet) else default_router(subnet, interfaces)
 
 
+def offers_default_route(network: Network, subnet: Subnet) -> bool:
+    """An internal network never gets a router, so its route would only displace that of another NIC."""
+    return not network.is_internal or subnet.has_gateway_port
+
+
 def _lease(
     address: str,
     port: Port,
+    network: Network,
     subnet: Subnet,
     router: str | None,
     mtu_bytes: int | None,
@@ -116,6 +122,10 @@ def _lease(
     if subnet.has_gateway_port:
         # The host's services must work while the gateway port is down.
         server = FALLBACK_SERVER
+    elif router is not None and not offers_default_route(network, subnet):
+        of_host = router, *(dns for dns in subnet.dns if dns in (LINK_LOCAL_V4, subnet.resolver))
+        far = (own for own in of_host if ipaddress.IPv4Address(own) not in IPv4Network(subnet.prefix))
+        router, on_link = None, (*on_link, *far)
     elif router is not None:
         on_link = ()
     if LINK_LOCAL_V4 in subnet.dns and (subnet.has_gateway_port or port.tenant is not None):
@@ -192,7 +202,7 @@ def _chosen(
 def _routes(subnet: Subnet, router: str | None, on_link: tuple[str, ...]) -> bytes:
     routes = [(IPv4Network(route.destination), route.next_hop) for route in subnet.routes]
     # RFC 3442, "Local Subnet Routes": without a next hop, the destination is on the link.
-    routes += ((IPv4Network(address), _ON_LINK) for address in on_link)
+    routes += ((IPv4Network(address), _ON_LINK) for address in dict.fromkeys(on_link))
     default = IPv4Network("0.0.0.0/0")
     if router is not None and all(destination != default for destination, _ in routes):
         routes.append((default, router))

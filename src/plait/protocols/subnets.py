@@ -24,6 +24,26 @@ def with_resolvers(lens: Lens, network: Network, *, for_guest: bool = False) -> 
     )
 
 
+def as_offered(lens: Lens, network: Network, *, for_guest: bool = False) -> tuple[Subnet, ...]:
+    """As `with_resolvers`, and with the resolver's zone as the domain of each subnet that has none.
+
+    systemd-resolved sends no name of a single label to a server. Another IPAM, such as Neutron, owns its
+    subnets' domains, and other servers don't know the zone.
+    """
+    services = lens.host_services()
+    plain = {
+        subnet.id
+        for subnet in lens.subnets(network.id)
+        if not (subnet.dns or subnet.domain or subnet.search or subnet.ipam)
+    }
+    return tuple(
+        msgspec.structs.replace(subnet, domain=services.zone)
+        if services is not None and subnet.dns and subnet.id in plain
+        else subnet
+        for subnet in with_resolvers(lens, network, for_guest=for_guest)
+    )
+
+
 def _resolver(network: Network, subnet: Subnet) -> str | None:
     if network.physical is not None:
         return any_resolver(version=4) if subnet.version == 4 else None

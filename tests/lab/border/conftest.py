@@ -12,7 +12,7 @@ from plait.lab.answering import connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.rack import MACHINE, Rack, start_rack
-from plait.lab.waiting import wait_until
+from plait.lab.waiting import WaitedInVain, wait_until
 
 eventually = partial(wait_until, timeout_s=60, every_s=0.2)
 
@@ -27,8 +27,16 @@ class Site(NamedTuple):
     machine: Endpoint
 
     def wait_for(self, command: str, text: str) -> None:
-        """Wait until a command prints a text."""
-        eventually(lambda: text in " ".join(plait(self.lab, command)[1].split()), f"{command} has {text!r}")
+        wait_prints(self.lab, command, text)
+
+
+def wait_prints(lab: Lab, command: str, text: str) -> None:
+    """Wait until a command prints a text."""
+    try:
+        eventually(lambda: text in " ".join(plait(lab, command)[1].split()), f"{command} has {text!r}")
+    except WaitedInVain as error:
+        error.add_note(plait(lab, command)[1])
+        raise
 
 
 def answerer(client: Endpoint, address: str, port: int) -> str:

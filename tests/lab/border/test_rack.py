@@ -82,6 +82,41 @@ def test_a_service_answers_the_rack_if_its_backend_s_group_allows_that(site: Sit
         eventually(lambda: answerer(machine, addresses[0], 80) == "one", "the service moves to h1")
 
 
+def test_a_shared_router_is_the_gateway_of_a_rack_that_only_bridges(site: Site) -> None:
+    lab, ends = site.lab, []
+    do(lab, "router create gate", "router set gate --export-target *:6000")
+    for third in (5, 6, 7):
+        subnets = f"--subnet 10.{third}.0.0/24 --subnet fd00:{third}::/64"
+        do(
+            lab,
+            f"network create n{third} --vni {third}00 {subnets}",
+            f"router interface add gate --network n{third}",
+        )
+    for third in (5, 6):
+        do(lab, f"network share n{third} --target *:{third}00")
+        site.rack.segment(third * 100)
+        addresses = f"10.{third}.0.200/24", f"fd00:{third}::200/64"
+        ends.append(
+            lab.plain_endpoint(f"m{third}", "h4", mac=f"02:aa:00:00:02:0{third}", addresses=addresses)
+        )
+        site.rack.plug(ends[-1], third * 100)
+    ends += [lab.endpoint(f"behind-{host}", network="n7", host=host) for host in ("h1", "h2")]
+    for end, third in zip(ends, (5, 6, 7, 7), strict=True):
+        for gateway in (f"10.{third}.0.1", f"fd00:{third}::1"):
+            end.exec("ip", "route", "replace", "default", "via", gateway)
+    capture, (machine, *others) = Capture.start(lab, "h1"), ends
+    for other in others:
+        wait_reaches(machine, other)
+    resolved = "reg10=0xa0500c8"  # 10.5.0.200
+    eventually(lambda: resolved in str(lab.host("h2").switch.flows()), "the machine's address has a flow")
+    eventually(lambda: machine.reaches("10.5.0.1"), "the gateway answers")
+    frames = [*carried(capture.stop()["h1"].read_bytes())]
+    assert all(site.rack.host.address in (frame.sender, frame.receiver) for frame in frames)
+    ping = partial(ends[-1].exec, "sh", "-c", "ping -c 1 -W 10 10.5.0.99; true")
+    eventually(lambda: "Host Unreachable" in ping(), "an address without a machine gets an error")
+    do(lab, "router delete gate --force", "network unshare n5", "network unshare n6")
+
+
 @needs_kernel
 def test_new_connections_across_the_border_stay_in_the_kernel(site: Site) -> None:
     lab, machine, addresses = site.lab, site.machine, ("10.1.0.81", "fd00:1::81")

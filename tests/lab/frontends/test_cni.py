@@ -74,7 +74,7 @@ def test_cni_errors_have_the_codes_of_the_specification(
     assert "1.1.0" in cni(socket, "VERSION")[1]["supportedVersions"]
     assert cni(socket, "ADD", one, text='{"name": "\\u00fc\n"')[1]["code"] == 6
     assert "no network 'net'" in cni(socket, "ADD", one)[1]["msg"]
-    code, answer = cni(tmp_path / "nobody", "ADD", one)
+    code, answer = cni(tmp_path / "nobody", "STATUS")
     assert (code, answer["code"]) == (1, 11)
     assert "is it running?" in answer["msg"]
 

@@ -169,10 +169,12 @@ class Node:
         """Return the paths of the network namespaces of its pods."""
         return [str(each) for each in self._state.glob("containerd/*/netns/*")]
 
-    def start_agent(self):
+    def start_agent(self, **options):
         """Start the lab's agent with the node's own option host_networks."""
         networks = tomllib.loads(self.path("/etc/plait/plait.toml").read_text()).get("host_networks", [])
-        self.host.start_agent(**self.cluster.AGENT_OPTIONS, host_networks=",".join(networks) or None)
+        self.host.start_agent(
+            **self.cluster.AGENT_OPTIONS | options, host_networks=",".join(networks) or None
+        )
 
     def _restart_agent_if_asked(self):
         if (asked := self.folder / "restart").exists():

@@ -6,8 +6,9 @@ from itertools import count
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.kubernetes import objects
-from tests.lab.kubernetes.cluster import CLUSTER_DNS, PODS, SERVICES, SLOWLY_S, Cluster, missing
+from tests.lab.kubernetes.cluster import CLUSTER_DNS, PODS, SLOWLY_S, Cluster, missing
 from tests.lab.kubernetes.pods import start
+from tests.support.daemons.libvirt import blocks
 
 from plait.intent import audit
 from plait.lab.lab import Lab
@@ -34,7 +35,9 @@ def underlay():
 def cluster(lab):
     cluster = Cluster(lab)
     cluster.start()
-    cluster.first.run("plait-kubernetes", "node", "--pods", ",".join(PODS), "--services", ",".join(SERVICES))
+    for host in lab.hosts.values():  # The route of a provider's private network.
+        host.run("ip", "route", "add", "10.0.0.0/8", *host.run("ip", "route", "show", "default").split()[1:5])
+    cluster.first.run("plait-kubernetes", "node", "--pods", ",".join(PODS))
     cluster.nodes["h2"].run("plait-kubernetes", "node")
     cluster.first.run("sh", "-c", "plait-kubernetes manifests | kubectl apply -f -")
     cluster.kubectl(
@@ -85,7 +88,8 @@ def _start_dns(cluster):
         "--serviceaccount=kube-system:coredns",
     )
     labels = {"k8s-app": "kube-dns"}
-    script = r"echo -e '.:53 {\nready\nkubernetes cluster.local\n}' >Corefile; exec /coredns"
+    zones = ".:53 {\nready\nkubernetes cluster.local\n}\n" + blocks("mixed.md", "corefile")[0]
+    script = f"echo '{zones}' >Corefile; exec /coredns"
     container = {
         "command": ["sh", "-c", script],
         "volumeMounts": [{"name": "program", "mountPath": "/coredns"}],

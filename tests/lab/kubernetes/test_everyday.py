@@ -189,6 +189,19 @@ def test_a_docker_container_reaches_a_service_and_is_named_in_a_policy(lab, clus
         cluster.first.until_it_works("plait", "group", "delete", "billing")
 
 
+def test_a_further_range_of_services_is_served_and_leaves_no_route(lab, cluster, namespace):
+    place, host = namespace(), lab.host("h2")
+    more = {"kind": "ServiceCIDR", "metadata": {"name": "more"}, "spec": {"cidrs": ["10.43.0.0/16"]}}
+    cluster.kubectl("apply", objects=[more | {"apiVersion": "networking.k8s.io/v1"}])
+    cluster.kubectl("wait", "--for=condition=Ready", "servicecidr/more")
+    service = objects.service(f"{place}/web", WEB, clusterIP="10.43.0.80")
+    (web,) = start(cluster, objects.pod(f"{place}/web", "h1", labels=WEB), service)
+    assert [soon(client, "10.43.0.80", 80) for client in (host.namespace, web.netns)] == ["web", "web"]
+    cluster.kubectl("delete", objects=[service])
+    cluster.kubectl("delete", "servicecidr/more")
+    wait_until(lambda: "10.43." not in host.run("ip", "route"), "the node has lost the route", timeout_s=60)
+
+
 def test_static_pods_host_ports_and_pods_of_the_host_network_work(lab, cluster, namespace):
     place, node = namespace(), cluster.nodes["h2"]
     published = {"ports": [{"containerPort": 8080, "hostPort": 8088}]}

@@ -1,6 +1,7 @@
 """Which host has a port while two have a tap for it. Namespaces take the place of the machines."""
 
 import socket
+import uuid
 from collections.abc import Iterator
 from itertools import count
 
@@ -103,6 +104,88 @@ def test_a_port_follows_when_the_store_returns(lab):
     assert not is_connected(lab, target)
     lab.storage.start()
     wait_connected(lab, target)
+
+
+def start(lab: Lab, host: str, mac: str, address: str, iface_id: str = "") -> Endpoint:
+    """Add a tap as libvirt does. Later devices have lower names, as `vnet10` has beside `vnet9`."""
+    machine = lab.plain_endpoint(f"m{999 - next(_numbers)}", host, mac=mac, addresses=(f"{address}/24",))
+    machine.host.plug(machine.device, f"iface-id={iface_id or uuid.uuid4()}", f'attached-mac="{mac}"')
+    return machine
+
+
+def stop(*machines: Endpoint) -> None:
+    for machine in machines:
+        machine.host.switch.vsctl("del-port", machine.device)
+
+
+def wait_for_faults(lab: Lab, host: str, *codes: str) -> None:
+    wait_until(lambda: faults(lab, host) == {*codes}, f"{host} reports {codes}", timeout_s=60, every_s=0.2)
+
+
+def test_a_tap_is_reported_until_a_port_has_its_mac_and_then_migrates(lab):
+    mac, address = "52:54:00:00:00:01", "10.0.0.201"
+    source = start(lab, "h1", mac, address)
+    wait_for_faults(lab, "h1", "machine-without-port")
+    port = create(lab, mac=mac, addresses=(address,))
+    wait_connected(lab, source)
+    wait_for_faults(lab, "h1")
+    announce(target := start(lab, "h2", mac, address))
+    wait_connected(lab, target)
+    stop(source)
+    twin = start(lab, "h2", mac, address)
+    wait_for_faults(lab, "h2", "machine-twice")
+    assert is_connected(lab, target)
+    stop(twin)
+    lab.frontend.run(lambda intent: intent.ports.delete(port.id))
+    wait_for_faults(lab, "h2", "machine-without-port")
+    stop(target)
+    wait_for_faults(lab, "h2")
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_clone_takes_nothing_from_its_original_and_gets_a_port_by_its_mac(lab, number):
+    host, mac, address = f"h{number}", f"52:54:00:00:01:0{number}", f"10.0.0.21{number}"
+    port = create(lab, host="h1")
+    clone = start(lab, host, mac, address, interface_id(port.id))
+    wait_for_faults(lab, host, "machine-mac")
+    wait_connected(lab, original := start(lab, "h1", port.mac, port.ips[0], interface_id(port.id)))
+    create(lab, mac=mac, addresses=(address,))
+    wait_connected(lab, clone)
+    wait_for_faults(lab, host)
+    assert is_connected(lab, original)
+    assert lab.frontend.run(lambda intent: intent.ports.get(port.id)) == port
+    stop(clone, original)
+
+
+def test_a_mac_of_two_ports_binds_and_unbinds_nothing(lab):
+    port, h1 = create(lab), lab.host("h1")
+    wait_connected(lab, machine := start(lab, "h1", port.mac, port.ips[0]))
+    lab.network("other", "10.1.0.0/24")
+    spec = PortSpec(name="rival", network="other", mac=port.mac, host="h1")
+    lab.frontend.run(lambda intent: intent.ports.create(spec))
+    wait_for_faults(lab, "h1", "machine-mac-ambiguous")
+    h1.kill_agent()
+    lab.start_agents(timeout_s=90)
+    assert is_connected(lab, machine)
+    stop(machine)
+    wait_for_faults(lab, "h1")
+    machine = start(lab, "h1", port.mac, port.ips[0])
+    wait_for_faults(lab, "h1", "machine-mac-ambiguous")
+    assert not is_connected(lab, machine)
+    lab.frontend.run(lambda intent: intent.ports.delete("rival"))
+    wait_connected(lab, machine)
+    stop(machine)
+
+
+def test_a_machine_finds_its_port_on_its_former_host_without_the_store(lab):
+    port = create(lab)
+    wait_connected(lab, machine := start(lab, "h2", port.mac, port.ips[0]))
+    stop(machine)
+    lab.storage.stop()
+    try:
+        wait_connected(lab, start(lab, "h2", port.mac, port.ips[0]))
+    finally:
+        lab.storage.start()
 
 
 def test_a_machine_takes_its_port_from_a_dead_host(lab):

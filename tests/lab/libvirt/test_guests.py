@@ -5,14 +5,22 @@ The tests share one guest, because a boot takes long. Each leaves it running on 
 
 import json
 import re
-import shlex
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 from tests.support import power
-from tests.support.daemons.libvirt import BOOT_S, COMMAND_LINE, INITRD, KERNEL, Libvirt, Shell, accepts
+from tests.support.daemons.libvirt import (
+    BOOT_S,
+    COMMAND_LINE,
+    DEBIAN_INITRD,
+    INITRD,
+    KERNEL,
+    Libvirt,
+    Shell,
+    accepts,
+    blocks,
+)
 
 from plait.lab.errors import CommandError
 from plait.lab.host import plait_command
@@ -23,8 +31,8 @@ from plait.lab.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not INITRD.exists(), reason="make libvirt runs it")]
 
-GUIDE = Path(__file__).parents[3] / "docs/how-to/libvirt.md"
-CREATE, START, MIGRATE = re.findall(r"^```sh h1\n(.*?)^```", GUIDE.read_text(), re.M | re.S)
+(PREPARE,) = blocks("libvirt.md", "sh h1 h2")
+CREATE, START, MIGRATE, CLONE, PASTE = blocks("libvirt.md", "sh h1")
 ADDRESS = "10.7.0.10"
 DOMAIN = f"""<domain type='qemu'>
   <name>{{name}}</name>
@@ -46,22 +54,12 @@ class Site:
         self.h1, self.h2 = Libvirt(lab.host("h1")), Libvirt(lab.host("h2"))
         self.h1.start()
         self.h2.start()
-        self.define(self.h1, "vm-1")
-        self.follow(CREATE + START)
+        self.h2.follow(PREPARE)
+        self.h1.follow(PREPARE + CREATE + START)
         self.client = lab.endpoint("client", network="machines", host="h3")
 
     def plait(self, words: str) -> str:
         return self.h1.host.run("sh", "-c", f"{plait_command()} {words}")
-
-    def follow(self, commands: str) -> None:
-        """Run commands of the guide. The lab has no SSH."""
-        commands = commands.replace("interface.xml", str(self.h1.directory / "interface.xml"))
-        for line in commands.replace("qemu+ssh://h2/system", self.h2.uri).splitlines():
-            program, _, rest = line.partition(" ")
-            if program == "virsh":
-                self.h1.virsh(*shlex.split(rest))
-            else:
-                self.plait(rest)
 
     def define(self, at: Libvirt, name: str, interface: str = "") -> None:
         (file := at.directory / "domain.xml").write_text(DOMAIN.format(name=name, interface=interface))
@@ -154,7 +152,7 @@ def test_a_connection_survives_live_migrations_without_a_command_of_plait(lab, s
         before = site.port()
         wait_until(lambda: site.client.reaches(ADDRESS), "the rule admits pings")
         pings = Pinger(site.client.namespace, [ADDRESS], interval_s=0.02).start()
-        site.follow(MIGRATE)
+        site.h1.follow(MIGRATE.replace("qemu+ssh://h2/system", site.h2.uri))  # The lab has no SSH.
         assert guest.run("echo there") == "there"
         print("lost pings, at 50 a second:", pings.stop(wait_s=2).lost)
         print(site.h2.virsh("domjobinfo", "vm-1", "--completed"))
@@ -174,8 +172,12 @@ def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
     printed = site.plait("port libvirt vm-3")
     site.define(site.h2, "vm-3", re.sub(r"<mac .*?>|<mtu .*?>|<driver>.*</driver>", "", printed, flags=re.S))
     site.h2.virsh("start", "vm-3")
-    site.wait_for_faults("machine-mac", "machine-offloads")
-    assert "has the MAC" in site.plait("why client vm-3 --port 22 || true")
+    site.wait_for_faults("machine-mac")
+    assert site.port("vm-3").host is None
+    site.plait(f"port set vm-3 --mac {site.h2.virsh('domiflist', 'vm-3').split()[-1]}")
+    printed = site.plait("port libvirt vm-3")
+    site.wait_for_faults("machine-offloads")
+    assert "checksum offload" in site.plait("why client vm-3 --port 22 || true")
     site.h2.virsh("destroy", "vm-3")
     site.define(site.h1, "vm-3", re.sub(r"<mtu .*?>", "", printed))
     site.h1.virsh("start", "vm-3")
@@ -188,3 +190,37 @@ def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
     site.h1.virsh("detach-interface", "vm-3", "bridge", "--mac", mac, "--persistent")
     site.wait_for_faults()
     site.h1.virsh("destroy", "vm-3")
+
+
+def test_a_clone_gets_its_own_port_and_never_that_of_a_pasted_original(lab, site):
+    site.define(site.h1, "template")
+    site.h1.follow(PASTE.replace("vm-3", "template"))
+    clone, create, start = CLONE.replace("vm-1", "template").replace("vm-2", "clone").splitlines()
+    site.h1.follow(f"{clone}\n{start}\nvirsh start template")
+    with site.shell(site.port("template").ips[0]) as original:
+        site.wait_for_faults("machine-mac")
+        assert site.h1.virsh("domuuid", "clone").strip() in site.plait("status -o json || true")
+        site.h1.follow(create)
+        with site.shell(site.port("clone").ips[0]) as guest:
+            assert guest.run("cat /sys/class/net/eth0/address") == site.port("clone").mac
+        assert original.run("cat /sys/class/net/eth0/address") == site.port("template").mac
+    site.wait_for_faults()
+    site.h1.follow("virsh destroy clone\nvirsh destroy template\nplait port delete clone template")
+
+
+def test_a_guest_with_systemd_resolves_short_names_and_has_egress_beside_an_internal_nic(lab, site):
+    site.plait("network create storage --internal --subnet 10.8.0.0/24")
+    disk, nics = lab.endpoint("disk", network="storage", host="h3"), ""
+    for network in ("machines", "storage"):
+        site.plait(f"port create debian-{network} --network {network}")
+        nics += f" --network network=plait,mac={site.port(f'debian-{network}').mac}"
+    install = re.sub(r"--network \S+ --autostart", nics, START.replace("vm-1", "debian"))
+    site.h2.follow(install, initrd=DEBIAN_INITRD, memory_mib=512)
+    with site.shell(site.port("debian-machines").ips[0]) as guest:
+        assert "nameserver 127.0.0.53" in guest.run("cat /etc/resolv.conf")
+        assert re.findall(r"default via (\S+)", guest.run("ip route")) == ["10.7.0.1"]
+        for neighbour in (site.client, disk):
+            assert f"from {neighbour.v4}" in guest.run(f"ping -c 3 {neighbour.name}")
+        assert guest.downloads(lab.settings.namespace("far"), FAR_V4)
+    site.wait_for_faults()
+    site.h2.virsh("destroy", "debian")

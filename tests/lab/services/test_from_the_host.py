@@ -56,7 +56,7 @@ def host(place: Place) -> Iterator[LabHost]:
     host = place.lab.host("h1")
     made = place.lab.network("clashing", underlay_of(host))
     restart(host, f"{place.web.name},{made.name}")
-    wait_until(lambda: state_of_networks(host), "the host is where it can be")
+    wait_until(lambda: state_of_networks(host), "the host is where it can be", timeout_s=90)
     note(place, host)
     yield host
     # It may have left and come back, with another MAC.
@@ -107,7 +107,9 @@ def test_joining_again_changes_no_link_and_no_address(place: Place, host: LabHos
         netns.inside(host.namespace, netlink.subscribe_to_addresses) as of_addresses,
     ):
         restart(host, f"{place.web.name},clashing")
-        wait_until(lambda: "overlaps" in state_of_networks(host), "the host has tried both networks")
+        wait_until(
+            lambda: "overlaps" in state_of_networks(host), "the host has tried both networks", timeout_s=90
+        )
         assert links.changed_names(of_links) == set()
         assert select.select([of_addresses], [], [], 0)[0] == []
 

@@ -1,10 +1,12 @@
 #!/bin/busybox sh
-# The whole system of the tests' guest: DHCP, and a shell at TCP ports 22 and 23. udhcpc(8) runs this file, too.
+# The whole system of the tests' guest: DHCP, a web page, and a shell at TCP ports 22 and 23.
+# udhcpc(8) runs this file, too.
 if [ $$ != 1 ]; then
     [ "$1" = bound ] || exit 0
     ip link set eth0 mtu "${mtu:-1500}"
     ip address add "$ip/$mask" dev eth0
     [ -z "$router" ] || ip route add default via "$router"
+    echo "nameserver ${dns%% *}" >/etc/resolv.conf
     exit 0
 fi
 /bin/busybox --install -s /bin
@@ -16,6 +18,8 @@ for module in failover net_failover virtio_net e1000; do
 done
 ip link set lo up
 ip link set eth0 up
+echo 'a guest' >/etc/index.html
+httpd -h /etc
 nc -ll -p 23 -e /bin/sh &
 nc -ll -p 22 -e /bin/sh &
 exec udhcpc -f -i eth0 -s /init -O mtu -T 1 -A 1

@@ -5,6 +5,7 @@ processes, so its guests end with it. Its /etc and /var are in the host's folder
 """
 
 import os
+import re
 import socket
 import uuid
 from collections.abc import Iterator
@@ -18,7 +19,7 @@ from threading import Thread
 
 from plait.lab import netns
 from plait.lab.errors import LabError
-from plait.lab.host import LabHost
+from plait.lab.host import LabHost, plait_command
 from plait.lab.processes import spawn
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
@@ -28,6 +29,7 @@ KERNEL, INITRD = ROOT / "kernel", ROOT / "initrd"
 COMMAND_LINE = "console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests tsc_early_khz=2500000"
 """On a busy machine, the kernel would measure a frequency that is many times too low."""
 BOOT_S = 240
+DEBIAN_INITRD = ROOT / "debian-initrd"
 
 _START = """set -e
 hostname "$1"
@@ -66,12 +68,15 @@ class Libvirt:
             "etc/libvirt",
             "etc/mdevctl.d/scripts.d/callouts",
             "etc/mdevctl.d/scripts.d/notifiers",
+            "etc/ssl/certs",
             "var/lib",
             "var/log/libvirt",
             "var/cache",
         ):
             (self.directory / folder).mkdir(parents=True)
         files = {
+            # virt-install reads them when it starts.
+            "ssl/certs/ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt").read_text(),
             "passwd": "root:x:0:0::/var/lib:/bin/sh\nlibvirt-qemu:x:64055:64055::/:/bin/false\n",
             "group": "root:x:0:\nlibvirt-qemu:x:64055:\n",
             "hosts": f"127.0.0.1 localhost\n{host.address} {host.name}\n",
@@ -105,8 +110,35 @@ class Libvirt:
 
     def virsh(self, *words: str) -> str:
         """Return the output of `virsh`. Raises CommandError."""
-        inside = ("nsenter", f"--target={self._process.id.pid}", "--mount", "--net")
-        return run([*inside, "virsh", "--connect", self.uri, *words], timeout_s=BOOT_S)
+        return run([*self._inside, "virsh", *words], timeout_s=BOOT_S)
+
+    def follow(self, commands: str, *, initrd: Path = INITRD, memory_mib: int = 160) -> str:
+        """Run a guide's commands, with a guest without a disk, and NICs for the userspace datapath."""
+        guest = (
+            f"--memory {memory_mib} --boot 'kernel={KERNEL},initrd={initrd},cmdline={COMMAND_LINE}' "
+            "--virt-type qemu --machine pc --cpu qemu64 --vcpus 1 --disk none --controller usb,model=none "
+            f"--import --graphics none --memballoon none --rng none --channel none "
+            f"--serial file,path=/var/log/{uuid.uuid4()}"
+        )
+        commands = re.sub(r"--memory \d+ --import --disk \S+", guest, commands)
+        commands = re.sub(r"network=plait,\S+", r"\g<0>,model=e1000", commands)
+        inside = " ".join(self._inside)
+        commands = re.sub(r"(?m)^(?=vir)", f"{inside} ", commands)
+        commands = re.sub(r"(?m)^plait", plait_command(), commands)
+        shell = "ip", "netns", "exec", self.host.namespace, "sh", "-ec", f"cd {self.directory}\n{commands}"
+        return run(shell, env=self.host.env, timeout_s=BOOT_S)
+
+    @property
+    def _inside(self) -> tuple[str, ...]:
+        enter = "nsenter", f"--target={self._process.id.pid}", "--mount", "--net"
+        settings = f"LIBVIRT_DEFAULT_URI={self.uri}", "HOME=/var/lib", "PATH=/usr/bin"
+        return *enter, "env", f"--chdir={self.directory}", *settings
+
+
+def blocks(guide: str, kind: str) -> list[str]:
+    """Return the code blocks of a how-to whose first line names this kind."""
+    text = (Path(__file__).parents[3] / "docs/how-to" / guide).read_text()
+    return re.findall(rf"^```{kind}\n(.*?)^```", text, re.M | re.S)
 
 
 def accepts(namespace: str, address: str, port: int) -> bool:

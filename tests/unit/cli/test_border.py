@@ -55,6 +55,9 @@ def test_neighbours_are_added_replaced_and_removed(plait, refused):
         ("bgp add 224.0.0.1 --as 1", "224.0.0.1 can't be a neighbor"),
         ("bgp add 192.0.2.11 --as 1", "is this cluster's own host 'h1'"),
         ("network share web --target 100", "route target '100' is not valid"),
+        ("network share web --target *:100", "can't read a route target with '*' yet"),
+        ("network set web --import-target *:100", "can't read a route target with '*' yet"),
+        ("network share web --target 65000:*", "route target '65000:*' is not valid"),
     ],
 )
 def test_a_wrong_value_gets_one_line(web, refused, line, says):
@@ -135,3 +138,21 @@ def test_the_remedy_for_a_wrong_as_keeps_the_hosts_and_corrects_an_inherited_as(
     plait(*wrong_as(neighbour, 65000, is_alone=True).remedy.split("'")[1].split()[1:])
     row = {"neighbor": RACK, "asn": 65000, "local_asn": after, "hosts": ["h1"]}
     assert plait.ok("bgp", "list", "-o", "json").json == [row]
+
+
+def test_share_names_the_targets_that_it_removes(plait, refused):
+    plait.ok("network", "create", "web")
+    plait("network", "share", "web", "--target", "60005:100")
+    assert (
+        "removes 1 route target (60005:100)" in plait("network", "share", "web", "--target", "60006:100").err
+    )
+    done = plait("network", "share", "web", "--target", "*:100")
+    assert (done.code, "removes" in done.err) == (0, False)
+    refused("network", "share", "web", "--target", "*:0100", says="is not valid")
+    refused(
+        "network",
+        "share",
+        "web",
+        *(f"--target={asn}:1" for asn in range(501)),
+        says="fit into no BGP message",
+    )

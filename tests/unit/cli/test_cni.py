@@ -2,6 +2,7 @@
 
 import json
 import os
+import socket
 import subprocess
 from pathlib import Path
 
@@ -44,6 +45,7 @@ def test_the_plugin_is_installed_to_be_run_and_says_when_there_is_no_agent(
     assert (done.returncode, json.loads(done.stdout)["code"]) == (1, 11)
 
     plugin = Path(plait.ok("podman", "install", str(tmp_path / "netavark")).out.strip())
+    plugin.write_text(plugin.read_text().replace("TIMEOUT_S = 60", "TIMEOUT_S = 0"))
     environment = {"PLAIT_SOCKET": str(tmp_path / "nobody")}
     done = subprocess.run(
         [plugin, "setup", "/run/netns/c"],
@@ -90,3 +92,38 @@ def test_the_folders_of_cri_o_count_too(plait: Cli, tmp_path: Path, monkeypatch:
     assert not plait.ok("cni", "install").err
     assert sorted(each.parent.name for each in tmp_path.glob("*/plait-cni")) == ["opt", "own"]
     assert cni.configuration_folder() == tmp_path / "nets"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("arguments", "state", "has_stale_socket"),
+    [((), "starting", False), (("setup",), "running", True), (("teardown",), "stopping", False)],
+)
+def test_the_plugin_waits_for_a_starting_agent_unless_the_host_shuts_down(
+    plait: Cli, tmp_path: Path, arguments: tuple[str, ...], state: str, has_stale_socket: bool
+) -> None:
+    plugin = plait.ok("cni", "install", str(tmp_path)).out.strip()
+    # The plugin asks systemd after its first attempt, and gets the answer only when the agent listens.
+    os.mkfifo(tmp_path / "state")
+    (tmp_path / "systemctl").write_text(f"#!/bin/sh\nexec /bin/cat {tmp_path}/state\n")
+    (tmp_path / "systemctl").chmod(0o755)
+    environment = {"PATH": str(tmp_path), "CNI_COMMAND": "ADD", "PLAIT_SOCKET": str(tmp_path / "s")}
+    with socket.socket(socket.AF_UNIX) as agent:
+        agent.settimeout(60)
+        if has_stale_socket:
+            agent.bind(environment["PLAIT_SOCKET"])
+        process = subprocess.Popen(
+            [plugin, *arguments], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True
+        )
+        with (tmp_path / "state").open("w") as answer:
+            if not has_stale_socket:
+                agent.bind(environment["PLAIT_SOCKET"])
+            agent.listen()
+            answer.write(state)
+        if state == "stopping":
+            assert "No such file" in process.communicate()[0]
+            return
+        with agent.accept()[0] as call:
+            call.recv(65536)
+            call.sendall(b'{"ok":[0,"done"]}\n')
+        assert (process.communicate()[0], process.returncode) == ('"done"\n', 0)

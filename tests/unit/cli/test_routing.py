@@ -178,3 +178,19 @@ def test_routes_that_go_round_are_refused(plait, refused) -> None:
         says="the routes would form a loop: second -> edge -> second",
     )
     refused("router", "interface", "add", "second", "wide", says="10.1.0.0/16 of router 'second'")
+
+
+def test_both_remedies_for_a_network_with_a_router_work_and_connect_warns_until_then(plait) -> None:
+    for number, name in enumerate(("left", "right")):
+        plait.ok("network", "create", name, "--subnet", f"10.2{number}.0.0/24")
+        plait.ok("router", "create", name)
+        plait.ok("router", "interface", "add", name, "--network", name)
+        plait.ok("group", "create", f"all-{name}")
+        plait.ok("port", "create", name, "--network", name, "--group", f"all-{name}")
+    assert "no router joins" in plait("connect", "left", "all-right").err
+    second = "router", "interface", "add", "second", "--network", "right"
+    assert "--address, or join the two routers" in plait(*second).err
+    plait.ok(*second, "--address", "10.21.0.200")
+    plait.ok("router", "peer", "add", "left", "right")
+    plait.ok("router", "peer", "add", "right", "left")
+    assert not plait.ok("connect", "left", "all-right").err

@@ -10,13 +10,22 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.histories.test_stores import rush
 
+from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import Channel
 from plait.controller.docker.gateway_guard import GatewayGuard
-from plait.controller.docker.relay import HostSide, Relay
+from plait.controller.docker.relay import PATIENCE_S, HostSide, Relay
+from plait.docker.driver.protocol import MARK, PROMISE
+from plait.net.docker.containers import Container
+from plait.net.docker.engine import DockerEngine
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.net.unix_http import HttpError, serving
+
+LOST = b"""{"Id": "lost", "Name": "/web", "State": {"Status": "exited", "Running": false}, "Config": {},
+    "HostConfig": {"NetworkMode": "red"}, "NetworkSettings": {"Networks": {}}}"""
+"""A container that Docker 29 has taken out of its network after a refusal."""
 
 
 @asynccontextmanager
@@ -26,6 +35,8 @@ async def host(folder: Path) -> AsyncIterator[tuple[Channel, list[str]]]:
 
     async def engine(target: str, _: bytes) -> HttpResponse:
         asked.append(target)
+        if target.endswith("/lost/json"):
+            return HttpResponse(200, LOST)
         return HttpResponse(404, b"gone") if "gone" in target else HttpResponse(200, b"[]")
 
     here, there = [Channel(*await asyncio.open_connection(sock=each)) for each in socket.socketpair()]
@@ -98,3 +109,53 @@ async def test_without_a_controller_docker_finds_the_plugin_and_is_refused(tmp_p
     assert "Implements" in json.loads((await relay.answer("/Plugin.Activate", b"")).body)
     assert "no controller" in json.loads((await relay.answer("/NetworkDriver.Join", b"{}")).body)["Err"]
     assert "no controller" in json.loads((await relay.answer("/IpamDriver.RequestPool", b"{}")).body)["Error"]
+
+
+def test_docker_waits_once_in_each_outage_of_the_controllers(tmp_path: Path) -> None:
+    async def waits_of_starts(relay: Relay) -> list[float]:
+        clock, waits = asyncio.get_running_loop().time, []
+        for _ in range(3):
+            began = clock()
+            error = json.loads((await relay.answer("/IpamDriver.RequestAddress", b"{}")).body)["Error"]
+            assert (error.startswith(MARK), error.endswith(PROMISE)) == (True, True)
+            waits.append(round(clock() - began))
+        return waits
+
+    async def in_virtual_time() -> None:
+        relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock")
+        assert await waits_of_starts(relay) == [PATIENCE_S, 0, 0]
+        here, there = [Channel(*await asyncio.open_connection(sock=end)) for end in socket.socketpair()]
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(here.run())
+            tasks.create_task(relay._serve(there, "a controller"))
+            await here.call("ask_here")
+            here.close()
+        assert await waits_of_starts(relay) == [PATIENCE_S, 0, 0]
+
+    rush(in_virtual_time())
+
+
+async def test_the_relay_connects_a_container_only_to_the_network_that_it_has_lost(tmp_path: Path) -> None:
+    async with host(tmp_path) as (channel, asked):
+
+        async def relayed(method: str, target: str):
+            request = await channel.call("begin_request", method, target, returns=int)
+            yield await channel.call("read_answer", request, returns=bytes)
+
+        await DockerEngine(relayed).reconnect(
+            msgspec.json.decode(LOST.replace(b"red", b"host"), type=Container)
+        )
+        assert asked[-1].endswith("/networks/red/connect")
+
+
+async def test_fixed_addresses_are_read_from_dockers_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fixed = {"IPv4Address": "10.0.0.9", "IPv6Address": "fd00::9"}
+    networks = {"red": {"IPAMConfig": None, "IPAddress": "10.1.0.2"}, "blue": {"IPAMConfig": fixed}}
+    for id, text in {"cut": "{", "whole": json.dumps({"NetworkSettings": {"Networks": networks}})}.items():
+        (folder := tmp_path / "containers" / id).mkdir(parents=True)
+        (folder / "config.v2.json").write_text(text)
+    monkeypatch.setattr(saved_containers, "_data_root", lambda: tmp_path)
+    async with host(tmp_path) as (channel, _):
+        assert await channel.call("fixed_addresses", returns=frozenset[str]) == {*fixed.values()}

@@ -159,7 +159,7 @@ async def test_a_refusal_that_quotes_a_huge_value_fits_into_the_store(world):
 
 async def test_nodes_create_one_network_at_once_and_removing_it_leaves_nothing():
     intent = Intent(MemoryStore())
-    await asyncio.gather(*(network.create(intent, (), ()) for _ in range(3)))
+    await asyncio.gather(*(network.create(intent, (), ["10.96.0.0/12"]) for _ in range(3)))
     assert {each.prefix for each in await intent.subnets.list()} == {"10.244.0.0/16", "10.96.0.0/12"}
     assert (await intent.ports.create(PortSpec(network="pods", name="a"))).ips == ("10.244.0.2",)
     with pytest.raises(InUse, match=r"1 port \(a\)"):
@@ -187,7 +187,7 @@ async def test_removing_takes_the_controller_s_objects_along(world):
         (["10.1.0.0/16"], [], "has --pods 10.244.0.0/16,fd00:244::/64 already"),
         ([], ["10.97.0.0/16"], "has --services 10.96.0.0/16,fd00:96::/112 already"),
         (["10.1.0.0/16", "10.2.0.0/16"], [], "two prefixes of one IP version"),
-        (["10.100.0.0/16"], [], "overlaps the Services' 10.96.0.0/12"),
+        (["10.100.0.0/16"], ["10.96.0.0/12"], "overlaps the Services' 10.96.0.0/12"),
         (["10.244.0.0/33"], [], "10.244.0.0/33"),
     ],
 )

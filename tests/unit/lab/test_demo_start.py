@@ -19,7 +19,7 @@ def test_an_installed_compose_comes_before_the_unpacked_one(tmp_path, monkeypatc
     for name in ("unpacked", "docker-compose", "docker"):
         (program := tmp_path / name).write_text("#!/bin/sh\necho 5.5.1")
         program.chmod(0o755)
-        assert demo_compose._compose_to_plug_in() == (None if name == "docker" else program)
+        assert demo_compose.compose_to_plug_in() == (None if name == "docker" else program)
 
 
 def test_only_a_long_wait_gets_dots():

@@ -18,26 +18,24 @@ from plait.model.external import Publication
 from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait_kubernetes import names
-from plait_kubernetes.network import IPAM
 from plait_kubernetes.objects import Refusal
 from plait_kubernetes.services import Balancer, compile_services, with_former
+from plait_kubernetes.sync.ranges import ranges
 from plait_kubernetes.sync.round import Round
 
 
 async def sync_services(round: Round) -> None:
     """Raises Stale, StoreError."""
     mirror, network = round.mirror, round.network.id
-    ranges = {
-        each.id: each.prefix for each in mirror.all(Subnet) if (each.network, each.ipam) == (network, IPAM)
-    }
-    wanted = compile_services(round.cluster, round.ports(), network, sorted(ranges.values()))
+    prefixes = {subnet.id: subnet.prefix for subnet in ranges(round)}
+    wanted = compile_services(round.cluster, round.ports(), network, sorted(prefixes.values()))
     round.refusals.extend(wanted.refusals)
     kept: dict[str, Service] = {}
     for service in mirror.all(Service):
         balancer = wanted.by_name.get(service.name)
         if balancer is not None and set(service.ips) == set(balancer.spec.addresses):
             kept[service.name] = service
-        elif any(each.subnet in ranges for each in service.addresses):
+        elif any(each.subnet in prefixes for each in service.addresses):
             await _delete(round, service)
     published = await _unpublish(round, {each.id: wanted.by_name[name] for name, each in kept.items()})
     backends = defaultdict[str, set[BackendSpec]](set)

@@ -11,13 +11,14 @@ from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory
 
 from plait.intent import Intent
+from plait.intent.routing.gateways import MAX_HOSTS
 from plait.model.segments import physical_of
 from plait_neutron import sync
 from plait_neutron.ml2.agents import AGENT_TYPE, ANSWERING, uplinks_of
 from plait_neutron.sync.neutron import Neutron
 
 GATEWAY_HOSTS = 3
-"""The maximum for one router. The first live one is active."""
+"""The maximum for one router, once a host is known to work. The first live one is active."""
 
 LOOK_AGAIN_S = 10.0
 FIRST_LOOK_S = 1.0
@@ -60,12 +61,15 @@ def gateway_hosts(
     Rendezvous hashing spreads the routers over the hosts, so a new host takes over only its own part of them.
     Hosts that are known to work get all places but one. That one ignores the hosts' state, because a host
     probes only the networks of its routers and machines, and the agents pass over a silent or dead host.
+    While no host is known to work, the router has as many places as Plait allows, so that more hosts probe.
     """
     there = (each for each in among if not each.physical.isdisjoint(map(physical_of, segments)))
     fit = (each for each in there if not zones or each.zone in zones)
     ranked = sorted(fit, key=lambda each: sha256(f"{router}/{each.host}".encode()).digest())
     working_first = sorted(ranked, key=lambda each: (not each.is_alive, each.answering.isdisjoint(segments)))
-    chosen = list(dict.fromkeys((*working_first[: GATEWAY_HOSTS - 1], *ranked)))[:GATEWAY_HOSTS]
+    is_served = bool(ranked) and not working_first[0].answering.isdisjoint(segments)
+    places = GATEWAY_HOSTS if is_served else MAX_HOSTS
+    chosen = list(dict.fromkeys((*working_first[: places - 1], *ranked)))[:places]
     return tuple(each.host for each in ranked if each in chosen)
 
 

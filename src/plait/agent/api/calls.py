@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from plait import agentless
 from plait.model.messages import Message, PlaitError, remedy_of
 from plait.net.unix_socket import bound_at, sole_owner
 
@@ -105,6 +106,8 @@ async def _exchange(path: Path, request: bytes) -> bytes:
     try:
         reader, writer = await asyncio.open_unix_connection(path, limit=MAX_REPLY_BYTES)
     except (FileNotFoundError, ConnectionRefusedError, NotADirectoryError):
+        if agentless.lacks_agent(path):
+            raise NoAgent(agentless.NO_AGENT) from None
         raise NoAgent(
             f"no agent listens at {path}", "start it with `plait agent`, or name its socket"
         ) from None

@@ -54,6 +54,7 @@ class KernelUplink:
             tunnel_ports=desired.tunnel_ports,
             mesh=self._mesh,
             closed_devices=(HOST_NETWORKS, *bridges),
+            engines_bridges=bridges,
             guard=forwarding.guard(desired.forwarded),
             docker_dns=docker_dns.next_server(),
             resolved_bridges=bridges if self._has_resolver and docker_dns.needs_resolver() else None,

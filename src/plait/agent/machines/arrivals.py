@@ -1,14 +1,15 @@
 """Move a port to this host when its machine runs here (docs/design/guests.md).
 
-    a tap with a port's UUID (`model/libvirt.py`) --+--> Arrival: the host reads the port's networks and
+    a tap with a port's UUID or MAC (`finder.py`) --+--> Arrival: the host reads the port's networks and
     a port whose `migration` names this host -------+    security groups, and plugs its device in
     the machine's announcement --> the port's new host in the store --> flows --> reach
 
 Rule 1: the store decides where a port is. Until then, no frame of the tap is forwarded.
 Rule 2: only the announcement that ends a migration takes a port that is up on a live host. So a copy of a
 machine that was started by mistake takes nothing.
-Rule 3: a port with a UUID also follows without an announcement, once it is of no use on its host. Neutron
-moves its own ports in that case.
+Rule 3: the port of such a tap also follows without an announcement, once it is of no use on its host.
+Neutron moves its own ports in that case.
+Rule 4: a tap moves no port that refuses its MAC, because a clone keeps its original's UUID.
 """
 
 import asyncio
@@ -18,6 +19,7 @@ from contextlib import aclosing, suppress
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.machines.matching import without_port
 from plait.agent.part import DevicePart
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.flows.punt import Punt
@@ -29,9 +31,10 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.entities import NO_INTERFACE, LiveHost, Port, PortState
 from plait.model.faults import Fault
-from plait.model.libvirt import port_in
+from plait.model.libvirt import admits
 from plait.model.view.records import Arrival, Change, Key
 from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.types import Interface
 from plait.store import keys
 from plait.store.api import Store, StoreError
 from plait.store.follow import Changes, Full, follow
@@ -53,9 +56,8 @@ class Arrivals(DevicePart):
         self._engine = engine
         self._store = store
         self._migrating: dict[str, Port] = {}
-        self._taps: dict[str, str] = {}
-        """The devices that name their ports by a UUID, by port id."""
-        self._replugged: set[str] = set()
+        self._taps: dict[str, list[Interface]] = {}
+        """The taps that ports follow, by port id."""
         self._sending: set[str] = set()
         self._announced: set[str] = set()
         self._wake = asyncio.Event()
@@ -65,7 +67,9 @@ class Arrivals(DevicePart):
         return {Punt.ARRIVAL: self._note_frame}
 
     def use_ports(self, devices: Mapping[str, str | None]) -> None:
-        self._replugged.update(devices)
+        gone = {id for id, device in devices.items() if device is None}
+        self._sending -= gone
+        self._announced -= gone
         self._wake.set()
 
     def _on_dirty(self, dirty: set[Key]) -> None:
@@ -106,14 +110,10 @@ class Arrivals(DevicePart):
             await (wait_at_most(self._wake, _AGAIN_S) if is_waiting else self._wake.wait())
 
     def _read_taps(self, vswitch: Vswitch) -> None:
-        while self._replugged:
-            interface = vswitch.interface_of(id := self._replugged.pop())
-            self._taps.pop(id, None)
-            if interface is None:
-                self._sending.discard(id)
-                self._announced.discard(id)
-            elif port_in(interface.foreign_id or ""):
-                self._taps[id] = interface.name
+        self._taps = {}
+        for tap in vswitch.taps():
+            if (id := tap.followed_port) is not None:
+                self._taps.setdefault(id, []).append(tap)
 
     async def _settle_all(self) -> bool:
         """Return whether a port has to be read again."""
@@ -146,7 +146,11 @@ class Arrivals(DevicePart):
             port.device or port.has_patch_ports if id in self._taps else here not in port.migration
         ):
             self._expect({id: None})
-            return fault_kinds.TAP_WITHOUT_PORT(device=self._taps[id], port=id) if id in self._taps else None
+            reason = f"names port {id}, which is deleted or has another device"
+            return without_port(self._taps[id][0], reason) if id in self._taps else None
+        if id in self._taps and not any(admits(port, tap.attached_mac) for tap in self._taps[id]):
+            self._expect({id: self._migrating.get(id)})
+            return None
         self._expect({id: port})
         if port.host == here:
             return None

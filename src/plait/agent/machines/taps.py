@@ -14,10 +14,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from plait.agent.engine import Engine
+from plait.agent.machines.matching import other_mac
 from plait.agent.part import DevicePart
 from plait.model import fault_kinds
 from plait.model.entities import Network, Port
 from plait.model.faults import Fault
+from plait.model.libvirt import admits
 from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.net import links
@@ -84,8 +86,8 @@ def _is_of_machine(port: Port, interface: Interface) -> bool:
 
 
 def _faults(view: View, port: Port, tap: Interface) -> Iterator[Fault]:
-    if port.security and tap.attached_mac not in (None, port.mac, *(pair.mac for pair in port.address_pairs)):
-        yield fault_kinds.TAP_MAC(id=port.id, port=port.name, mac=port.mac, found=tap.attached_mac)
+    if not admits(port, tap.attached_mac):
+        yield other_mac(tap, port, subject=port.id)
     network = view.get(Network, port.network)
     if network and network.mtu_bytes and (carried := view.mtu_bytes(network)) and carried < network.mtu_bytes:
         yield fault_kinds.MACHINE_MTU(network=network.name, asked=network.mtu_bytes, mtu=carried)

@@ -1,5 +1,6 @@
 """This host's services for endpoints and for its own programs: tunnels, health, names, Docker, metrics."""
 
+import re
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
@@ -14,6 +15,7 @@ from plait.wire.membership import INTERVAL_S
 
 METRICS_PORT = 9794
 MIN_TOKEN_CHARACTERS = 16
+_DEVICES = re.compile(r"[\w.@-]+\*?", re.ASCII)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,6 +36,14 @@ class ServiceOptions:
             "Networks (NAME or PROJECT/NAME) whose services and endpoints this host's own programs can "
             "reach. The host gets an address and an interface `to-NAME` in each. Endpoints in these "
             "networks can't reach the host.",
+            automatic="none",
+        ),
+    ] = ()
+    host_networks_from: Annotated[
+        tuple[str, ...],
+        Option(
+            "Devices, such as `wg0` or `br-*`, from which this host may route into its `host_networks`. Your "
+            "own rule has to masquerade these packets, and they then pass all rules that admit the host.",
             automatic="none",
         ),
     ] = ()
@@ -152,6 +162,12 @@ class ServiceOptions:
                 checks.ip(self.underlay_address, "option underlay_address")
         except checks.Invalid as error:
             raise ConfigError(str(error)) from None
+        for device in self.host_networks_from:
+            if not _DEVICES.fullmatch(device) or len(device) > 15:
+                raise ConfigError(
+                    f"option host_networks_from: {device!r} is not a device's name",
+                    "write it like wg0 or br-*",
+                )
         self._check_dns()
 
     def _check_dns(self) -> None:

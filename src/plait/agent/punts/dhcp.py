@@ -11,7 +11,7 @@ from plait.model.view.lens import Lens
 from plait.protocols import dhcp, dhcpv6
 from plait.protocols.assignment import Assignment, assignment_of
 from plait.protocols.lease import Leases, leases_of
-from plait.protocols.subnets import with_resolvers
+from plait.protocols.subnets import as_offered
 from plait.wire.datagram import decode_datagram
 from plait.wire.dhcp import decode_message
 from plait.wire.dhcpv6 import decode_message as decode_message_v6
@@ -66,7 +66,7 @@ def _leases(lens: Lens, ofport: int) -> Leases | None:
     if port is None or network is None:
         return None
     on = network.id
-    subnets = with_resolvers(lens, network, for_guest=port.tenant is not None)
+    subnets = as_offered(lens, network, for_guest=port.tenant is not None)
     served = [address for feature in FEATURE_VIEW for address in feature.on_link(lens, port)]
     routers, mtu_bytes = lens.interfaces_on(on), lens.mtu_bytes(network)
     return leases_of(port, network, subnets, routers, mtu_bytes, served=served)
@@ -78,4 +78,4 @@ def _assignment(lens: Lens, ofport: int) -> Assignment | None:
     network = None if port is None else lens.network(port.network)
     if port is None or network is None:
         return None
-    return assignment_of(port, network, with_resolvers(lens, network))
+    return assignment_of(port, network, as_offered(lens, network))

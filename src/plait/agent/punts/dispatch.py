@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
+from ipaddress import ip_address
 
 import msgspec
 import structlog
@@ -38,7 +39,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     handled it. `out_port`: the port that it was to be delivered to (0: none yet). `next_hop` and
     `next_hop_v6`: its next hop, as a number. `icmp_mtu_bytes`: the MTU noted from an error
     (`apps/nat_exceptions.py`). `ct_mark`: the mark of its connection. `question`: the register
-    QUESTION of a packet that waits.
+    QUESTION of a packet that waits. `vtep`: the far end of the tunnel that it came from, if any.
     """
 
     ofport: int
@@ -53,6 +54,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     icmp_mtu_bytes: int = 0
     ct_mark: int = 0
     question: int = 0
+    vtep: str = ""
 
     def sender(self, view: View) -> Port | None:
         """Return the port of this host that the packet came by; None for tunnels and uplinks."""
@@ -154,7 +156,13 @@ def _decode_punt(packet: PacketIn) -> Punted:
         _unmasked(metadata.get(ICMP_MTU.field, 0)) & ~HAS_ICMP_MTU,
         _unmasked(metadata.get("ct_mark", 0)),
         _unmasked(metadata.get(QUESTION.field, 0)),
+        _vtep(metadata),
     )
+
+
+def _vtep(metadata: Mapping[str, object]) -> str:
+    number = metadata.get("tun_src") or metadata.get("tun_ipv6_src")
+    return str(ip_address(number)) if isinstance(number, int) else ""
 
 
 def _next_hop_v6(metadata: Mapping[str, object]) -> int:

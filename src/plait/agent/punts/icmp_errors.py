@@ -14,6 +14,7 @@ from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.balance import OF_ITS_FIRST_PORT
 from plait.apps.external import smallest_mtu_bytes
 from plait.apps.router_rules import CAME_BACK_IN
+from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
@@ -30,7 +31,7 @@ from plait.net.vswitch.border import BORDER_OFPORT
 from plait.wire.icmp import IcmpError, icmp_error, too_big
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
 from plait.wire.offender import Offender, offender
-from plait.wire.openflow.actions import resubmit
+from plait.wire.openflow.actions import output, resubmit, set_field
 
 _PROTOCOL_AT = ETHERNET_HEADER_BYTES + 6
 _TARGET_AT = ETHERNET_HEADER_BYTES + 24
@@ -55,7 +56,10 @@ def answer_with(view: View, error: IcmpError, punted: Punted) -> bytes | Onward 
         return None
     if punted.router:
         return _from_gateway(view, error, punted, mtu_bytes)
-    return too_big(punted.frame, mtu_bytes)
+    frame = too_big(punted.frame, mtu_bytes)
+    if frame is None or punted.ofport != BORDER_OFPORT:
+        return frame
+    return Onward(frame, set_field("tun_id", punted.vni) + tunnel_to(punted.vtep) + output(BORDER_OFPORT))
 
 
 def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) -> bytes | Onward | None:
@@ -67,7 +71,10 @@ def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) 
     if gateway is None or _is_for_all(view, about, gateway):
         return None
     # Answer from the address that the packet was sent to: all of the router's addresses are its own.
-    is_receiver = error is IcmpError.NO_PORT
+    # A leaf may have the gateway's address, too, and would drop an error from it.
+    is_receiver = error is IcmpError.NO_PORT or (
+        error is IcmpError.TOO_BIG and punted.ofport == BORDER_OFPORT
+    )
     frame = icmp_error(
         error,
         about,

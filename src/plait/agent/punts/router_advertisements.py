@@ -18,7 +18,7 @@ from plait.model.entities import Network, Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint
 from plait.protocols.router_advertisements import Schedule, advertisements_of, withdrawals
-from plait.protocols.subnets import with_resolvers
+from plait.protocols.subnets import as_offered
 from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
 from plait.wire.router_advertisement import Advertisement, decode_solicitation, encode_advertisement
@@ -198,5 +198,5 @@ def _advertisements(lens: Lens, audience: tuple[str, Own]) -> tuple[Advertisemen
     if network is None:
         return ()
     return advertisements_of(
-        network, with_resolvers(lens, network), lens.interfaces_on(id), lens.mtu_bytes(network), own=subnets
+        network, as_offered(lens, network), lens.interfaces_on(id), lens.mtu_bytes(network), own=subnets
     )

@@ -68,6 +68,8 @@ class HeldAddresses:
         """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
         self.reserved: Callable[[str], Collection[str]] = lambda subnet: ()
         """Returns the last addresses of the containers that still exist in a subnet (an id)."""
+        self.withheld: Collection[str] = ()
+        """Addresses that containers will ask for. A controller has no notes of their former use."""
 
     def add_network(self, network: Network) -> None:
         """Hold addresses in a network, until it is deleted."""
@@ -91,7 +93,7 @@ class HeldAddresses:
         """Return the address for a new port, which is not `foreign`; None if the host holds none."""
         used = self._usage.get(subnet.id, _Usage()).used
         free = _in_pool(subnet, self.free(subnet.id))
-        free.difference_update(foreign)
+        free.difference_update(foreign, self.withheld)
         if former := [address for address in preferred if address in free]:
             return former[0]
         if not self._shares_addresses:

@@ -5,6 +5,7 @@
 
 Interfaces that another program attached (a hypervisor, say) are used as they are. Their external_ids:iface-id
 is the port's id, its UUID (`model/libvirt.py`), or its name: Nova writes the id that Neutron gave the port.
+For any other tap, `machines/finder.py` finds the port by its MAC.
 """
 
 import asyncio
@@ -101,6 +102,7 @@ class SwitchDatabase(Part):
             Vlans(engine, {uplink.physical: uplink.bridge for uplink in uplinks}),
         )
         self._has_names = config.dns
+        self._zone = config.dns_zone
         self._configured_io = config.port_io
         self._io = PortIo.PACKET
         self._on_bridge = on_bridge
@@ -134,6 +136,11 @@ class SwitchDatabase(Part):
             expected = {arrival.port.name: arrival.port.id for arrival in self._engine.view.all(Arrival)}
             named += (*self._expected, *expected)
             self._expected = expected
+        if self._vswitch is not None and (
+            ids := {key.id for key in dirty if key.kind in ("port", "arrival")}
+        ):
+            taps = self._vswitch.taps()
+            named += (tap.foreign_id or "" for tap in taps if (tap.followed_port or tap.port_id) in ids)
         if self._vswitch is not None and self._vswitch.ask_again(named):
             self._is_report_due = True
             self._engine.gate.wait_again(SOURCE)
@@ -145,6 +152,11 @@ class SwitchDatabase(Part):
         if view.get(Port, iface_id) is not None or len(named) > 1:
             return iface_id
         return port_in(iface_id) or next(iter(named), None) or self._expected.get(iface_id, iface_id)
+
+    def _known_port(self, id: str) -> Port | None:
+        """Return a port that this host has or expects."""
+        arrival = self._engine.view.get(Arrival, id)
+        return self._engine.view.get(Port, id) or (None if arrival is None else arrival.port)
 
     def problem(self, port: Port) -> str | None:
         """Return why the port's device could not be attached; None if there is no problem."""
@@ -183,7 +195,9 @@ class SwitchDatabase(Part):
         """Run for ever: connect, report the switch's state, and carry out the view's demands."""
         async for reconnect in Reconnect():
             try:
-                vswitch = await Vswitch.over(await self._access.database(), port_of=self._port_of)
+                vswitch = await Vswitch.over(
+                    await self._access.database(), port_of=self._port_of, known=self._known_port
+                )
                 self._vswitch = vswitch
                 try:
                     await self._serve(vswitch, reconnect)
@@ -284,8 +298,8 @@ class SwitchDatabase(Part):
 
     def _host_services(self, ofport: int | None) -> Change:
         if not self._access.is_local:
-            return Change(HostServices, "", HostServices(0, SERVICES_MAC))
-        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names)
+            return Change(HostServices, "", HostServices(0, SERVICES_MAC, zone=self._zone))
+        services = None if ofport is None else HostServices(ofport, SERVICES_MAC, self._has_names, self._zone)
         return Change(HostServices, "", services)
 
     def _uplinks_change(self, ofports: Mapping[str, int]) -> Change:
@@ -503,10 +517,7 @@ class SwitchDatabase(Part):
 
     def _wanted_request(self, id: str) -> PlugRequest | None:
         """An own or expected port that names a device, whose MTU waits for its network; or a subport."""
-        view = self._engine.view
-        port = view.get(Port, id)
-        if port is None and (arrival := view.get(Arrival, id)) is not None:
-            port = arrival.port
+        view, port = self._engine.view, self._known_port(id)
         if port is not None and port.has_patch_ports:
             return PlugRequest(id, subport_device(id), is_subport=True)
         if port is None or port.device is None:

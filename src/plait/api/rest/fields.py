@@ -26,7 +26,7 @@ from plait.fields.services import HEALTH_PARTS
 from plait.model import spelling
 from plait.operations.parameters import Clearable, CommaList, File, FileContent, OneOf, ProtocolName, Written
 
-_ALSO_NUMBERS = ("dscp", "family", "icmp_type", "number", "ports")
+_ALSO_NUMBERS = ("as", "dscp", "family", "icmp_type", "local_as", "number", "ports")
 """Fields that are text on the command line, and may be numbers in answers or files."""
 Values = Mapping[str, Any]
 

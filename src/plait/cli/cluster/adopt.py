@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from plait import agentless
 from plait.cli.commands import local_command
 from plait.cli.output import remark
 from plait.cli.session import Session
@@ -97,6 +98,8 @@ def adopt(
         if any(others) or not networks:
             taken = "--delete takes only" if delete else "--update takes only --renumber, --accept,"
             raise click.UsageError(f"{taken} NETWORKS and --dry-run: leave the other options out")
+    if agentless.lacks_store(session.store_url):
+        raise click.ClickException(agentless.NO_MOVE)
     flags = {"renumber": renumber, "docker_gateway": docker_gateway, "allows_egress": allows_egress}
     socket, chosen = session.agent_socket, adopting.Selection(networks, project_name, excepted)
     if undo:

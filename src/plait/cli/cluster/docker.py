@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from plait import agentless
 from plait.cli import interrupts
 from plait.cli.cluster.adopt import adopt
 from plait.cli.commands import local_command
@@ -159,6 +160,8 @@ def move(
         raise click.UsageError("--undo takes over no data: leave out --accept-data")
     if session.project_option:
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
+    if not undo and agentless.lacks_store(session.store_url):
+        raise click.ClickException(agentless.NO_MOVE)
     given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
     choice = next(filter(given.get, given), Choice.AS_BEFORE)
     folder = find_folder(files, env_files, project_name, os.environ)

@@ -18,7 +18,7 @@ from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
 from plait.frontends.host_networks import interface_of, qualified
 from plait.model.mesh import Encryption
-from plait.net import links, namespaces
+from plait.net import host_networks_guard, links, namespaces, nftables
 from plait.net.appctl import AppctlError
 from plait.net.host_services import digest_of, place_of
 from plait.net.host_uplink import link
@@ -83,6 +83,8 @@ def clear_switch(config: Config) -> None:
                 run(*_vsctl(config), "--if-exists", command, name)
         for device in (*ends, *(interface_of(qualified(each)) for each in config.host_networks)):
             links.remove(device)
+        if config.host_networks:
+            nftables.Table(host_networks_guard.TABLE).remove()
     except (NamespaceUnusable, OSError) as error:
         raise click.ClickException(
             f"Open vSwitch keeps Plait's bridge ({error}): run 'ovs-vsctl del-br {config.bridge}'"

@@ -6,5 +6,6 @@
 channel.py           calls in both directions on the relay's connection
 gateway_rules.py     the rules for each port of Docker's gateway bridge
 gateway_guard.py     keeps them in force
-saved_containers.py  a starting container, from Docker's files
+other_containers.py  DNS for the containers outside Plait's networks
+saved_containers.py  a starting container and fixed addresses, from Docker's files
 """

@@ -19,7 +19,6 @@ from plait.net.namespaces import NamespaceUnusable
 
 _STANDARD_PORTS = Transport.VXLAN.standard_port, Transport.GENEVE.standard_port
 _RETRY_S = 1.0
-_NOTICE_BYTES = 256 * 1024
 
 
 class GatewayGuard:
@@ -103,7 +102,7 @@ class GatewayGuard:
         has_failed = False
         with links.subscribe() as of_links, nftables.subscribe() as of_rules:
             while True:
-                is_suspect = _names_our_tables(of_rules, foreign)
+                is_suspect = foreign.concern(rules.TABLE_NAME, of_rules)
                 try:
                     if _has_changed(of_links) or is_suspect or self._in_force is None:
                         await asyncio.to_thread(self.reconcile, is_suspect=is_suspect)
@@ -207,16 +206,4 @@ def _has_changed(notices: socket.socket) -> bool:
     try:
         return bool(links.changed_names(notices))
     except OSError:  # ENOBUFS: there were many changes.
-        return True
-
-
-def _names_our_tables(notices: socket.socket, foreign: nftables.ForeignChanges) -> bool:
-    """Read all waiting notices; return whether another program may have changed one of the tables."""
-    changed: set[str] = set()
-    try:
-        while True:
-            changed.update(table for table, _ in foreign.chains(notices.recv(_NOTICE_BYTES)))
-    except BlockingIOError:
-        return rules.TABLE_NAME in changed
-    except OSError:  # ENOBUFS: notices are lost.
         return True

@@ -13,6 +13,7 @@ import signal
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, suppress
 from itertools import count
+from math import inf
 from pathlib import Path
 
 import structlog
@@ -20,10 +21,12 @@ import structlog
 from plait.controller.docker import saved_containers
 from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
 from plait.controller.docker.gateway_guard import GatewayGuard
+from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import ListedContainer
+from plait.net.docker.engine import DockerEngine
 from plait.net.host_links import HostLinks
 from plait.net.http_server import HttpResponse
 from plait.net.isolation import seal
@@ -40,9 +43,12 @@ from plait.wire.ovsdb.replica import Replica
 log = structlog.get_logger("plait.docker")
 
 PATIENCE_S = 25.0
-"""How long a call waits for a controller: longer than a takeover, shorter than Docker's own 30 s."""
+"""How long the calls of one outage wait together: longer than a takeover, shorter than Docker's own 30 s."""
 _TABLES = {"Manager": ("target",), "SSL": ("ca_cert", "certificate", "private_key")}
-_NOBODY = "no controller serves Docker on this host: see 'plait status', and 'plait host add --docker'"
+_NOBODY = (
+    "no controller serves Docker on this host: on a manager, see 'plait status' and 'plait host add --docker'"
+)
+_LATER = f"; Plait starts it when a controller is back, {protocol.PROMISE}"
 
 _DEVICE = re.compile(r"[pc][0-9a-f]{4}-[0-9a-f]{9}")
 """The two ends of an attachment's link (`frontends/attachments.py`)."""
@@ -52,6 +58,7 @@ _REQUEST = re.compile(
     r"|POST /containers/\w+/start"
 )
 """The requests of `net/docker/engine.py` that a controller needs."""
+_RECONNECT = re.compile(r"POST /containers/(\w+)/reconnect")
 
 
 class Relay:
@@ -63,7 +70,10 @@ class Relay:
         self._patience_s = patience_s
         self._driving: Channel | None = None
         self._has_driver = asyncio.Event()
+        self._waits_until = inf
+        """The deadline of the first call that has found no controller in this outage."""
         self._guard = GatewayGuard()
+        self.translation = DnsTranslation()
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -72,8 +82,10 @@ class Relay:
         due_at = asyncio.get_running_loop().time() + self._patience_s
         with suppress(TimeoutError):
             while True:
-                async with asyncio.timeout_at(due_at):
-                    await self._has_driver.wait()
+                if self._driving is None:
+                    self._waits_until = min(self._waits_until, due_at)
+                    async with asyncio.timeout_at(self._waits_until):
+                        await self._has_driver.wait()
                 if (driving := self._driving) is not None:
                     try:
                         return HttpResponse(
@@ -81,13 +93,16 @@ class Relay:
                         )
                     except OSError:
                         self._lose(driving)
-        return protocol.encoded(protocol.refusal(path, _NOBODY))
+        return protocol.encoded(
+            protocol.refusal(path, _NOBODY + _LATER if path in protocol.OF_STARTS else _NOBODY)
+        )
 
     async def run(self) -> None:
         """Run for ever: keep one connection to each of the switch's managers."""
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
             tasks.create_task(self._guard.run(self._reconnect))
+            tasks.create_task(self.translation.run())
             async for pool in pools:
                 for former in calls.keys() - pool:
                     calls.pop(former).cancel()
@@ -109,7 +124,7 @@ class Relay:
     async def _serve(self, channel: Channel, target: str) -> None:
         async def ask_here() -> None:
             log.info("controller serves Docker", at=target)
-            self._driving = channel
+            self._driving, self._waits_until = channel, inf
             self._has_driver.set()
 
         host_side = HostSide(self._engine, self._guard)
@@ -161,6 +176,7 @@ async def run(*, ovsdb: str, plugins: Path, engine: Path) -> None:
     """Run until SIGTERM or SIGINT. Raises SocketUnusable."""
     relay = Relay(ovsdb, engine)
     async with serving(plugins / protocol.SOCKET, relay.answer):
+        relay.translation.reconcile()  # Docker starts its containers next.
         Notifier().ready()
         calling = asyncio.create_task(relay.run())
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -181,7 +197,7 @@ class HostSide:
 
     def handlers(self) -> Handlers:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
-        of_engine = self.begin_request, self.read_answer, self.end_request
+        of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
         of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
         return {each.__name__: each for each in (*of_links, self.reached, *of_gateway, *of_engine)}
 
@@ -236,8 +252,16 @@ class HostSide:
     async def saved_container(self, sandbox: str) -> ListedContainer | None:
         return await asyncio.to_thread(saved_containers.saved_container, sandbox)
 
+    async def fixed_addresses(self) -> list[str]:
+        return await asyncio.to_thread(saved_containers.fixed_addresses)
+
     async def begin_request(self, method: str, target: str) -> int:
         """Return a number for the request, once Docker's answer has begun. Raises OSError, HttpError."""
+        if reconnected := _RECONNECT.fullmatch(f"{method} {target}"):
+            engine = DockerEngine(self._engine.listen, self._engine)
+            if container := await engine.container(reconnected[1]):
+                await engine.reconnect(container)
+            return next(self._numbers)
         if not _REQUEST.fullmatch(f"{method} {target}") or len(self._answers) >= MAX_OPEN_CALLS:
             raise HttpError(403, f"the relay does not pass on {method} {target[:80]}")
         answer = self._engine.listen(method, target)

@@ -100,6 +100,7 @@ class RemoteDocker(Part):
         self._line = line
         self._attachments = Attachments(site)
         self._docker = DockerPlugin(site, self._attachments, _RelayedBridge(line))
+        self._knows_fixed_addresses = False
 
     async def run(self) -> None:
         """Run for ever."""
@@ -119,6 +120,7 @@ class RemoteDocker(Part):
 
     async def _serve(self, relay: Channel) -> None:
         await self._docker.endpoints.remember()
+        self._knows_fixed_addresses = False
         relay.handlers = {"docker": self._answer}
         await relay.call("ask_here")
         self._site.engine.faults.set_state(COMPONENT, "ok")
@@ -134,6 +136,12 @@ class RemoteDocker(Part):
                 part.cancel()
 
     async def _answer(self, path: str, body: bytes) -> bytes:
+        # Only now is it certain that dockerd runs, by which the relay finds its files.
+        if path == "/IpamDriver.RequestAddress" and not self._knows_fixed_addresses:
+            with suppress(OSError):  # A relay before version 0.4 lacks the call.
+                fixed = await _relay(self._line).call("fixed_addresses", returns=frozenset[str])
+                self._site.own.addresses.withheld = fixed
+            self._knows_fixed_addresses = True
         return (await self._docker.answer(path, body)).body
 
     async def _ask_engine(self, method: str, target: str) -> AsyncGenerator[bytes, None]:

@@ -136,7 +136,7 @@ class ContainerFollower:
 
     async def run(self) -> None:
         """Until cancelled."""
-        self._starting.has_started = False  # A relay's host may have rebooted since the last run.
+        self._note_missed_events()  # A relay's host may have rebooted since the last run.
         await self._site.engine.gate.opened()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
@@ -183,12 +183,15 @@ class ContainerFollower:
                         self._queue.add("", self._inspect_stopped)
                 else:
                     await self._report_silence(error)
-            self._starting.has_started = False
+            self._note_missed_events()
             self._swarm.note_docker(answers=False)
-            self._joining.clear()
-            self._leftovers.abandon()
             self._networks.settle()
-            self._signals.clear()  # Events are missed, so their containers may start again.
+
+    def _note_missed_events(self) -> None:
+        self._starting.has_started = False
+        self._joining.clear()
+        self._leftovers.abandon()
+        self._signals.clear()  # Their containers may start again.
 
     async def _take(self, event: DockerEvent) -> None:
         if event.scope == "swarm" or event.kind == "plugin":

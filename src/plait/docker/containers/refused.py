@@ -7,6 +7,8 @@ Rule 1: such a container with a restart policy is a problem in the status until 
 Rule 2: the agent starts it again and again, unless the container's own settings are at fault.
 Rule 3: Docker 29 removes the network from a container that is refused after `CreateEndpoint`. The host
 remembers that until the container has the network again. Source: moby, daemon/container_operations.go.
+Rule 4: the error's text is enough for rules 1 and 2, because a relay notes nothing, and a controller loses
+its notes.
 """
 
 from collections.abc import Callable, Collection
@@ -17,7 +19,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.docker.driver.protocol import SOCKET
+from plait.docker.driver.protocol import MARK, PROMISE, SOCKET
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import IntentError, Taken
 from plait.model.checks import Invalid
@@ -29,8 +31,9 @@ from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
 
-_PROMISE = "if it is to restart"
-_WITHOUT_AGENT = (SOCKET, 'plugin "plait" not found')
+_OF_OLD_RELAYS = "no controller serves Docker on this host"
+"""The refusal of a relay before version 0.4, which has neither the mark nor the promise."""
+_WITHOUT_PLUGIN = (SOCKET, 'plugin "plait" not found')
 """In Docker's own errors for a plugin that it has used before, and for one that it has not."""
 _REFUSALS, _LOSSES = "refused starts", "lost networks"
 _REMEMBERED = 64
@@ -67,7 +70,7 @@ class RefusedStarts:
         reason = f"in network {network!r}, {error}" if network else str(error)
         if not is_lasting:
             action = "starts it when the store is back" if needs_store else "tries again"
-            reason += f"; Plait {action}, {_PROMISE}"
+            reason += f"; Plait {action}, {PROMISE}"
         refusal = _Refusal(
             reason=reason,
             is_lasting=is_lasting,
@@ -103,9 +106,15 @@ class RefusedStarts:
         error = "" if container is None or container.state.running else container.state.error
         if noted := [refusal for refusal in self._refusals if refusal.reason in error]:
             return max(noted, key=lambda refusal: len(refusal.reason))
-        if _PROMISE in error:  # The note is lost, or is an earlier version's.
-            return _Refusal(reason=error)
-        return _Refusal(reason="the agent was down") if any(t in error for t in _WITHOUT_AGENT) else None
+        marked = error.partition(MARK)[2]
+        if PROMISE in error or _OF_OLD_RELAYS in error:
+            return _Refusal(reason=marked or error)
+        if marked:
+            return _Refusal(reason=marked, is_lasting=True)
+        if any(text in error for text in _WITHOUT_PLUGIN):
+            has_agent = self._site.ask_docker is None
+            return _Refusal(reason="the agent was down" if has_agent else "the relay did not answer")
+        return None
 
     def _note_losses(self, id: str, container: Container | None, refused_in: str) -> None:
         suspects = {*self.losses.pop(id, ()), refused_in} - {""}
@@ -122,7 +131,6 @@ class RefusedStarts:
             await self._site.store.get([keys.host(self._site.config.host)])
         log.info("container is started again", container=container.name)
         with suppress(HttpError):  # The next attempt finds the new error in the container's state.
-            if container.lost_network is not None:
-                await self._engine.connect(container.lost_network, id)
+            await self._engine.reconnect(container)
             await self._engine.start(id)
         return False

@@ -109,6 +109,10 @@ class Roster:
             if fixed.subnet == subnet
         }
 
+    def fixed_in(self, network: str) -> set[str]:
+        """Return the addresses that the containers of a network (an id) ask for."""
+        return {at for entry in self.entries.values() if network in entry.addresses for at in entry.fixed}
+
     # -- rule 3
 
     def _services_of(self, entry: RosterEntry | None) -> dict[str, Service]:

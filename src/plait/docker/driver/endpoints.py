@@ -380,7 +380,12 @@ class DockerEndpoints:
             raise _duplicate_mac(mac)
         new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
         try:
-            new.preferred = await self._former_addresses(docker)
+            former = await self._former_addresses(docker)
+            # They may be those of another container that starts at the same time.
+            fixed = (
+                self._roster.fixed_in(docker.network).union(self._own.addresses.withheld) if former else ()
+            )
+            new.preferred = tuple(address for address in former if address not in fixed)
             spec = PortSpec(
                 network=docker.network,
                 mac=mac,

@@ -30,7 +30,9 @@ from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, Giv
 from plait.docker.driver.protocol import (
     FIXED,
     GATEWAY,
+    LATE,
     NOTHING,
+    OF_STARTS,
     SOCKET,
     SWARM_SPACE,
     AddressRequest,
@@ -74,9 +76,6 @@ log = structlog.get_logger("plait.docker")
 
 PluginCall = tuple[Any, Callable[[Any], Awaitable[Reply]]]
 """The type of a call's request, and the method that answers it."""
-_LATE = ("/NetworkDriver.Join", "/NetworkDriver.ProgramExternalConnectivity")
-_OF_STARTS = ("/IpamDriver.RequestAddress", "/NetworkDriver.CreateEndpoint", *_LATE)
-"""Calls by which a container starts. Docker makes them once, and waits."""
 _VIA = 0
 """The type of a static route that has a next hop."""
 
@@ -224,9 +223,9 @@ class DockerPlugin(Part):
         if _is_of_leader(path, request):
             self.swarm.allocator.refusal = str(error)
             return str(error)
-        if path not in _OF_STARTS:
+        if path not in OF_STARTS:
             return str(error)
-        network = self.networks.name_of(request.network_id) if request and path in _LATE else ""
+        network = self.networks.name_of(request.network_id) if request and path in LATE else ""
         has_leftovers = self.endpoints.may_have_leftovers
         return self._refused.note(error, network=network, may_have_leftovers=has_leftovers)
 

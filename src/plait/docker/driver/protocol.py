@@ -205,6 +205,13 @@ Reply = Mapping[str, Any]
 
 SOCKET = "plait.sock"
 """The plugin's socket, whose name is the driver's in Docker."""
+MARK = "[plait] "
+"""Begins each refusal, so that it is recognized in the error that Docker keeps with a container."""
+PROMISE = "if it is to restart"
+"""Ends the refusal of a start that Plait repeats."""
+LATE = ("/NetworkDriver.Join", "/NetworkDriver.ProgramExternalConnectivity")
+OF_STARTS = ("/IpamDriver.RequestAddress", "/NetworkDriver.CreateEndpoint", *LATE)
+"""Calls by which a container starts. Docker makes them once, and waits."""
 NOTHING: Reply = {}
 FIXED: Mapping[str, Reply] = {
     "/Plugin.Activate": {"Implements": [OF_NETWORKS, OF_ADDRESSES]},
@@ -239,4 +246,4 @@ def encoded(reply: Reply) -> HttpResponse:
 
 def refusal(path: str, reason: str) -> Reply:
     """Return the refusal of a call: under the other key it would count as success."""
-    return {"Error" if path.startswith(f"/{OF_ADDRESSES}.") else "Err": reason}
+    return {"Error" if path.startswith(f"/{OF_ADDRESSES}.") else "Err": MARK + reason}

@@ -7,12 +7,15 @@ Rule 1: a request that names its address is granted.
 Rule 2: the swarm's reserve is a subnet without its last eighth, which is for Plait's own ports and services.
 Rule 3: addresses are given in turn, because clients may remember a released one.
 Rule 4: the copy follows the swarm, because another leader allocates, too, and Docker never repeats a release.
+Rule 5: subnets come from the end of the operator's pools, because Docker gives overlays theirs from the
+beginning, and does not know those of other drivers.
 """
 
+import asyncio
 import random
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import IPv4Network, ip_address, ip_network
 from itertools import chain
 from time import monotonic
 
@@ -25,12 +28,15 @@ from plait.intent import Full, IntentError, NotFound
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
+from plait.model.entities import LiveHost
 from plait.model.mesh import Encryption
+from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.store import keys
 from plait.store.api import StoreError
 
 LISTED_WITHIN_S = 120.0
 """The swarm lists an address so long after its request at the latest: it gives up a commit much earlier."""
+_ANSWERS_WITHIN_S = 10.0
 _NOTES = "swarm pool"
 _ENCRYPTED = "encrypted"
 """An option of Docker's overlay, whose value does not count."""
@@ -39,10 +45,11 @@ _ENCRYPTED = "encrypted"
 class SwarmAllocator:
     """`refusal`: the reason of the last refused request. `requests` counts them all."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, engine: DockerEngine) -> None:
         self.refusal = ""
         self.requests = 0
         self._site = site
+        self._engine = engine
         self._records = site.own.records
         self._chance = random.Random()
         noted = self._records.notes(_NOTES, list[str])
@@ -51,16 +58,14 @@ class SwarmAllocator:
         self._last: dict[str, int] = {}
 
     async def pool(self, wanted: PoolRequest) -> GivenPool:
-        """Return the requested prefix, or one that no other network has. Raises Invalid, OSError."""
-        site = self._site
+        """Return the requested prefix, or one that no other network has.
+
+        Raises IntentError, Invalid, OSError.
+        """
         taken = {*self._given, *(pool.prefix for docker in self._dockers() for pool in docker.pools)}
-        if wanted.prefix:
-            prefix = str(checks.prefix(wanted.prefix))
-        else:
-            version = 6 if wanted.v6 else 4
-            prefix = await propose_prefix(
-                version, taken, self._chance, site.links, site.engine.view, length=wanted.length
-            )
+        prefix = (
+            str(checks.prefix(wanted.prefix)) if wanted.prefix else await self._free_prefix(wanted, taken)
+        )
         # A new leader requests the pools of existing networks again, and those must keep working.
         if prefix not in taken:
             refuse_range(wanted.sub_pool)
@@ -120,6 +125,34 @@ class SwarmAllocator:
             recent = {address: at for address, at in given.items() if listed_at - at < LISTED_WITHIN_S}
             self._save(prefix, recent | dict.fromkeys(listed.get(prefix, ()), listed_at))
 
+    async def _free_prefix(self, wanted: PoolRequest, taken: set[str]) -> str:
+        links, view = self._site.links, self._site.engine.view
+        try:
+            async with asyncio.timeout(_ANSWERS_WITHIN_S):
+                pools = await self._engine.swarm_pools()
+        except TROUBLE as error:
+            problem = f"Docker does not show the swarm's address pools ({str(error) or 'no answer'})"
+            raise IntentError(problem, "check that 'docker info' works") from None
+        if wanted.v6 or not pools.chosen:
+            return await propose_prefix(
+                6 if wanted.v6 else 4, taken, self._chance, links, view, length=wanted.length
+            )
+        # A wider route, such as a VPN's, does not overrule the operator's choice.
+        length = wanted.length or pools.subnet_size
+        routes = [
+            r.prefix
+            for r in await links.reached()
+            if r.is_on_link or ip_network(r.prefix).prefixlen >= length
+        ]
+        of_hosts = [address for host in view.all(LiveHost) for address in (host.vtep, *host.addresses)]
+        for pool in reversed(pools.chosen):
+            if prefix := _last_subnet(pool, length, (*taken, *routes, *of_hosts)):
+                return prefix
+        raise Full(
+            f"the swarm's address pool {', '.join(pools.chosen)} has no free subnet of length {length}",
+            "remove a network, or create this one with --subnet",
+        )
+
     async def _free_address(self, prefix: str) -> str:
         subnets = {
             pool.subnet: docker.network
@@ -156,3 +189,18 @@ class SwarmAllocator:
             del self._given[prefix]
             self._last.pop(prefix, None)
         self._records.note(_NOTES, prefix, sorted(given) or None)
+
+
+def _last_subnet(pool: str, length: int, used: Iterable[str]) -> str | None:
+    """Return the last subnet of an IPv4 pool that overlaps none of the `used` prefixes and addresses."""
+    whole = ip_network(pool, strict=False)
+    if whole.version != 4 or not whole.prefixlen <= length <= whole.max_prefixlen:
+        return None
+    others = [other for other in map(ip_network, used) if isinstance(other, IPv4Network)]
+    last = int(whole.broadcast_address)
+    while last >= int(whole.network_address):
+        subnet = IPv4Network((last, length), strict=False)
+        if not (overlapping := list(filter(subnet.overlaps, others))):
+            return str(subnet)
+        last = min(int(prefix.network_address) for prefix in (subnet, *overlapping)) - 1
+    return None

@@ -48,7 +48,7 @@ class SwarmNode(Part):
 
     def __init__(self, site: Site, engine: DockerEngine, queue: WorkQueue, networks: DockerNetworks) -> None:
         self.catalogs = Catalogs(site)
-        self.allocator = SwarmAllocator(site)
+        self.allocator = SwarmAllocator(site, engine)
         self._manager = SwarmManager(site, engine, queue, self.catalogs, self.allocator)
         self._site = site
         self._engine = engine

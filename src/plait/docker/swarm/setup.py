@@ -6,6 +6,7 @@ import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from plait import agentless
 from plait.docker.driver.package import write_package
 from plait.model.checks import Invalid
 from plait.net.docker.engine import DockerEngine
@@ -19,6 +20,8 @@ async def install(engine: DockerEngine, agent: Path) -> None:
     is_enabled = {plugin.name: plugin.enabled for plugin in await engine.plugins()}
     with socket.socket(socket.AF_UNIX) as probe:
         if probe.connect_ex(str(agent)):
+            if agentless.lacks_agent(agent):
+                raise Invalid(agentless.NO_AGENT)
             raise Invalid(
                 f"no agent answers at {agent}", "run this as root, after 'plait cluster init' or 'join'"
             )

@@ -11,17 +11,19 @@ from plait.agent.driver import Driver
 from plait.agent.part import Part, SwitchOnly
 from plait.agent.planes import NO_BGP
 from plait.features.border import faults
+from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.daemon import Daemon
 from plait.features.border.model import BgpNeighbour, Border
+from plait.features.border.neighbours import ForeignNeighbours
 from plait.features.border.port import BorderPort
 from plait.features.border.reports import BorderReports
-from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records, replacing
+from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.faults import Fault
 from plait.model.grants import Confinement
 from plait.model.mesh import Encryption
 from plait.model.routers import Router
-from plait.model.view.records import Change
+from plait.model.view.records import Change, Key
 from plait.model.view.view import View
 from plait.net.threads import to_its_end
 from plait.net.vswitch.border import BORDER_OFPORT
@@ -62,6 +64,13 @@ class HostBorder(Part):
             *("host", "network", "subnet", "router", "interface", "routes", "station"),
             *("service", "backend", "backend health"),
         )
+        self._subnets_changed = engine.wakes_on("network", "subnet", "router", "interface", "routes")
+        if self._plane is not None:
+            engine.on_dirty(self._report_wildcards, "network", "router")
+            self._report_wildcards(set())
+
+    def _report_wildcards(self, _: set[Key]) -> None:
+        self._engine.faults.set("bgp wildcards", *faults.wildcards_in_plane(self._engine.view))
 
     def describe(self, here: LiveHost) -> LiveHost:
         border = self._engine.view.get(Border, "")
@@ -122,8 +131,11 @@ class HostBorder(Part):
     async def _speak(self) -> None:
         from plait.features.border.speaker import Speaker
 
-        self._set_border(Border(self._vtep, BORDER_OFPORT))
-        self._speaker = Speaker(self._driver, lambda: self._neighbours, self._view_changed)
+        former = self._engine.view.get(Border, "")
+        self._set_border(Border(self._vtep, BORDER_OFPORT, swarm_port=former.swarm_port if former else 0))
+        self._speaker = Speaker(
+            self._driver, lambda: self._neighbours, self._view_changed, self._subnets_changed
+        )
         try:
             await self._speaker.run()
         finally:
@@ -134,14 +146,16 @@ class HostBorder(Part):
         plane = self._plane if config.encryption is Encryption.OFF else None
         if plane is None:
             self._set_border(None)
-            self._engine.change(replacing(self._engine.view, ()))
+            self._engine.change(
+                Change(type(gone), gone.id, None) for gone in foreign_records(self._engine.view)
+            )
         if (daemon := Daemon(config.socket)).folder.exists():
             await to_its_end(daemon.stop)
         await (asyncio.Event().wait() if plane is None else self._follow_plane(plane))
 
     async def _follow_plane(self, plane: "EvpnReach") -> None:
         """Take the foreign VTEPs and MACs from the reach plane `evpn`, for ARP, ND and the reports."""
-        from plait.features.border.imports import Imports, Underlay
+        from plait.features.border.imports import Imports, Scope, Underlay
 
         view, border = (
             self._engine.view,
@@ -152,10 +166,12 @@ class HostBorder(Part):
             plane.changed.clear()
             if plane.segments or plane.is_complete:
                 routes = (route for route in plane.table if not plane.vteps.is_ours(route.vtep))
-                imports = Imports(routes, plane.segments, {}, Underlay(self._vtep))
-                kept = [] if plane.is_complete else imports.unconfirmed(foreign_records(view))
-                self._set_border(border if imports.records or kept else None)
-                self._engine.change(replacing(view, (*imports.records, *kept)))
+                imports = Imports(
+                    Scope(plane.segments, {}, Underlay(self._vtep)), routes, foreign_records(view)
+                )
+                changes = imports.take_changes(is_complete=plane.is_complete)
+                self._set_border(border if imports.records else None)
+                self._engine.change(changes)
             await asyncio.sleep(_PLANE_PAUSE_S)
 
     def _set_border(self, border: Border | None) -> None:
@@ -168,5 +184,7 @@ def parts(driver: Driver) -> Iterator[Part]:
     """A controller has none, because it can't run GoBGP on its hosts."""
     if driver.rundir is not None:
         yield HostBorder(driver)
-        yield BorderPort(driver.engine, driver.vtep)
+        yield BorderPort(driver.engine, driver.vtep, driver.config.docker_engine)
         yield BorderReports(driver.engine, driver.store)
+        yield BorderAnnouncements(driver.engine, driver.switch.put_out)
+        yield ForeignNeighbours(driver.engine, driver.switch.put_out)

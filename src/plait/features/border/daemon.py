@@ -8,13 +8,14 @@ import json
 import re
 import shutil
 import signal
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
+from plait.features.border.endings import Ending, endings_in
 from plait.features.border.model import BgpNeighbour
 from plait.model.border import BGP_PORT
 from plait.model.messages import PlaitError
@@ -24,7 +25,6 @@ from plait.net.process_id import ProcessId
 
 HOLD_S = 9
 _STOP_S = 5.0
-_AS_MISMATCH = re.compile(r"as number mismatch expected \d+, received (\d+)")
 
 
 class DaemonUnusable(PlaitError):
@@ -34,13 +34,13 @@ class DaemonUnusable(PlaitError):
 class Daemon:
     """The GoBGP of the agent that listens at `agent_socket`. Calls block.
 
-    `wrong_asns`: the AS numbers with which neighbours were refused, by address.
+    `endings`: why each neighbour's last session has ended, by address.
     """
 
     def __init__(self, agent_socket: Path) -> None:
         self.folder = agent_socket.absolute().with_suffix(".bgp")
         self.api = f"unix://{self.folder}/api"
-        self.wrong_asns: dict[str, int] = {}
+        self.endings: dict[str, Ending] = {}
         self._config, self._pid, self._log = (self.folder / name for name in ("config", "pid", "log"))
         self._child: programs.Child | None = None
 
@@ -52,10 +52,12 @@ class Daemon:
         process = ProcessId.read(self._pid)
         return process if process is not None and process.alive else None
 
-    def ensure(self, address: str, neighbours: Sequence[BgpNeighbour]) -> None:
-        """Run it at a local address, with these neighbours. Raises DaemonUnusable, OSError."""
-        wanted, process = configuration(address, neighbours), self.process
+    def ensure(self, address: str, neighbours: Sequence[BgpNeighbour], targets: Collection[str]) -> None:
+        """Run it at a local address, with these neighbours and imports. Raises DaemonUnusable, OSError."""
+        wanted, process = configuration(address, neighbours, targets), self.process
         actual = json.loads(read_secret(self._config) or b"{}")
+        if actual.get("neighbors") != wanted["neighbors"]:
+            self.endings.clear()
         if process is None or actual.get("global") != wanted["global"]:
             self.stop()
             self._start(address, wanted)
@@ -91,6 +93,9 @@ class Daemon:
         self.folder.mkdir(mode=0o700)
         write_secret(self._config, json.dumps(config).encode())
         options = ["--config-type=json", f"--config-file={self._config}", f"--api-hosts={self.api}"]
+        usage = programs.run(program, "--help")
+        if "--metrics-path" in usage.stdout + usage.stderr:
+            options.append("--metrics-path=")  # Otherwise it listens at TCP port 6060.
         self._child = programs.launch_daemon(program, *options, "--pprof-disable", log=self._log)
         try:
             ProcessId.of_child(self._child.pid).write(self._pid)
@@ -99,14 +104,10 @@ class Daemon:
             raise
 
     def _read_log(self) -> None:
-        """Take the refused AS numbers from the log, because the API has no reason for a failed session."""
         lines = self._log.read_text(errors="replace").splitlines()
         if lines:
             self._log.write_bytes(b"")
-        for line in lines:
-            if mismatch := _AS_MISMATCH.search(line):
-                with suppress(ValueError, KeyError):
-                    self.wrong_asns[json.loads(line)["Key"]] = int(mismatch[1])
+        self.endings.update(endings_in(lines))
 
 
 def router_id(address: str) -> str:
@@ -116,8 +117,10 @@ def router_id(address: str) -> str:
     return str(IPv4Address(b"\x0a" + blake2b(address.encode(), digest_size=3).digest()))
 
 
-def configuration(address: str, neighbours: Sequence[BgpNeighbour]) -> dict[str, Any]:
-    """Return GoBGP's configuration. It exports only its own routes, because hosts forward for no others."""
+def configuration(
+    address: str, neighbours: Sequence[BgpNeighbour], targets: Collection[str]
+) -> dict[str, Any]:
+    """Return GoBGP's configuration. It exports only its own routes, and imports only those with `targets`."""
     own_routes = {
         "name": "local",
         "conditions": {"bgp-conditions": {"route-type": "local"}},
@@ -128,12 +131,32 @@ def configuration(address: str, neighbours: Sequence[BgpNeighbour]) -> dict[str,
         "router-id": router_id(address),
         "local-address-list": [address],
     }
+    shared_routes = {
+        "name": "targeted",
+        "conditions": {"bgp-conditions": {"match-ext-community-set": {"ext-community-set": "targets"}}},
+        "actions": {"route-disposition": "accept-route"},
+    }
+    patterns = [f"rt:^{_pattern(target)}$" for target in sorted(targets)] or ["rt:^none$"]
+    communities = {"ext-community-set-name": "targets", "ext-community-list": patterns}
     exported = {"export-policy-list": ["own"], "default-export-policy": "reject-route"}
+    imported = {"import-policy-list": ["own", "shared"], "default-import-policy": "reject-route"}
     return {
-        "global": {"config": speaker, "apply-policy": {"config": exported}},
-        "policy-definitions": [{"name": "own", "statements": [own_routes]}],
+        "global": {"config": speaker, "apply-policy": {"config": exported | imported}},
+        "defined-sets": {"bgp-defined-sets": {"ext-community-sets": [communities]}},
+        "policy-definitions": [
+            {"name": "own", "statements": [own_routes]},
+            {"name": "shared", "statements": [shared_routes]},
+        ],
         "neighbors": [_session(address, neighbour) for neighbour in neighbours],
     }
+
+
+def _pattern(target: str) -> str:
+    """Return a target as a regular expression. GoBGP writes an AS of four bytes like 1.10."""
+    admin, _, number = target.rpartition(":")
+    if admin.isdecimal():
+        return rf"({admin}|{int(admin) >> 16}\.{int(admin) & 0xFFFF}):{number}"
+    return f"[0-9.]+:{number}" if admin == "*" else re.escape(target)
 
 
 def _session(address: str, neighbour: BgpNeighbour) -> dict[str, Any]:

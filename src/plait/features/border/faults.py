@@ -1,12 +1,16 @@
 """The border's faults. None of them keeps a host from being ready, or concerns traffic inside the cluster."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
+from plait.features.border.endings import Ending
 from plait.features.border.model import BgpNeighbour
-from plait.features.border.view import overlapped_subnet, own_addresses
-from plait.model.border import ForeignMac, ForeignPrefix
+from plait.features.border.view import MACS, foreign_holders, overlapped_subnet, own_addresses
+from plait.model.border import ForeignMac, ForeignPrefix, is_wildcard
 from plait.model.entities import Network
 from plait.model.faults import Fault, FaultKind
+from plait.model.host_address import resolver_of
+from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 
@@ -18,15 +22,15 @@ DAEMON = FaultKind(
 PORT = FaultKind("border-port", "the switch has no tunnel port for the border", "free UDP port 4789")
 NEIGHBOUR_DOWN = FaultKind(
     "bgp-neighbor-down",
-    "BGP neighbor {address} has no session",
+    "BGP neighbor {address} has no session{details}",
     "check that it runs, has {vtep} as a neighbor in AS {local_asn}, and that TCP port 179 is open",
     explained_by=("bgp-daemon",),
     subject="{address}",
 )
 WRONG_AS = FaultKind(
     "bgp-wrong-as",
-    "BGP neighbor {address} is in AS {actual}, not {asn}",
-    "run 'plait bgp add {address} --as {actual}{options}'{details}, or correct the neighbor",
+    "BGP neighbor {address} is in {actual}, not {asn}",
+    "run 'plait bgp add {address} --as {number}{options}'{details}, or correct the neighbor",
     subject="{address}",
 )
 UNUSED_NEIGHBOUR = FaultKind(
@@ -41,10 +45,27 @@ REFUSED_ROUTE = FaultKind(
     "correct one of the two sides",
     subject="{segment}@{vtep}",
 )
+TOO_MANY_ROUTES = FaultKind(
+    "bgp-route-limit",
+    "BGP neighbors send more than {limit} routes for shared networks and routers, and the rest is not used",
+    "raise option bgp_max_routes, or announce fewer routes",
+)
+WILDCARD_IN_PLANE = FaultKind(
+    "bgp-wildcard-unused",
+    "{segment} has a wildcard route target, which the reach plane evpn does not import",
+    "name each target",
+    subject="{segment}",
+)
 DUPLICATE = FaultKind(
     "border-duplicate",
     "{address} of {owner} in network {network!r} is also behind VTEP {vtep}",
     "change one of the two, and give each side its own range ('plait subnet set --pool')",
+    subject="{network}/{address}",
+)
+HIDDEN_GATEWAY = FaultKind(
+    "border-gateway-hidden",
+    "endpoints in {network!r} don't reach {address} behind VTEP {vtep}, because {owner} answers there",
+    "{remedy}",
     subject="{network}/{address}",
 )
 OVERLAP = FaultKind(
@@ -55,46 +76,107 @@ OVERLAP = FaultKind(
 )
 
 
+def no_session(neighbour: BgpNeighbour, ending: Ending | None, *, vtep: str, is_alone: bool) -> Fault:
+    """Return the fault of a neighbour, with the reason for which its last session has ended."""
+    if ending is not None and ending.has_wrong_as and ending.asn != neighbour.asn:
+        return wrong_as(neighbour, ending.asn, is_alone=is_alone)
+    details = "" if ending is None else f" ({ending.reason})"
+    return NEIGHBOUR_DOWN(
+        address=neighbour.address, details=details, vtep=vtep, local_asn=neighbour.local_asn
+    )
+
+
 def wrong_as(neighbour: BgpNeighbour, actual: int, *, is_alone: bool) -> Fault:
     """Return the fault with a command that keeps the neighbour's hosts. `is_alone`: the cluster has no other.
 
     A cluster takes the AS of its first neighbour, so an equal AS of its own is probably wrong, too.
+    `actual` is 0 if GoBGP has not logged it.
     """
+    number = actual or "NUMBER"
     options, details = "".join(f" --host {host}" for host in neighbour.hosts), ""
     if neighbour.local_asn == neighbour.asn:
         if is_alone:
-            options += f" --local-as {actual}"
+            options += f" --local-as {number}"
         else:
             details = (
                 f" (if this cluster's AS {neighbour.local_asn} is wrong too, remove all neighbors first)"
             )
     return WRONG_AS(
-        address=neighbour.address, asn=neighbour.asn, actual=actual, options=options, details=details
+        address=neighbour.address,
+        asn=neighbour.asn,
+        actual=f"AS {actual}" if actual else "another AS",
+        number=number,
+        options=options,
+        details=details,
     )
 
 
 def duplicates(view: View) -> Iterator[Fault]:
     """Yield a fault for each endpoint or service of this host whose MAC or address is also foreign."""
-    by_network: dict[str, dict[str, str]] = {}
-    for foreign in view.all(ForeignMac):
-        if not foreign.is_withdrawn:
-            vteps = by_network.setdefault(foreign.segment, {})
-            vteps |= dict.fromkeys((foreign.mac, *foreign.ips), foreign.vtep)
-    for id, vteps in by_network.items():
-        if (network := view.get(Network, id)) is None:
-            continue
-        for own in own_addresses(view, id):
-            if (address := own.ip or own.mac) in vteps:
-                yield DUPLICATE(address=address, owner=own.owner, network=network.name, vtep=vteps[address])
+    lens = Lens(view)
+    for network in filter(None, map(lens.network, view.sets(MACS))):
+        for own in own_addresses(view, network.id):
+            if own.ip:
+                rival = next(iter(foreign_holders(lens, network.id, own.ip)), None)
+            else:
+                rival = view.get(ForeignMac, f"{network.id}/{own.mac}")
+            if rival is not None and not rival.is_withdrawn:
+                yield DUPLICATE(
+                    address=own.ip or own.mac, owner=own.owner, network=network.name, vtep=rival.vtep
+                )
 
 
-def overlaps(view: View) -> Iterator[Fault]:
-    """Yield a fault for each unshared subnet of which a foreign router announces a part."""
-    lens, reported = Lens(view), set()
-    for foreign in view.all(ForeignPrefix):
-        subnet = overlapped_subnet(lens, foreign)
-        if subnet is None or subnet.id in reported:
-            continue
-        reported.add(subnet.id)
-        if (network := view.get(Network, subnet.network)) is not None and not network.is_shared:
-            yield OVERLAP(vtep=foreign.via[0][0], prefix=foreign.prefix, subnet=subnet.prefix)
+def hidden_gateways(view: View) -> Iterator[Fault]:
+    """Yield a fault for each foreign address at which the resolver or an unshared router answers."""
+    lens = Lens(view)
+    for network in filter(None, map(lens.network, filter(lens.takes_part, view.sets(MACS)))):
+        owners: dict[str, tuple[str, str]] = {}
+        for subnet in lens.subnets(network.id):
+            if address := resolver_of(network, subnet):
+                owners[address] = (
+                    "Plait's resolver",
+                    f"run 'plait subnet set {subnet.name} --resolver ADDRESS' with a free one",
+                )
+        for interface in lens.interfaces_on(network.id):
+            owners.pop(interface.address, None)
+            if (router := lens.router(interface.router)) is not None and not router.speaks_bgp:
+                remedy = "use a router with the fabric's VNI and route target, or none"
+                owners[interface.address] = f"the unshared router {router.name!r}", remedy
+        for address, (owner, remedy) in owners.items():
+            for gateway in foreign_holders(lens, network.id, address)[:1]:
+                yield HIDDEN_GATEWAY(
+                    network=network.name, address=address, vtep=gateway.vtep, owner=owner, remedy=remedy
+                )
+
+
+class Overlaps:
+    """Yields a fault for each unshared subnet of which a foreign router announces a part."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._by_subnet: dict[str, dict[str, ForeignPrefix]] = {}
+        self.update(view.ids(ForeignPrefix))
+
+    def update(self, ids: Iterable[str]) -> None:
+        """Follow the change of these prefixes. A change of subnets or routers takes a new instance."""
+        lens = Lens(self._view)
+        for id in ids:
+            for inside in self._by_subnet.values():
+                inside.pop(id, None)
+            if (foreign := lens.get(ForeignPrefix, id)) and (subnet := overlapped_subnet(lens, foreign)):
+                network = lens.network(subnet.network)
+                if network is not None and not network.is_shared:
+                    self._by_subnet.setdefault(subnet.prefix, {})[id] = foreign
+
+    def __iter__(self) -> Iterator[Fault]:
+        for subnet, inside in self._by_subnet.items():
+            for foreign in islice(inside.values(), 1):
+                yield OVERLAP(vtep=foreign.via[0][0], prefix=foreign.prefix, subnet=subnet)
+
+
+def wildcards_in_plane(view: View) -> Iterator[Fault]:
+    """Yield the faults of a host with the reach plane `evpn`, which asks its neighbours for exact targets."""
+    owners: tuple[Network | Router, ...] = (*view.all(Network), *view.all(Router))
+    for owner in owners:
+        if any(map(is_wildcard, (*owner.import_targets, *owner.export_targets))):
+            yield WILDCARD_IN_PLANE(segment=f"{owner.kind} {owner.name!r}")

@@ -3,34 +3,46 @@
     CLASSIFY      from the border's port, by a VTEP that has announced this VNI --> BORDER
     BORDER        with a source of this cluster --> drop
                   ARP or ND for an address on this host --> ANSWER
+                  an announcement of an address --> the agent
                   IP; ARP and ND replies of a MAC that has a route --> BORDER_TO
     BORDER_TO     to an endpoint of this host --> L2 and its ingress rules; a reply --> DELIVER
                   to a shared router's own subnets --> ROUTE
+                  larger than the MTU --> ICMP error
 
     RESOLVE       a request for an announced address --> ANSWER; for an unknown one --> BORDER_FLOOD
     L2, ROUTE     to a foreign MAC or prefix --> TRANSPORT, with the border's port in TUNNEL_PORT
 
-Foreign machines have no flows in NEIGHBOUR, so no router brings them the packets of another network.
+`gateway_flows.py` routes for the foreign machines of a shared network.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.resolve import answering
 from plait.apps.route import by_links
-from plait.apps.router_rules import route_priority
+from plait.apps.router_rules import QUOTED_BYTES, route_priority
 from plait.apps.switch import OF_ROUTERS_ONLY
 from plait.features.border.model import Border
 from plait.features.border.view import (
+    entrances,
     foreign_vteps,
     overlapped_subnet,
     shared_network,
     shared_router,
+    stretched_networks,
+    stretching_routers,
     subnets_around,
 )
-from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, tunnel_to
-from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number, prefix_match
+from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, to_agent, tunnel_to
+from plait.flows.address_numbers import (
+    ALL_NODES_MAC,
+    ipv4_number,
+    ipv6_number,
+    link_local_number,
+    mac_number,
+    prefix_match,
+)
 from plait.flows.flow import Flow, flow
 from plait.flows.matches import (
     ADVERTISEMENT,
@@ -44,9 +56,19 @@ from plait.flows.matches import (
     from_vtep,
     request_for,
 )
+from plait.flows.packet import BROADCAST_MAC
 from plait.flows.pipeline import COUNTED_PRIORITY, Table
-from plait.flows.punt import Punt, meter_of_asker, punt
-from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT, ROUTER, TUNNEL_PORT
+from plait.flows.punt import FOREIGN_CLAIMS_METER, Punt, meter_of_asker, punt
+from plait.flows.registers import (
+    FROM_TUNNEL,
+    NETWORK,
+    NEXT_HOP,
+    NEXT_HOP_V6,
+    OUT_PORT,
+    OVERSIZE,
+    ROUTER,
+    TUNNEL_PORT,
+)
 from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.entities import Network
 from plait.model.flooding import REQUESTS
@@ -55,14 +77,25 @@ from plait.model.routers import router_mac, segment_between
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
-from plait.wire.openflow.actions import apply, clone, goto, instructions, output, resubmit, set_field
+from plait.wire.openflow.actions import (
+    WHOLE_PACKET,
+    apply,
+    clone,
+    goto,
+    instructions,
+    output,
+    resubmit,
+    set_field,
+)
 from plait.wire.openflow.instructions import meter
-from plait.wire.openflow.oxm import match
+from plait.wire.openflow.oxm import Value, match
 
-_FORGED, _RESOLUTION, _OF_ROUTERS, _IP = 400, 300, 200, 100
+_FORGED, _TO_ALL, _RESOLUTION, _OTHER_REQUESTS, _OF_ROUTERS, _IP = 400, 310, 300, 250, 200, 100
 """The priorities in BORDER."""
+_TOO_BIG = 350
+"""In BORDER_TO: above all receivers."""
 _BELOW_MEMBERS = 92
-"""In RESOLVE and L2: below the flows of members, routers, services and the host."""
+"""In RESOLVE, NEIGHBOUR and L2: below the flows of members, routers, services and the host."""
 _UNANSWERED_PRIORITY = 58
 """In RESOLVE: above the flows of `apps/flooding.py`, whose work these flows include."""
 LEAVING_PRIORITY = 150
@@ -78,13 +111,19 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield from _tunnels(lens, border, network)
     if border.is_of_plane:
         return
+    vnis = entrances(lens, network)
     for other in lens.joined(id):
-        if other != id:
+        if (joined := lens.network(other)) is None or joined.vni not in vnis:
             yield from _forged_prefixes(network.vni, (subnet.prefix for subnet in lens.subnets(other)))
     for interface in lens.interfaces_on(id):
-        yield from forged(network.vni, [interface.mac], [interface.address, _link_local(interface.mac)])
+        yield from forged(lens, network, [interface.mac], [interface.address, link_local(interface.mac)])
     resolvers = (resolver_of(network, subnet) for subnet in lens.subnets(id))
-    yield from forged(network.vni, [], filter(None, resolvers))
+    yield from forged(lens, network, [], filter(None, resolvers))
+    inside = NETWORK.is_(network.vni)
+    claimed = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
+    yield flow(Table.BORDER, _OTHER_REQUESTS, match(**inside, **REQUEST), claimed)
+    yield flow(Table.BORDER, _TO_ALL, match(**inside, **REPLY, eth_dst=BROADCAST_MAC), claimed)
+    yield flow(Table.BORDER, _TO_ALL, match(**inside, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), claimed)
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow]:
@@ -93,12 +132,29 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
         return
     border, router = shared
     yield from _tunnels(lens, border, segment_between(router))
-    yield from _forged_prefixes(router.vni, (subnet.prefix for subnet in subnets_around(lens, id)))
-    routed = instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
-    for route in lens.routes(id):
-        is_own = bool(route.hops) and all(hop.interface.router == id for hop in route.hops)
-        destination = match(**NETWORK.is_(router.vni), **prefix_match(route.prefix, "dst"))
-        yield flow(Table.BORDER_TO, 100 + route.bits, destination, routed if is_own else b"")
+    stretched = {network.id for network in stretched_networks(lens, router)}
+    closed = (subnet.prefix for subnet in subnets_around(lens, id) if subnet.network not in stretched)
+    yield from _forged_prefixes(router.vni, closed)
+    yield too_big(NETWORK.is_(router.vni))
+    yield from into_router(lens, id, NETWORK.is_(router.vni), ROUTER.set(router.vni))
+
+
+def into_router(lens: Lens, router: str, sent: Mapping[str, Value], actions: bytes) -> Iterator[Flow]:
+    """Yield the flows that route these foreign packets, unless they are for a peer or for the outside."""
+    routed = instructions(apply(actions), goto(Table.ROUTE))
+    for route in lens.routes(router):
+        is_own = bool(route.hops) and all(hop.interface.router == router for hop in route.hops)
+        destination = prefix_match(route.prefix, "dst")
+        if sent.get("eth_type") in (None, destination["eth_type"]):
+            yield flow(
+                Table.BORDER_TO, 100 + route.bits, match(**{**sent, **destination}), routed if is_own else b""
+            )
+
+
+def too_big(received: Mapping[str, Value]) -> Flow:
+    """Return the flow for a receiver's oversized packets. A leaf also floods packets that are for others."""
+    error = to_agent(Punt.TOO_BIG, max(QUOTED_BYTES.values()))
+    return flow(Table.BORDER_TO, _TOO_BIG, match(**received, **OVERSIZE.is_(1)), error)
 
 
 def _tunnels(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
@@ -114,16 +170,31 @@ def _tunnels(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
         return
     for refused in (*OF_ROUTERS_ONLY, ANY_SOLICITATION):
         yield flow(Table.BORDER, _OF_ROUTERS, match(**inside, **refused), b"")
+    measured = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))
     for eth_type in IP_TYPES:
-        yield flow(Table.BORDER, _IP, match(**inside, eth_type=eth_type), goto(Table.BORDER_TO))
+        yield flow(Table.BORDER, _IP, match(**inside, eth_type=eth_type), measured)
     sent = instructions(apply(into_tunnel(lens, segment)), goto(Table.ENCAPSULATE))
     yield flow(Table.TRANSPORT, LEAVING_PRIORITY, match(**inside, **TUNNEL_PORT.is_(border.ofport)), sent)
 
 
 def into_tunnel(lens: Lens, segment: Network) -> bytes:
     """Return the actions that prepare a segment's packet for ENCAPSULATE."""
-    mtu_bytes = min(lens.tunnel_mtu_bytes(segment) or LARGEST_MTU_BYTES, LARGEST_MTU_BYTES)
-    return set_field("tun_id", segment.vni) + check_mtu(mtu_bytes)
+    return set_field("tun_id", segment.vni) + _check_size(lens, segment)
+
+
+def _check_size(lens: Lens, segment: Network) -> bytes:
+    return check_mtu(min(lens.tunnel_mtu_bytes(segment) or LARGEST_MTU_BYTES, LARGEST_MTU_BYTES))
+
+
+def to_foreign_vteps(lens: Lens, id: str) -> bytes:
+    """Return the actions that copy a shared network's packet to the VTEPs with a type 3 route, if any."""
+    vteps = [foreign.vtep for foreign in foreign_vteps(lens, id) if foreign.floods]
+    if not vteps or (shared := shared_network(lens, id)) is None:
+        return b""
+    border, network = shared
+    return set_field("tun_id", network.vni) + b"".join(
+        tunnel_to(vtep) + output(border.ofport) for vtep in vteps
+    )
 
 
 def _forged_prefixes(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
@@ -131,23 +202,25 @@ def _forged_prefixes(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
         yield flow(Table.BORDER, _FORGED, match(**NETWORK.is_(vni), **prefix_match(prefix, "src")), b"")
 
 
-def forged(vni: int, macs: Iterable[str], addresses: Iterable[str]) -> Iterator[Flow]:
+def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterable[str]) -> Iterator[Flow]:
     """Yield the flows that drop foreign packets from these MACs and addresses, and claims of them."""
     sources: list[Fields] = [{"eth_src": mac_number(mac)} for mac in macs]
+    vnis = entrances(lens, network)
     for address in addresses:
-        sources.append({**prefix_match(address, "src")})
+        for vni in vnis:
+            yield from _forged_prefixes(vni, [address])
         if ":" in address:
             sources.append(ADVERTISEMENT | {"icmpv6_code": 0, "nd_target": ipv6_number(address)})
         else:
             sources.append(ARP | {"arp_spa": ipv4_number(address)})
     for source in sources:
-        yield flow(Table.BORDER, _FORGED, match(**NETWORK.is_(vni), **source), b"")
+        yield flow(Table.BORDER, _FORGED, match(**NETWORK.is_(network.vni), **source), b"")
 
 
-def answer(vni: int, address: str, mac: str) -> Flow:
+def answer(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
     """Return the flow that answers foreign requests for an address."""
     request = match(**NETWORK.is_(vni), **request_for(address))
-    return flow(Table.BORDER, _RESOLUTION, request, answer_with(mac_number(mac)))
+    return flow(Table.BORDER, _RESOLUTION, request, answer_with(mac_number(mac), *actions))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -162,9 +235,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     mac_of = {address: member.mac_of(address) for address in member.ips}
     macs = sorted({member.mac, *mac_of.values()})
     if any(":" in address for address in member.ips):
-        mac_of |= {_link_local(mac): mac for mac in macs}
+        mac_of |= {link_local(mac): mac for mac in macs}
     if not border.is_of_plane:
-        yield from forged(vni, macs, mac_of)
+        yield from forged(lens, network, macs, mac_of)
     if member.ofport is None:
         return
     for address, mac in mac_of.items():
@@ -173,14 +246,16 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     for mac in macs:
         to_member = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
         yield flow(Table.BORDER_TO, 100, match(**to_member), goto(Table.L2))
+        if not border.is_of_plane:
+            yield too_big(to_member)
         for reply in _REPLIES:
             yield flow(Table.BORDER_TO, 110, match(**to_member, **reply), past_rules)
-    yield from _flooded_requests(lens, border, vni, member)
+    yield from _flooded_requests(lens, member)
 
 
-def _flooded_requests(lens: Lens, border: Border, vni: int, member: ResolvedEndpoint) -> Iterator[Flow]:
-    vteps = [foreign.vtep for foreign in foreign_vteps(lens, member.network) if foreign.floods]
-    if not vteps or member.ofport is None:
+def _flooded_requests(lens: Lens, member: ResolvedEndpoint) -> Iterator[Flow]:
+    copies = to_foreign_vteps(lens, member.network)
+    if not copies or member.ofport is None:
         return
     limit = meter_of_asker(member.ofport)
     # The address may also be a member's whose flows are late, or be behind a port with unknown addresses.
@@ -190,8 +265,9 @@ def _flooded_requests(lens: Lens, border: Border, vni: int, member: ResolvedEndp
     unanswered = instructions(apply(inside), goto(Table.BORDER_FLOOD))
     for request in (REQUEST, SOLICITATION):
         yield flow(Table.RESOLVE, _UNANSWERED_PRIORITY, match(in_port=member.ofport, **request), unanswered)
-    copies = apply(set_field("tun_id", vni), *(tunnel_to(vtep) + output(border.ofport) for vtep in vteps))
-    yield flow(Table.BORDER_FLOOD, 100, match(in_port=member.ofport), instructions(meter(limit.id), copies))
+    yield flow(
+        Table.BORDER_FLOOD, 100, match(in_port=member.ofport), instructions(meter(limit.id), apply(copies))
+    )
 
 
 def foreign_mac(lens: Lens, id: str) -> Iterator[Flow]:
@@ -209,6 +285,18 @@ def foreign_mac(lens: Lens, id: str) -> Iterator[Flow]:
     yield flow(Table.L2, _BELOW_MEMBERS, match(**inside, eth_dst=mac), sent)
     for address in foreign.ips:
         yield answering(network.vni, address, answer_with(mac), _BELOW_MEMBERS)
+        yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=_BELOW_MEMBERS)
+
+
+def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: int) -> Iterator[Flow]:
+    """Yield the flows by which a network's shared routers reach a foreign address."""
+    if (network := lens.network(id)) is None:
+        return
+    hop = NEXT_HOP_V6.is_(ipv6_number(address)) if ":" in address else NEXT_HOP.is_(ipv4_number(address))
+    resolved = instructions(apply(set_field("eth_dst", mac_number(mac))), goto(Table.L2))
+    for router in stretching_routers(lens, id):
+        routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **hop)
+        yield flow(Table.NEIGHBOUR, priority, routed, resolved)
 
 
 def foreign_prefix(lens: Lens, id: str) -> Iterator[Flow]:
@@ -227,5 +315,6 @@ def foreign_prefix(lens: Lens, id: str) -> Iterator[Flow]:
     yield from by_links(priority, destination, links, goto(Table.TRANSPORT))
 
 
-def _link_local(mac: str) -> str:
+def link_local(mac: str) -> str:
+    """Return the IPv6 address that follows from a MAC."""
     return str(IPv6Address(link_local_number(mac_number(mac))))

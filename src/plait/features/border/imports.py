@@ -3,12 +3,16 @@
 Rule 1: a route of this cluster is never foreign, whatever is known of its host.
 Rule 2: another cluster's route counts only by a target that the segment's owner has named.
 Rule 3: nothing is removed for the lack of a route until all neighbours have sent theirs.
+Rule 4: a changed route is compared only with the routes of the same MAC or prefix.
+Rule 5: routes beyond the limit wait, and displace none that is in use.
 """
 
-from collections import defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from ipaddress import IPv4Network, ip_address
-from typing import NamedTuple
+from itertools import islice
+from math import inf
+from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -16,6 +20,7 @@ from plait.features.border.model import is_routable
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Transport
 from plait.model.routers import MAX_NEXT_HOPS
+from plait.model.view.records import Change
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,
     FloodRoute,
@@ -27,10 +32,16 @@ from plait.reach.evpn.routes import (
     is_of_plait,
     public_targets,
     routed,
+    with_wildcards,
 )
 
 MAX_WITHDRAWN = 1024
 """The withdrawn MACs whose last place a host remembers."""
+
+T = TypeVar("T")
+_RecordId = tuple[type[Foreign], str]
+_Claim = tuple[_RecordId, ForeignVtep | Route]
+"""One route's part in a record."""
 
 
 class Underlay(NamedTuple):
@@ -41,61 +52,169 @@ class Underlay(NamedTuple):
     mesh: IPv4Network | None = None
 
 
+class Scope(NamedTuple):
+    """All that decides about a route: the host's completed segments by their ids, and its underlay."""
+
+    networks: Mapping[str, Segment]
+    routers: Mapping[str, Segment]
+    underlay: Underlay
+
+    @property
+    def shared(self) -> dict[str, Segment]:
+        return {id: segment for id, segment in {**self.networks, **self.routers}.items() if segment.is_open}
+
+    @property
+    def targets(self) -> set[str]:
+        """The targets for GoBGP to import. Those that end in a shared VNI show a leaf that was forgotten."""
+        return {
+            target
+            for segment in self.shared.values()
+            for target in (*public_targets(segment.imports), f"*:{segment.vni}")
+        }
+
+
 class Refusal(NamedTuple):
-    """A route that seems meant for a segment and is not used."""
+    """A route that seems meant for a segment and is not used. `wildcard`: a target that would import it."""
 
     segment: str
     vtep: str
     reason: str
+    wildcard: str = ""
 
 
 class Imports:
-    """The `records` that `routes` give the shared `networks` and `routers`, and the `refused` routes."""
+    """The `records` of one scope, which begin as `before`. At most `limit` routes are used.
+
+    `refused` has the unusable routes, `refusals` their distinct reasons, and `waiting` those of rule 5.
+    """
 
     def __init__(
-        self,
-        routes: Iterable[Route],
-        networks: Mapping[str, Segment],
-        routers: Mapping[str, Segment],
-        underlay: Underlay,
+        self, scope: Scope, routes: Iterable[Route], before: Iterable[Foreign] = (), *, limit: float = inf
     ) -> None:
-        self.records: list[Foreign] = []
+        self.scope = scope
+        self.records: dict[_RecordId, Foreign] = {(type(record), record.id): record for record in before}
         self.refused: dict[Key, Refusal] = {}
-        self._underlay = underlay
-        self._segments = {id: segment for id, segment in {**networks, **routers}.items() if segment.is_open}
-        own_targets = {segment.private for segment in (*networks.values(), *routers.values())}
-        foreign = [route for route in routes if own_targets.isdisjoint(route.targets)]
-        self._of_plait = {route.vtep for route in foreign if is_of_plait(route)}
-        bridged = [(route.key, route) for route in foreign if not isinstance(route, PrefixRoute)]
-        prefixes = [(route.key, prefix) for route in foreign if (prefix := routed(route))]
-        for id in self._segments:
-            usable = self._usable(id, prefixes if id in routers else bridged)
-            self.records += (*_vteps(id, usable), *_macs(id, usable), *_prefixes(id, usable))
+        self.refusals: Counter[Refusal] = Counter()
+        self.waiting: OrderedDict[Key, list[_Claim]] = OrderedDict()
+        self._limit = limit
+        self._segments = scope.shared
+        self._own_targets = {
+            segment.private for segment in (*scope.networks.values(), *scope.routers.values())
+        }
+        self._routes: dict[Key, Route] = {}
+        self._by_vtep: dict[str, set[Key]] = defaultdict(set)
+        self._of_plait: Counter[str] = Counter()
+        self._used: dict[Key, list[_Claim]] = {}
+        self._claims: dict[_RecordId, Counter[Any]] = defaultdict(Counter)
+        self._dirty = dict.fromkeys(self.records)
+        self._unrouted: dict[_RecordId, None] = {}
+        for route in routes:
+            self.update(route.key, route)
 
-    def _usable(self, id: str, routes: Iterable[tuple[Key, Route]]) -> list[Route]:
-        segment, usable = self._segments[id], []
-        mistargeted: dict[Key, Refusal] = {}
-        for key, route in routes:
-            if route.vtep == self._underlay.vtep or route.vtep in self._underlay.members:
-                continue
+    def update(self, key: Key, route: Route | None) -> None:
+        """Take a new or changed route; None withdraws it."""
+        if route is not None and self._is_own(route):
+            route = None
+        former = self._routes.pop(key, None)
+        was_of_plait = {one.vtep: one.vtep in self._of_plait for one in (former, route) if one is not None}
+        if former is not None:
+            self._by_vtep[former.vtep].remove(key)
+            _count(self._of_plait, former.vtep, -is_of_plait(former))
+        if route is not None:
+            self._routes[key] = route
+            self._by_vtep[route.vtep].add(key)
+            _count(self._of_plait, route.vtep, is_of_plait(route))
+        self._judge(key)
+        for vtep, was in was_of_plait.items():
+            # An older cluster marks only some of its routes.
+            for other in self._by_vtep[vtep] if was != (vtep in self._of_plait) else ():
+                self._judge(other)
+            if not self._by_vtep[vtep]:
+                del self._by_vtep[vtep]
+
+    def take_changes(self, *, is_complete: bool, members: Collection[str] | None = None) -> list[Change]:
+        """Update `records`, and return the differences. `is_complete`: see rule 3.
+
+        With `members`, the cluster's MACs, other withdrawn MACs keep their last place.
+        """
+        while self.waiting and len(self._used) < self._limit:
+            self._use(*self.waiting.popitem(last=False))
+        dirty, self._dirty = self._dirty | (self._unrouted if is_complete else {}), {}
+        wanted: dict[_RecordId, Foreign | None] = {}
+        for id in dirty:
+            if id in self._claims:
+                wanted[id] = _record(id, self._claims[id])
+            else:
+                wanted[id] = self._last_place(id, members) if is_complete else self._unconfirmed(id)
+            if id in self._claims or wanted[id] is None:
+                self._unrouted.pop(id, None)
+            else:
+                self._unrouted[id] = None
+        if is_complete:
+            for id in [*islice(self._unrouted, max(0, len(self._unrouted) - MAX_WITHDRAWN))]:
+                del self._unrouted[id]
+                wanted[id] = None
+        changed = {id: record for id, record in wanted.items() if record != self.records.get(id)}
+        for id, record in changed.items():
+            if record is None:
+                del self.records[id]
+            else:
+                self.records[id] = record
+        return [Change(*id, record) for id, record in changed.items()]
+
+    def _is_own(self, route: Route) -> bool:
+        vtep, members, _ = self.scope.underlay
+        return route.vtep == vtep or route.vtep in members or not self._own_targets.isdisjoint(route.targets)
+
+    def _judge(self, key: Key) -> None:
+        was_used = key in self._used
+        self._release(key)
+        claims: list[_Claim] = []
+        for id, route in self._candidates(key):
+            segment = self._segments[id]
             wanted = segment.named if route.vtep in self._of_plait else segment.imports
-            if wanted.isdisjoint(route.targets):
+            if wanted.isdisjoint(with_wildcards(route.targets)):
                 if route.vni == segment.vni:
-                    theirs, ours = (
-                        ", ".join(public_targets(targets)[:4]) for targets in (route.targets, wanted)
-                    )
-                    reason = f"its route target is {theirs or 'missing'}, not {ours}"
-                    mistargeted[key] = Refusal(id, route.vtep, reason)
+                    self.refused.setdefault(key, _mistargeted(id, route, wanted))
             elif reason := self._objection(route, segment):
                 self.refused[key] = Refusal(id, route.vtep, reason)
             else:
-                usable.append(route)
-        if not usable:  # Otherwise the target is right, and the equal VNI is a coincidence.
-            self.refused = mistargeted | self.refused
-        return usable
+                claims += _claims_of(id, route)
+        if key in self.refused:
+            self.refusals[self.refused[key]] += 1
+        if claims and was_used:
+            self._use(key, claims)
+        elif claims:
+            self.waiting[key] = claims
+            if all(kind is ForeignVtep or (kind, id) in self.records for (kind, id), _ in claims):
+                self.waiting.move_to_end(key, last=False)  # Its machine was in use, also before a restart.
+
+    def _candidates(self, key: Key) -> Iterator[tuple[str, Route]]:
+        """Yield each shared segment with the route as it would see it."""
+        if (route := self._routes.get(key)) is not None:
+            bridged, prefix = None if isinstance(route, PrefixRoute) else route, routed(route)
+            for id in self._segments:
+                if (seen := prefix if id in self.scope.routers else bridged) is not None:
+                    yield id, seen
+
+    def _use(self, key: Key, claims: list[_Claim]) -> None:
+        self._used[key] = claims
+        for id, claim in claims:
+            self._claims[id][claim] += 1
+            self._dirty[id] = None
+
+    def _release(self, key: Key) -> None:
+        self.waiting.pop(key, None)
+        if (refusal := self.refused.pop(key, None)) is not None:
+            _count(self.refusals, refusal, -1)
+        for id, claim in self._used.pop(key, ()):
+            _count(self._claims[id], claim, -1)
+            self._dirty[id] = None
+            if not self._claims[id]:
+                del self._claims[id]
 
     def _objection(self, route: Route, segment: Segment) -> str:
-        vtep, _, mesh = self._underlay
+        vtep, _, mesh = self.scope.underlay
         if route.vni != segment.vni:
             return f"its VNI is {route.vni}, not {segment.vni}"
         if route.encapsulation != ENCAPSULATIONS[Transport.VXLAN]:
@@ -108,62 +227,65 @@ class Imports:
             return "it names no router's MAC"
         return ""
 
-    def unconfirmed(self, before: Iterable[Foreign]) -> list[Foreign]:
-        """Return the former records that have no route now, and whose targets are still imported."""
-        present, missing = {(type(record), record.id) for record in self.records}, []
-        for record in before:
-            segment = self._segments.get(record.segment)
-            is_imported = segment is not None and not segment.imports.isdisjoint(record.targets)
-            if is_imported and (type(record), record.id) not in present:
-                missing.append(record)
-        return missing
+    def _unconfirmed(self, id: _RecordId) -> Foreign | None:
+        """Return a record that has no route now, if its targets are still imported."""
+        record = self.records.get(id)
+        if record is None or (segment := self._segments.get(record.segment)) is None:
+            return None
+        return None if segment.imports.isdisjoint(with_wildcards(frozenset(record.targets))) else record
 
-    def last_places(self, before: Iterable[Foreign], members: Collection[str]) -> list[ForeignMac]:
-        """Return the withdrawn MACs that may only have aged out. `members`: the cluster's MACs."""
-        flooding = {
-            (one.segment, one.vtep) for one in self.records if isinstance(one, ForeignVtep) and one.floods
-        }
-        quiet = []
-        for record in self.unconfirmed(before):
-            # Another cluster withdraws a MAC only when its endpoint is gone.
-            if not isinstance(record, ForeignMac) or record.mac in members or record.vtep in self._of_plait:
-                continue
-            if (record.segment, record.vtep) in flooding:
-                quiet.append(replace(record, ips=(), is_withdrawn=True))
-        return quiet[-MAX_WITHDRAWN:]
+    def _last_place(self, id: _RecordId, members: Collection[str] | None) -> ForeignMac | None:
+        """Return a withdrawn MAC that may only have aged out."""
+        record = self._unconfirmed(id)
+        if members is None or not isinstance(record, ForeignMac) or record.mac in members:
+            return None
+        if record.vtep in self._of_plait:  # Another cluster withdraws a MAC only when its endpoint is gone.
+            return None
+        of_vtep = self._claims.get((ForeignVtep, f"{record.segment}/{record.vtep}"), ())
+        return replace(record, ips=(), is_withdrawn=True) if any(claim.floods for claim in of_vtep) else None
 
 
-def _targets(routes: Iterable[Route]) -> tuple[str, ...]:
-    return tuple(sorted({target for route in routes for target in route.targets}))
+def _count(counter: Counter[T], item: T, step: int) -> None:
+    counter[item] += step
+    if not counter[item]:
+        del counter[item]
 
 
-def _vteps(segment: str, routes: Iterable[Route]) -> Iterator[ForeignVtep]:
-    by_vtep = defaultdict(list)
-    for route in routes:
-        by_vtep[route.vtep].append(route)
-    for vtep, own in by_vtep.items():
-        yield ForeignVtep(segment, vtep, any(isinstance(route, FloodRoute) for route in own), _targets(own))
+def _mistargeted(segment: str, route: Route, wanted: frozenset[str]) -> Refusal:
+    theirs, ours = (", ".join(public_targets(targets)[:4]) for targets in (route.targets, wanted))
+    wildcard = f"*:{route.vni}"
+    helps = wildcard in with_wildcards(route.targets) and not is_of_plait(route)
+    reason = f"its route target is {theirs or 'missing'}, not {ours}"
+    return Refusal(segment, route.vtep, reason, wildcard if helps else "")
 
 
-def _macs(segment: str, routes: Iterable[Route]) -> Iterator[ForeignMac]:
+def _claims_of(segment: str, route: Route) -> Iterator[_Claim]:
+    """The many routes of a VTEP make few distinct claims of its record."""
+    vtep = ForeignVtep(segment, route.vtep, isinstance(route, FloodRoute), tuple(sorted(route.targets)))
+    yield (ForeignVtep, vtep.id), vtep
+    if isinstance(route, MacRoute):
+        yield (ForeignMac, f"{segment}/{route.mac}"), route
+    elif isinstance(route, PrefixRoute):
+        yield (ForeignPrefix, f"{segment}/{route.prefix}"), route
+
+
+def _record(id: _RecordId, claims: Collection[Any]) -> Foreign:
+    kind, (segment, _, name) = id[0], id[1].partition("/")
+    targets = tuple(sorted({target for claim in claims for target in claim.targets}))
+    if kind is ForeignVtep:
+        return ForeignVtep(segment, name, any(claim.floods for claim in claims), targets)
+    return _mac(segment, claims, targets) if kind is ForeignMac else _prefix(segment, claims, targets)
+
+
+def _mac(segment: str, rivals: Collection[MacRoute], targets: tuple[str, ...]) -> ForeignMac:
     """A sticky route wins, then the highest sequence, then the lowest VTEP (RFC 7432, section 15)."""
-    by_mac = defaultdict(list)
-    for route in routes:
-        if isinstance(route, MacRoute):
-            by_mac[route.mac].append(route)
-    for mac, rivals in by_mac.items():
-        best = max(rivals, key=lambda route: (route.is_sticky, route.sequence, -int(ip_address(route.vtep))))
-        ips = {route.ip for route in rivals if route.ip and route.vtep == best.vtep}
-        yield ForeignMac(segment, mac, best.vtep, tuple(sorted(ips)), _targets(rivals))
+    best = max(rivals, key=lambda route: (route.is_sticky, route.sequence, -int(ip_address(route.vtep))))
+    ips = {route.ip for route in rivals if route.ip and route.vtep == best.vtep}
+    return ForeignMac(segment, best.mac, best.vtep, tuple(sorted(ips)), targets)
 
 
-def _prefixes(segment: str, routes: Iterable[Route]) -> Iterator[ForeignPrefix]:
+def _prefix(segment: str, rivals: Collection[PrefixRoute], targets: tuple[str, ...]) -> ForeignPrefix:
     """An address that has moved is behind its latest routers (RFC 9135, section 7)."""
-    by_prefix = defaultdict(list)
-    for route in routes:
-        if isinstance(route, PrefixRoute):
-            by_prefix[route.prefix].append(route)
-    for prefix, rivals in by_prefix.items():
-        latest = max(route.sequence for route in rivals)
-        via = sorted({(route.vtep, route.mac) for route in rivals if route.sequence == latest})
-        yield ForeignPrefix(segment, prefix, tuple(via[:MAX_NEXT_HOPS]), _targets(rivals))
+    latest = max(rivals, key=lambda route: route.sequence)
+    via = sorted({(route.vtep, route.mac) for route in rivals if route.sequence == latest.sequence})
+    return ForeignPrefix(segment, latest.prefix, tuple(via[:MAX_NEXT_HOPS]), targets)

@@ -43,12 +43,25 @@ class Border(msgspec.Struct, frozen=True):
     """This host's address for foreign VTEPs, and the switch's tunnel port to them.
 
     `is_of_plane`: the reach plane `evpn` carries foreign endpoints by the cluster's own plain tunnels. The
-    border then only adds ARP and ND.
+    border then only adds ARP and ND. `swarm_port`: the last known data port of the host's swarm, if any.
     """
 
     vtep: str
     ofport: int
     is_of_plane: bool = False
+    swarm_port: int = 0
+
+
+class ForeignNeighbour(msgspec.Struct, frozen=True, gc=False):
+    """An address in a stretched network that this host has resolved by ARP or ND."""
+
+    network: str
+    address: str
+    mac: str
+
+    @property
+    def id(self) -> str:
+        return f"{self.network}/{self.address}"
 
 
 def is_routable(address: str) -> bool:

@@ -1,5 +1,10 @@
 """The switch's tunnel port for the border, which exists while the view has a `Border`."""
 
+from pathlib import Path
+from time import monotonic
+
+from msgspec.structs import replace
+
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart
 from plait.agent.switch.underlay import REFRESH_S, Vtep, resolve_next_hops
@@ -11,6 +16,7 @@ from plait.model.entities import Transport
 from plait.model.messages import Message
 from plait.model.tunnels import Tunnel
 from plait.model.view.needs import collectors
+from plait.model.view.records import Change
 from plait.net.sockets import in_use
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import UnderlayUnusable
@@ -18,15 +24,19 @@ from plait.tasks import wait_at_most
 
 _TUNNEL = Tunnel(Transport.VXLAN, Transport.VXLAN.standard_port)
 _CHECK_EVERY_S = 5.0
+_ASK_DOCKER_EVERY_S = 30.0
+"""While the switch has the port. Docker is also asked before each attempt to create it."""
 _SOURCE = "border port"
 
 
 class BorderPort(DevicePart):
     """Keeps the port. On the userspace datapath it also keeps the next hops of foreign VTEPs resolved."""
 
-    def __init__(self, engine: Engine, vtep: Vtep) -> None:
+    def __init__(self, engine: Engine, vtep: Vtep, docker: Path) -> None:
         self._engine = engine
         self._vtep = vtep
+        self._docker = docker
+        self._asks_docker_at = 0.0
         self._changed = engine.wakes_on(BORDER, VTEP)
 
     async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
@@ -43,7 +53,9 @@ class BorderPort(DevicePart):
                 engine.faults.clear(_SOURCE)
                 await self._changed.wait()
                 continue
-            problem = self._obstacle(vswitch, is_userspace=is_userspace)
+            if not vswitch.has_border or monotonic() >= self._asks_docker_at:
+                border = await self._with_swarm_port(border)
+            problem = self._obstacle(vswitch, border, is_userspace=is_userspace)
             if problem := problem or await vswitch.make_border(border.vtep):
                 await vswitch.make_border(None)  # ovs-vswitchd would try a broken port without a pause.
                 engine.faults.set(_SOURCE, faults.PORT.quoting(problem, after="it has no tunnels for EVPN, "))
@@ -56,8 +68,26 @@ class BorderPort(DevicePart):
             await wait_at_most(self._changed, _CHECK_EVERY_S)
             resolved_for_s -= _CHECK_EVERY_S
 
-    def _obstacle(self, vswitch: Vswitch, *, is_userspace: bool) -> str:
+    async def _with_swarm_port(self, border: Border) -> Border:
+        """The state cache keeps the port, because after a boot the agent runs before Docker."""
+        from plait.features.border.swarm import data_port
+        from plait.net.docker.engine import DockerEngine
+
+        docker = DockerEngine.at(self._docker, timeout_s=_CHECK_EVERY_S)
+        current = replace(border, swarm_port=await data_port(docker, border.swarm_port))
+        self._asks_docker_at = monotonic() + _ASK_DOCKER_EVERY_S
+        if current != border and border == self._engine.view.get(Border, ""):
+            self._engine.change([Change(Border, "", current)])
+        return current
+
+    def _obstacle(self, vswitch: Vswitch, border: Border, *, is_userspace: bool) -> str:
         """Return why the port can't work, with the remedy; "" if it can."""
+        if border.swarm_port == _TUNNEL.port:
+            return Message(
+                "UDP port 4789 is the data port of its swarm",
+                "create the swarm with 'docker swarm init --data-path-port 7777', "
+                "or name only other hosts with 'plait bgp add --host'",
+            )
         address = self._vtep.outside
         try:
             vswitch.underlay(address)

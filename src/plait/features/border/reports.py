@@ -1,13 +1,22 @@
 """The store's copy of what this host has learned by BGP, for the choice of addresses, `who` and `why`."""
 
 import asyncio
-from collections import defaultdict
+from itertools import islice
 
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.features.border.view import MAC, PREFIX, VTEP, VTEPS, foreign_vteps, overlapped_subnet
+from plait.features.border.view import (
+    MAC,
+    MACS,
+    PREFIX,
+    PREFIXES,
+    VTEP,
+    VTEPS,
+    foreign_vteps,
+    overlapped_subnet,
+)
 from plait.model.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import encode
 from plait.model.view.lens import Lens
@@ -20,27 +29,29 @@ from plait.tasks import wait_at_most
 
 MAX_REPORTED = 2000
 """The MACs or prefixes in one report, which has to fit into a record."""
+_PAUSE_S = 0.5
+"""Between two writes, so that an unsteady fabric does not load the store."""
 _TTL_S = 60.0
 """A report outlasts a restart of its agent."""
 
 
 def reports(view: View) -> dict[str, bytes]:
     """Return this host's reports by their keys."""
-    lens, macs, prefixes = Lens(view), defaultdict(list), defaultdict(list)
-    for machine in view.all(ForeignMac):
-        if not machine.is_withdrawn:
-            macs[machine.segment].append(replace(machine, targets=()))
-    for prefix in view.all(ForeignPrefix):
-        if overlapped_subnet(lens, prefix) is None:
-            prefixes[prefix.segment].append(replace(prefix, targets=()))
-    records = {}
+    lens, records = Lens(view), {}
     for segment in view.sets(VTEPS):
+        macs, prefixes = (
+            islice(view.members(kind, segment).values(), MAX_REPORTED) for kind in (MACS, PREFIXES)
+        )
         report = BorderReport(
             segment=segment,
             host=view.host,
             vteps=tuple(foreign.vtep for foreign in foreign_vteps(lens, segment)),
-            macs=tuple(macs[segment][:MAX_REPORTED]),
-            prefixes=tuple(prefixes[segment][:MAX_REPORTED]),
+            macs=tuple(replace(machine, targets=()) for machine in macs if isinstance(machine, ForeignMac)),
+            prefixes=tuple(
+                replace(prefix, targets=())
+                for prefix in prefixes
+                if isinstance(prefix, ForeignPrefix) and overlapped_subnet(lens, prefix) is None
+            ),
         )
         records[keys.foreign(segment, view.host)] = encode(report)
     return records
@@ -70,6 +81,7 @@ class BorderReports(Part):
                 await retry.pause()
             else:
                 retry.succeeded()
+                await asyncio.sleep(_PAUSE_S)
                 await wait_at_most(self._changed, self._lease.interval_s if self._written else None)
 
     async def _write(self, wanted: dict[str, bytes]) -> None:

@@ -14,9 +14,9 @@ from plait.apps.backend_choice import first_choice, select_group
 from plait.apps.balance import Target, target_of
 from plait.apps.service_connections import at_balanced_port, priority_of
 from plait.apps.tracking import OVERDUE
-from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel
+from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel, too_big
 from plait.features.border.model import Border
-from plait.features.border.view import border_backends, shared_network, shared_router
+from plait.features.border.view import border_backends, shared_network, shared_router, stretched_networks
 from plait.flows.actions import TO_DESTINATION, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
@@ -45,7 +45,7 @@ def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     is_shared = shared_network(lens, network.id) is not None
     if is_shared:
-        yield from forged(network.vni, [service.mac], service.ips)
+        yield from forged(lens, network, [service.mac], service.ips)
     zone = lens.shared_zone(f"border/{network.id}")
     if zone is None or not (own_addresses := _own_backend_addresses(lens, service)):
         return
@@ -57,11 +57,12 @@ def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
         if segments:
             yield from _balanced(lens, service, network, address, zone)
         for segment in segments:
-            request = match(**NETWORK.is_(segment.vni), **prefix_match(address, "dst"))
+            request = {**NETWORK.is_(segment.vni), **prefix_match(address, "dst")}
+            yield too_big(request)
             look_up = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
             if segment is not network:  # The foreign router's MAC means nothing in this network.
                 look_up = set_field("eth_src", mac_number(service.mac)) + look_up
-            yield flow(Table.BORDER_TO, _ABOVE_ROUTES, request, apply(look_up))
+            yield flow(Table.BORDER_TO, _ABOVE_ROUTES, match(**request), apply(look_up))
             yield from _replies(lens, border, segment, own_addresses, zone)
 
 
@@ -79,6 +80,7 @@ def _router_segments(lens: Lens, network: Network, address: str) -> Iterator[Net
         shared = shared_router(lens, interface.router)
         if shared is not None and span(interface.prefix).covers(span(address)):
             yield segment_between(shared[1])
+            yield from (other for other in stretched_networks(lens, shared[1]) if other != network)
 
 
 def _balanced(

@@ -1,12 +1,12 @@
 """One connection to the border's GoBGP: its routes and neighbours, and the routes that it is to announce."""
 
 from collections.abc import Callable, Iterable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from time import monotonic
 
 from msgspec.structs import replace
 
-from plait.reach.evpn.codec import Withdrawal, decode, encode, withdrawal_of
+from plait.reach.evpn.codec import EVPN, Withdrawal, decode, encode, withdrawal_of
 from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.neighbours import Neighbours
@@ -18,12 +18,16 @@ from plait.wire.errors import MalformedMessage
 
 
 class Session:
-    """`gobgp` is open. `senders`: the neighbour of each route in `table`. Methods raise GobgpError."""
+    """`gobgp` is open. `senders`: the neighbour of each route in `table`. Methods raise GobgpError.
+
+    `changed`: the keys of the routes that have changed since the caller emptied it.
+    """
 
     def __init__(self, gobgp: Gobgp, refusals: Refusals, neighbours: Iterable[str]) -> None:
         self.gobgp = gobgp
         self.table = Table(refusals)
         self.senders: dict[Key, str] = {}
+        self.changed: dict[Key, None] = {}
         self.has_table = False
         self.distinguishers = Distinguishers(gobgp.router_id)
         self._refusals = refusals
@@ -42,9 +46,23 @@ class Session:
         """Keep `table` current, until the connection is lost."""
         async with aclosing(self.gobgp.events()) as arrivals:
             async for events in arrivals:
+                had_table = self.has_table
                 for event in events:
                     self._receive(event)
-                on_change()
+                if self.changed or not had_table:
+                    on_change()
+
+    async def received(self, most: int) -> Table:
+        """Return `table` with the routes that GoBGP does not import, out of `most` of each neighbour."""
+        table = Table(Refusals())
+        for peer in await self.gobgp.neighbours():
+            for path in await self.gobgp.received(peer.conf.neighbor_address, EVPN, most=most):
+                with suppress(MalformedMessage):
+                    if isinstance(route := decode(path, self.gobgp.wrapping), Route):
+                        table.put(route)
+        for route in self.table:
+            table.put(route)
+        return table
 
     def _receive(self, event: pb.WatchEventResponse) -> None:
         if event.HasField("peer"):
@@ -69,6 +87,8 @@ class Session:
             change = withdrawal_of(path, self.gobgp.wrapping)
             if change is not None:
                 self._refusals.refuse(route_name(change.key), error.reason)
+        if change is not None:
+            self.changed[change.key] = None
         if isinstance(change, Withdrawal):
             self.table.remove(change.key)
             self.senders.pop(change.key, None)
@@ -80,8 +100,8 @@ class Session:
             if path.neighbor_ip in NAMELESS:
                 self._ledger.received(change)
 
-    async def announce(self, routes: Iterable[Route]) -> None:
-        """Make these the host's routes. A MAC's `sequence` is the least with which it is announced."""
+    async def announce(self, routes: Iterable[Route]) -> list[Route]:
+        """Make these the host's routes, and return the new ones. A MAC's `sequence` is only its least."""
         wanted = {route.key: route for route in routes}
         self._ledger.want(("", ""), {key: _with_sequence(route, 0) for key, route in wanted.items()})
         announce, withdraw = self._ledger.difference()
@@ -95,6 +115,7 @@ class Session:
             if (route := decode(path, wrapping)) is not None:
                 self._refusals.refuse(f"own {route_name(route.key)}", reason)
                 self._ledger.lost(route.key)
+        return [route for route in announce if route.key in self._ledger.announced]
 
     def _outranking(self, route: Route) -> Route:
         if not isinstance(route, MacRoute):

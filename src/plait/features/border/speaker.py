@@ -1,7 +1,7 @@
 """A host's BGP while it has neighbours: it runs GoBGP, and exchanges routes between that and the view.
 
-Each pass computes all routes and records anew, and sends the differences. The pause after a pass grows with
-its duration, so a large or unsteady fabric takes a bounded share of the agent's time.
+Each pass takes the changed routes of neighbours, and computes the host's own anew. The pause after a pass
+grows with its duration, so an unsteady fabric takes a bounded share of the agent's time.
 """
 
 import asyncio
@@ -17,12 +17,15 @@ from plait.agent.api.calls import NotNow
 from plait.agent.driver import Driver
 from plait.agent.evpn_segments import network_segments, open_by_derived_target
 from plait.features.border import faults
+from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.daemon import HOLD_S, Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
-from plait.features.border.imports import Imports, Refusal, Underlay
+from plait.features.border.imports import Imports, Scope, Underlay
 from plait.features.border.model import BgpNeighbour
+from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
-from plait.features.border.view import foreign_records, replacing
+from plait.features.border.view import foreign_records
+from plait.model.border import ForeignPrefix
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
@@ -31,7 +34,7 @@ from plait.net.threads import to_its_end
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.neighbours import is_established
-from plait.reach.evpn.routes import Key, Segment, private_target
+from plait.reach.evpn.routes import MacRoute, Segment, private_target
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
 from plait.retry import Retry
@@ -40,31 +43,40 @@ from plait.store.follow import Changes, Full, follow
 from plait.store.kinds import object_at
 from plait.tasks import next_tick, until_one_ends
 
+MAX_LISTED = 2000
+"""The routes of each neighbour that `plait bgp routes` reads beside the imported ones."""
 _CHECK_EVERY_S = 1.0
 _LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
 _MAX_FAULTS = 5
 """The limit for each kind, so that a fabric can't crowd out the host's other faults."""
-_SESSIONS, _ROUTES = "bgp sessions", "bgp routes"
+_SESSIONS, _ROUTES, _TARGETS = "bgp sessions", "bgp routes", "bgp targets"
 
 
 class Speaker:
-    """`neighbours` returns this host's. `changed` is set when the view has changed."""
+    """`neighbours` returns this host's. The events are set when the view, or its subnets, have changed."""
 
     def __init__(
-        self, driver: Driver, neighbours: Callable[[], list[BgpNeighbour]], changed: asyncio.Event
+        self,
+        driver: Driver,
+        neighbours: Callable[[], list[BgpNeighbour]],
+        changed: asyncio.Event,
+        subnets_changed: asyncio.Event,
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
         self._vtep = driver.vtep.outside
         self._neighbours = neighbours
         self._changed = changed
+        self._subnets_changed = subnets_changed
         self._daemon = Daemon(driver.config.socket)
         self._refusals = driver.engine.faults.refusals("bgp")
         self._session: Session | None = None
         self._stored_networks: dict[str, Network] = {}
-        self._segments: dict[str, Segment] = {}
         self._names: dict[str, Network | Router] = {}
-        self._refused: Mapping[Key, Refusal] = {}
+        self._limit = driver.config.of(BorderOptions).bgp_max_routes
+        self._imports = Imports(Scope({}, {}, Underlay("")), ())
+        self._imported_from: Session | None = None
+        self._overlaps: faults.Overlaps | None = None
 
     async def run(self) -> None:
         """Run until cancelled. GoBGP goes on afterwards."""
@@ -73,8 +85,8 @@ class Speaker:
             await until_one_ends(self._keep_daemon(), self._follow_networks())
         finally:
             self._refusals.forget_all("")
-            self._engine.faults.clear(_SESSIONS)
-            self._engine.faults.clear(_ROUTES)
+            for source in (_SESSIONS, _ROUTES, _TARGETS):
+                self._engine.faults.clear(source)
 
     # -- GoBGP
 
@@ -101,15 +113,17 @@ class Speaker:
 
     async def _configure_daemon(self) -> None:
         if neighbours := self._neighbours():
-            await to_its_end(partial(self._daemon.ensure, self._vtep, neighbours))
+            scope = self._scope() if self._imported_from is None else self._imports.scope
+            await to_its_end(partial(self._daemon.ensure, self._vtep, neighbours, scope.targets))
 
     async def _check_sessions(self, session: Session) -> None:
-        was_complete = False
+        was_complete, was_up = False, set[str]()
         while True:
             peers = await session.gobgp.neighbours()
             up = {peer.conf.neighbor_address for peer in peers if is_established(peer.state.session_state)}
-            for address in up:
-                self._daemon.wrong_asns.pop(address, None)
+            for address in up - was_up:
+                self._daemon.endings.pop(address, None)
+            was_up = up
             down = [neighbour for neighbour in self._neighbours() if neighbour.address not in up]
             self._engine.faults.set(_SESSIONS, *map(self._fault_of, down[:_MAX_FAULTS]))
             if session.is_complete and not was_complete:
@@ -119,11 +133,11 @@ class Speaker:
             await self._configure_daemon()
 
     def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
-        address = neighbour.address
-        actual = self._daemon.wrong_asns.get(address, neighbour.asn)
-        if actual != neighbour.asn:
-            return faults.wrong_as(neighbour, actual, is_alone=self._engine.view.count(BgpNeighbour) == 1)
-        return faults.NEIGHBOUR_DOWN(address=address, vtep=self._vtep, local_asn=neighbour.local_asn)
+        ending, is_alone = (
+            self._daemon.endings.get(neighbour.address),
+            self._engine.view.count(BgpNeighbour) == 1,
+        )
+        return faults.no_session(neighbour, ending, vtep=self._vtep, is_alone=is_alone)
 
     # -- routes
 
@@ -152,14 +166,20 @@ class Speaker:
             if not session.has_table:
                 continue
             began = process_time()
-            networks = self._import_routes(session)
+            self._import_routes(session)
+            networks = self._imports.scope.networks
             routes = [*own_routes(self._engine.view, networks, self._vtep, session.distinguishers)]
             pause_s = _LEAST_PAUSE_S + _PAUSE_PER_WORK * (process_time() - began)
-            await session.announce(routes)
+            new = [
+                route for route in await session.announce(routes) if isinstance(route, MacRoute) and route.ip
+            ]
+            for vni in {route.vni for route in new}:
+                addresses = {route.ip for route in new if route.vni == vni}
+                self._driver.parts.get(BorderAnnouncements).announce(vni, addresses)
             await asyncio.sleep(pause_s)
 
-    def _import_routes(self, session: Session | None) -> dict[str, Segment]:
-        """Replace the view's foreign records, and return the networks as BGP sees them."""
+    def _scope(self) -> Scope:
+        """Return the networks and routers as BGP sees them, and report those with a derived target."""
         view, config = self._engine.view, self._driver.config
         known = {network.id: network for network in (*self._stored_networks.values(), *view.all(Network))}
         asn = next((neighbour.local_asn for neighbour in self._neighbours()), 0)
@@ -169,24 +189,47 @@ class Speaker:
         routers = {router.id: _segment_of(router) for router in view.all(Router)}
         members = {address for host in view.all(LiveHost) for address in (*host.vteps, host.border)}
         underlay = Underlay(self._vtep, members, None if config.encryption is Encryption.OFF else config.mesh)
-        imports = Imports(() if session is None else session.table, networks, routers, underlay)
-        if session is not None and session.is_complete:
-            macs = {port.mac for port in view.all(Port)} | {member.mac for member in view.all(Endpoint)}
-            records = [*imports.records, *imports.last_places(foreign_records(view), macs)]
-        else:
-            records = [*imports.records, *imports.unconfirmed(foreign_records(view))]
-        self._engine.change(replacing(view, records))
-        self._segments, self._refused = networks | routers, imports.refused
         self._names = {**known, **{router.id: router for router in view.all(Router)}}
-        derived = open_by_derived_target(overlays, segments)
-        kinds = self._refused_routes(), faults.duplicates(view), faults.overlaps(view), iter(derived)
-        self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))
-        return networks
+        self._engine.faults.set(_TARGETS, *open_by_derived_target(overlays, segments))
+        return Scope(networks, routers, underlay)
 
-    def _refused_routes(self) -> Iterator[Fault]:
-        for id, vtep, reason in sorted(set(self._refused.values())):
+    def _import_routes(self, session: Session | None) -> None:
+        """Update the view's foreign records. Only a new scope or session takes a walk of the table."""
+        view, scope = self._engine.view, self._scope()
+        if session is None or session is not self._imported_from or scope != self._imports.scope:
+            routes = () if session is None else session.table
+            self._imports = Imports(scope, routes, foreign_records(view), limit=self._limit)
+            self._imported_from = session
+        else:
+            for key in session.changed:
+                self._imports.update(key, session.table.get(key))
+        if session is not None:
+            session.changed.clear()
+        macs = {port.mac for port in view.all(Port)} | {member.mac for member in view.all(Endpoint)}
+        changes = self._imports.take_changes(
+            is_complete=session is not None and session.is_complete, members=macs
+        )
+        self._engine.change(changes)
+        if self._overlaps is None or self._subnets_changed.is_set():
+            self._subnets_changed.clear()
+            self._overlaps = faults.Overlaps(view)
+        self._overlaps.update(change.id for change in changes if change.type is ForeignPrefix)
+        kinds = (
+            self._unused_routes(),
+            faults.duplicates(view),
+            faults.hidden_gateways(view),
+            iter(self._overlaps),
+        )
+        self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))
+
+    def _unused_routes(self) -> Iterator[Fault]:
+        if self._imports.waiting:
+            yield faults.TOO_MANY_ROUTES(limit=self._limit)
+        distinct = {refusal[:2]: refusal for refusal in sorted(self._imports.refusals)}
+        for id, vtep, reason, wildcard in distinct.values():
             owner = self._names[id]
-            yield faults.REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
+            fault = faults.REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
+            yield fault.with_remedy(f"add its target, or '{wildcard}' for all leaves") if wildcard else fault
 
     # -- `plait bgp`
 
@@ -197,16 +240,22 @@ class Speaker:
             peers = await session.gobgp.neighbours(counts_advertised=True)
         except GobgpError as error:
             raise NotNow(str(error)) from None
-        return [*report.neighbours(peers, Counter(session.senders.get(key, "") for key in self._refused))]
+        unused = {*self._imports.refused, *self._imports.waiting}
+        return [*report.neighbours(peers, Counter(session.senders.get(key, "") for key in unused))]
 
     async def route_rows(self) -> list[dict[str, Any]]:
         """Return the rows of `plait bgp routes`. Raises NotNow."""
-        view, table = self._engine.view, self._connected().table
+        try:
+            table = await self._connected().received(MAX_LISTED)
+        except GobgpError as error:
+            raise NotNow(str(error)) from None
+        view, scope = self._engine.view, self._scope()
         vteps = Vteps(LiveHost(name=view.host, vtep=self._vtep))
         for host in view.all(LiveHost):
             vteps.update(HostUp(LiveHost(name=host.name, vtep=host.border or host.vtep)))
-        table.refused = {key: refusal.reason for key, refusal in self._refused.items()}
-        rows = [*report.routes(table, self._segments, vteps)]
+        table.refused = {key: refusal.reason for key, refusal in Imports(scope, table).refused.items()}
+        table.refused |= dict.fromkeys(self._imports.waiting, "it is beyond option bgp_max_routes")
+        rows = [*report.routes(table, {**scope.networks, **scope.routers}, vteps)]
         for row in rows:
             row["network"] = row["network"] and self._names[row["network"]].name
         return rows

@@ -5,23 +5,27 @@ from typing import NamedTuple
 
 from plait.apps.balance import taking_of
 from plait.features import FeatureKey
-from plait.features.border.model import BgpNeighbour, Border
+from plait.features.border.model import BgpNeighbour, Border, ForeignNeighbour
 from plait.features.border.records import NEIGHBOURS
+from plait.model.addresses import mac_of
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Network, Port, Subnet
-from plait.model.routers import Router
+from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait.model.view.kinds import ViewExtension, ViewKind
 from plait.model.view.lens import Lens
 from plait.model.view.needs import Needs
-from plait.model.view.records import Change, Key, ResolvedEndpoint
+from plait.model.view.records import Key, ResolvedEndpoint
 from plait.model.view.view import View
 from plait.store.view_loader import Source, ViewLoader
 
 BORDER, NEIGHBOUR = FeatureKey("border"), FeatureKey("bgp neighbor")
 VTEP, VTEPS = FeatureKey("foreign vtep"), FeatureKey("foreign vteps")
 MAC, PREFIX = FeatureKey("foreign mac"), FeatureKey("foreign prefix")
+MACS, PREFIXES = FeatureKey("foreign macs"), FeatureKey("foreign prefixes")
+HOLDERS = FeatureKey("foreign holders")
+"""The machines that BGP announces with an address, by "network/address"."""
 
 
 def shared_network(lens: Lens, id: str) -> tuple[Border, Network] | None:
@@ -30,9 +34,9 @@ def shared_network(lens: Lens, id: str) -> tuple[Border, Network] | None:
     if network is None or network.physical is not None or not (network.is_shared or network.derives_target):
         return None
     border = lens.get(Border, "")
-    if border is None or not (network.is_shared or border.is_of_plane) or not lens.takes_part(id):
+    if border is None or not (network.is_shared or border.is_of_plane):
         return None
-    return border, network
+    return (border, network) if lens.takes_part(id) or stretching_routers(lens, id) else None
 
 
 def shared_router(lens: Lens, id: str) -> tuple[Border, Router] | None:
@@ -44,10 +48,62 @@ def shared_router(lens: Lens, id: str) -> tuple[Border, Router] | None:
     return None if border is None or border.is_of_plane else (border, router)
 
 
+def stretching_routers(lens: Lens, id: str) -> list[Router]:
+    """Return the shared routers that route for a shared network's foreign machines on this host."""
+    network = lens.network(id)
+    if network is None or not network.is_shared or network.physical is not None:
+        return []
+    routers = sorted({interface.router for interface in lens.interfaces_on(id)})
+    shared = filter(None, (shared_router(lens, router) for router in routers))
+    return [router for _, router in shared if any(map(lens.takes_part, _own_networks(lens, router.id)))]
+
+
+def stretched_networks(lens: Lens, router: Router) -> list[Network]:
+    """Return the networks for which a router is one of these."""
+    ids = (id for id in _own_networks(lens, router.id) if router in stretching_routers(lens, id))
+    return [*filter(None, map(lens.network, ids))]
+
+
+def _own_networks(lens: Lens, router: str) -> list[str]:
+    return sorted({interface.network for interface in lens.answers_for(router) if interface.router == router})
+
+
+def entrances(lens: Lens, network: Network) -> list[int]:
+    """Return the VNIs in which foreign packets may have a source in a shared network's subnets."""
+    vnis = {network.vni}
+    for router in stretching_routers(lens, network.id):
+        vnis |= {router.vni, *(other.vni for other in stretched_networks(lens, router))}
+    return sorted(vnis)
+
+
+def fabric_is_gateway(lens: Lens, interface: RouterInterface) -> bool:
+    """Whether BGP announces an interface's address, or a VTEP of its network routes, too."""
+    bridging, routing = (
+        {foreign.vtep for foreign in foreign_vteps(lens, id)} for id in (interface.network, interface.router)
+    )
+    return bool(bridging & routing or foreign_holders(lens, interface.network, interface.address))
+
+
+def probe_mac(host: str, network: str) -> str:
+    """Return the MAC from which a host resolves foreign addresses, so that the replies return to it."""
+    return mac_of(f"{host}/{network}")
+
+
+def network_with_vni(view: View, vni: int) -> Network | None:
+    """Return the shared network of a packet or a route."""
+    return next((network for network in view.all(Network) if network.vni == vni and network.is_shared), None)
+
+
 def foreign_vteps(lens: Lens, segment: str) -> list[ForeignVtep]:
     """Return the foreign VTEPs of a network or router, sorted."""
     members = sorted(lens.members(VTEPS, segment).items())
     return [vtep for _, vtep in members if isinstance(vtep, ForeignVtep)]
+
+
+def foreign_holders(lens: Lens, network: str, address: str) -> list[ForeignMac]:
+    """Return the machines that BGP announces with an address, sorted."""
+    members = sorted(lens.members(HOLDERS, f"{network}/{address}").items())
+    return [machine for _, machine in members if isinstance(machine, ForeignMac)]
 
 
 def subnets_around(lens: Lens, router: str) -> list[Subnet]:
@@ -93,7 +149,11 @@ class OwnAddress(NamedTuple):
 
 
 def own_addresses(view: View, network: str) -> Iterator[OwnAddress]:
-    """Yield those of a network's endpoints on this host, and of the services that this host announces."""
+    """Yield those of a network's endpoints and shared routers on this host, and of its announced services."""
+    for router in stretching_routers(Lens(view), network):
+        interfaces = (at for at in view.topology.interfaces_on(network) if at.router == router.id)
+        for mac in (probe_mac(view.host, network), *(interface.mac for interface in interfaces)):
+            yield OwnAddress(f"router {router.name!r}", mac, "")
     for endpoint in view.members("plugged in", network).values():
         assert isinstance(endpoint, ResolvedEndpoint)
         if (port := view.get(Port, endpoint.id)) is not None:
@@ -111,12 +171,10 @@ def foreign_records(view: View) -> list[Foreign]:
     return [*view.all(ForeignVtep), *view.all(ForeignMac), *view.all(ForeignPrefix)]
 
 
-def replacing(view: View, records: Iterable[Foreign]) -> list[Change]:
-    """Return the changes that make these the view's foreign records."""
-    wanted: dict[tuple[type[Foreign], str], Foreign | None] = {}
-    wanted |= {(type(record), record.id): None for record in foreign_records(view)}
-    wanted |= {(type(record), record.id): record for record in records}
-    return [Change(kind, id, record) for (kind, id), record in wanted.items() if view.get(kind, id) != record]
+def _sets_of_mac(machine: ForeignMac) -> Iterator[Key]:
+    if not machine.is_withdrawn:
+        yield Key(MACS, machine.segment)
+    yield from (Key(HOLDERS, f"{machine.segment}/{address}") for address in machine.ips)
 
 
 def _prefix(_: str) -> str:
@@ -141,8 +199,11 @@ EXTENSION = ViewExtension(
     {
         BgpNeighbour: ViewKind(NEIGHBOUR, "bgp-neighbor"),
         Border: ViewKind(BORDER, "border"),
+        ForeignNeighbour: ViewKind(FeatureKey("foreign neighbor"), "foreign-neighbor", owns_flows=True),
         ForeignVtep: ViewKind(VTEP, "foreign-vtep", lambda vtep: (Key(VTEPS, vtep.segment),)),
-        ForeignMac: ViewKind(MAC, "foreign-mac", owns_flows=True),
-        ForeignPrefix: ViewKind(PREFIX, "foreign-prefix", owns_flows=True),
+        ForeignMac: ViewKind(MAC, "foreign-mac", _sets_of_mac, owns_flows=True),
+        ForeignPrefix: ViewKind(
+            PREFIX, "foreign-prefix", lambda prefix: (Key(PREFIXES, prefix.segment),), owns_flows=True
+        ),
     }
 )

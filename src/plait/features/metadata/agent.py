@@ -38,7 +38,7 @@ from plait.model.faults import FaultKind
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key
 from plait.net.http_server import TEXT, HttpLimits, HttpRequest, HttpResponse, HttpServer
-from plait.protocols.lease import router_of
+from plait.protocols.lease import offers_default_route, router_of
 from plait.protocols.subnets import with_resolvers
 from plait.retry import Retry
 
@@ -148,7 +148,11 @@ def _interface(lens: Lens, port: Port) -> "GuestInterface":
     subnets = {subnet.id: subnet for subnet in with_resolvers(lens, network)}
     routers = lens.interfaces_on(network.id)
     addresses = (
-        (fixed.address, subnet, router_of(port, subnet, routers))
+        (
+            fixed.address,
+            subnet,
+            router_of(port, subnet, routers) if offers_default_route(network, subnet) else None,
+        )
         for fixed in port.addresses
         if (subnet := subnets.get(fixed.subnet)) is not None
     )

@@ -14,6 +14,7 @@ from plait.intent.external.snat_addresses import leave_network
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
+from plait.intent.lookup.route_targets import check_targets
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.detaching import detach
 from plait.intent.networks.subnet_options import FIRST_ADDRESS
@@ -168,6 +169,7 @@ class Networks(NamedObjects[Network]):
             "enabled": enabled,
             "title": title,
         }
+        await check_targets(self.store, self.project, imports=import_targets, exports=export_targets)
         if transport is not UNSET:
             wanted |= await self._carried_by(transport)
         if enabled is False:
@@ -192,6 +194,7 @@ class Networks(NamedObjects[Network]):
                 raise Invalid(problem, "share an overlay network")
 
         both = tuple(dict.fromkeys(targets))
+        await check_targets(self.store, self.project, imports=both, exports=both)
         wanted = {"import_targets": both, "export_targets": both, "derives_target": False}
         return await self._update(ref, wanted, check=check)
 

@@ -220,6 +220,8 @@ class Interfaces(InProject):
             holder = await names.describe_port(self.store, claim.value)
             way_out = "choose another with --address"
             if asked is None:
+                if any(interface.address == address for interface in view.interfaces):
+                    way_out += ", or join the two routers by 'plait router peer add'"
                 raise Taken(f"{holder} has the gateway {address} of subnet {subnet.prefix}", way_out)
             raise await names.claimed_error(self.store, key, claim.value, f"address {address}", way_out)
         await refuse_covered(self.store, view, requested, f"the address {address} of a router")

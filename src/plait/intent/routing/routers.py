@@ -12,6 +12,7 @@ from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.names import qualified_name
+from plait.intent.lookup.route_targets import check_targets
 from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
@@ -81,6 +82,7 @@ class Routers(NamedObjects[Router]):
             "title": title,
             "multicast": multicast,
         }
+        await check_targets(self.store, self.project, imports=import_targets, exports=export_targets)
         if multicast is True:
             await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast", project=self.project)
         if enabled is False:

@@ -40,14 +40,14 @@ services:
 """
 
 
-class _Server:
+class Server:
     """A host with the project's folder."""
 
-    def __init__(self, engine: Engine, compose: Path | None) -> None:
+    def __init__(self, engine: Engine, compose: Path | None, project: str = _PROJECT) -> None:
         self.engine, self.host = engine, engine.host
         self.folder = self.host.directory / "shop"
         self.folder.mkdir()
-        (self.folder / "compose.yaml").write_text(_PROJECT)
+        (self.folder / "compose.yaml").write_text(project)
         path = f"{Path(plait_command()).parent}:{os.environ['PATH']}"
         self._environment = {**os.environ, **self.host.env, "PATH": path}
         if compose is not None:
@@ -81,7 +81,7 @@ class _Server:
 def main(name: str | None = None, *, stays: bool = False) -> int:
     """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
     require_docker()
-    compose, began = _compose_to_plug_in(), monotonic()
+    compose, began = compose_to_plug_in(), monotonic()
     with showing_progress() as is_done, ExitStack() as stack:
         print("Two hosts of an encrypted cluster, each with its own Docker: ", end="", flush=True)
         lab = stack.enter_context(Lab.up(name, hosts=2, provider=True, cluster=True))
@@ -89,7 +89,7 @@ def main(name: str | None = None, *, stays: bool = False) -> int:
         for host in lab.hosts.values():
             Engine(host).configuration.write_text("{}")
         h1, h2 = (
-            _Server(engine, compose) for engine in start_engines(lab.hosts.values(), AS_INSTALLED).values()
+            Server(engine, compose) for engine in start_engines(lab.hosts.values(), AS_INSTALLED).values()
         )
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
@@ -102,7 +102,7 @@ def main(name: str | None = None, *, stays: bool = False) -> int:
     return stage.summary(began, "docs/tutorial/shop.md")
 
 
-def _compose_to_plug_in() -> Path | None:
+def compose_to_plug_in() -> Path | None:
     """Return the program for `docker compose`; None if Docker's client has its own. Raises LabError."""
     try:
         program, *subcommand = find_compose(Path.cwd()).command
@@ -113,7 +113,7 @@ def _compose_to_plug_in() -> Path | None:
     return None if subcommand else Path(shutil.which(program) or program).absolute()
 
 
-def _adopt(stage: Stage, h1: _Server) -> None:
+def _adopt(stage: Stage, h1: Server) -> None:
     stage.scene("A project runs on Docker's bridge, and Plait adopts its network")
     h1.run("docker compose up -d")
     before = h1.started_at("web", "api", "db")
@@ -122,7 +122,7 @@ def _adopt(stage: Stage, h1: _Server) -> None:
     stage.claims("names and the published port work", [h1.reaches("web", "api:8000"), _is_visited(stage)])
 
 
-def _split(stage: Stage, h1: _Server, h2: _Server) -> None:
+def _split(stage: Stage, h1: Server, h2: Server) -> None:
     stage.scene("One service moves to h2, and the Compose file stays as it is")
     before = h1.started_at("web", "db")
     h1.run("plait docker move web db")
@@ -132,7 +132,7 @@ def _split(stage: Stage, h1: _Server, h2: _Server) -> None:
     stage.claims("web reaches api, and api reaches db, by name and through WireGuard", calls)
 
 
-def _close(stage: Stage, h1: _Server, h2: _Server) -> None:
+def _close(stage: Stage, h1: Server, h2: Server) -> None:
     stage.scene("Plait writes firewall rules from the traffic")
     stage.claims("so far, web reaches the database, too", [h1.reaches("web", "db:5432")])
     visits = f"while sleep 1; do busybox wget -qO- http://{h1.host.address}:{_PUBLISHED_PORT}/; done"

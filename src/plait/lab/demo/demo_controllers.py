@@ -1,6 +1,7 @@
 """`plait lab demo controllers`: servers that run only a switch carry two tenants without tunnels."""
 
 import signal
+import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -8,15 +9,20 @@ from time import monotonic
 
 from plait.controller.enrolment import SCRIPT
 from plait.flows.pipeline import Table
+from plait.lab import netns
 from plait.lab.answering import TCP_PORT, Answering, connect
-from plait.lab.demo.demo_stage import Check, Stage
+from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
-from plait.lab.errors import require
+from plait.lab.engine import AS_INSTALLED, Engine, require_docker
+from plait.lab.errors import LabError, require
 from plait.lab.host import BRIDGE, UNDERLAY_LINK, LabHost
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
+from plait.lab.outside import FAR_V4
 from plait.lab.pinger import Pinger
 from plait.lab.processes import spawn
+from plait.lab.swarm import answering_host
 from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 
@@ -32,7 +38,7 @@ def main(name: str | None = None) -> int:
     require("tcpdump")
     began = monotonic()
     print("Two controllers, and three servers without an agent: ", end="", flush=True)
-    with Lab.up(name, hosts=3, direct=True) as lab:
+    with Lab.up(name, hosts=3, direct=True, provider=True) as lab:
         lab.pool.start("h1", "h2", controllers=2)
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
@@ -42,6 +48,7 @@ def main(name: str | None = None) -> int:
         _add_host(stage, near, far)
         _kill_controller(stage, near, far)
         _first_packet(stage)
+        _gateway(stage)
     return stage.summary(began, "docs/how-to/controllers.md")
 
 
@@ -124,6 +131,44 @@ def _first_packet(stage: Stage) -> None:
     stage.claim("h1's switch has no flow to green-2", holds=not _flows_to(near, far))
     stage.claims("the first ping waits for the answer, and is not lost", [_pings(near, far)])
     stage.claim("now the switch has the flow", holds=bool(_flows_to(near, far)))
+
+
+def _gateway(stage: Stage) -> None:
+    stage.scene("h3 gets Docker and Plait's relay, and is its containers' gateway")
+    try:
+        require_docker()
+    except LabError as error:
+        stage.show([f"This scene is left out: {error}"])
+        return
+    lab, host = stage.lab, stage.lab.host("h3")
+    lab.enable_host_uplink()
+    lab.pool.add(host, docker=True, replaces=True)
+    lab.pool.start_relay(host)
+    (engine := Engine(host)).start(AS_INSTALLED)
+    lab.pool.wait_settled(*lab.hosts)
+    for command in (
+        "network create -d plait --ipam-driver plait shop",
+        f"run -d -h web --network shop -p 8080:80 {IMAGE} httpd -f -h /etc",
+    ):
+        print(f"  h3# docker {command}", flush=True)
+        engine.docker(*command.split())
+    answers = soon("web answers", lambda: answering_host(lab.provider.far, host.address, 8080) == "web")
+    stage.claims(f"a client outside reaches the container at {host.address}:8080", [answers])
+    (namespace,) = engine.namespaces().values()
+    leaves = soon("its source is h3's", lambda: _source_outside(lab, str(namespace)) == host.address)
+    stage.claims(f"the container reaches {FAR_V4} outside, from h3's own address", [leaves])
+
+
+def _source_outside(lab: Lab, namespace: str) -> str:
+    """Return the address from which a server outside gets a namespace's connection; "" if none arrives."""
+    with netns.inside(lab.provider.far, lambda: socket.create_server((FAR_V4, 0))) as server:
+        try:
+            netns.inside(namespace, lambda: socket.create_connection(server.getsockname(), 3)).close()
+        except OSError:
+            return ""
+        connection, (source, _) = server.accept()
+        connection.close()
+        return str(source)
 
 
 def _tenant(stage: Stage, name: str, *options: str) -> tuple[Endpoint, Endpoint]:

@@ -1,85 +1,101 @@
-"""`plait lab demo evpn`: an encrypted cluster shares one of two networks with a rack of FRR."""
+"""`plait lab demo evpn`: a Compose project of an encrypted cluster joins a fabric of FRR."""
 
 from time import monotonic
 
+from plait.lab.demo.demo_compose import Server, compose_to_plug_in
 from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.demo.progress import showing_progress
-from plait.lab.endpoint import Endpoint
+from plait.lab.engine import require_docker, start_engines
 from plait.lab.lab import Lab
-from plait.lab.pinger import Pinger
-from plait.lab.rack import ASN, MACHINE, VNI, Rack, start_rack
+from plait.lab.leaves import CLUSTER_ASN, ROUTER_VNI, SWITCHES, Fabric
+from plait.lab.rack import ASN, VNI
+
+WEB, API, DB = "10.1.0.10", "10.2.0.10", "10.4.0.10"
+PROJECT = f"""\
+x-service: &service {{image: lab, command: httpd -f, stop_signal: SIGKILL}}
+services:
+  web: {{<<: *service, networks: {{web: {{ipv4_address: {WEB}, ipv6_address: "fd00:1::10"}}}}}}
+  api: {{<<: *service, networks: {{apps: {{ipv4_address: {API}, ipv6_address: "fd00:2::10"}}}}}}
+  db: {{<<: *service, networks: {{private: {{ipv4_address: {DB}}}}}}}
+networks:
+  web:
+    driver: plait
+    driver_opts: {{plait.network: web}}
+    enable_ipv6: true
+    ipam: {{driver: plait, config: [{{subnet: 10.1.0.0/24}}, {{subnet: "fd00:1::/64"}}]}}
+  apps:
+    driver: plait
+    driver_opts: {{plait.network: apps, plait.router: edge}}
+    enable_ipv6: true
+    ipam: {{driver: plait, config: [{{subnet: 10.2.0.0/24}}, {{subnet: "fd00:2::/64"}}]}}
+  private:
+    driver: plait
+    ipam: {{driver: plait, config: [{{subnet: 10.4.0.0/24}}]}}
+"""
 
 
 @showing_progress()
 def main(name: str | None = None) -> int:
     """Play the demo in a temporary lab, and return the exit code. Raises LabError."""
-    began = monotonic()
-    print("Two hosts of an encrypted cluster, and a rack with FRR: ", end="", flush=True)
-    with Lab.up(name, hosts=3, provider=True, cluster=True, rack=True) as lab:
-        lab.start_agents()
-        stage, rack = Stage(lab), start_rack(lab)
+    require_docker()
+    compose, began = compose_to_plug_in(), monotonic()
+    print("Two hosts with Docker, and a fabric of FRR with two spines: ", end="", flush=True)
+    with Lab.up(name, hosts=2 + SWITCHES, provider=True, cluster=True, rack=SWITCHES) as lab:
+        lab.start_agents(docker=True)
+        stage, fabric = Stage(lab), Fabric(lab)
+        fabric.start(leaves=1)
+        h1, h2 = (Server(engine, compose, PROJECT) for engine in start_engines(lab.members.values()).values())
         print(f"up after {monotonic() - began:.0f} s", flush=True)
-        play(stage, rack)
+        _share(stage, fabric, h1)
+        _add_leaf(stage, fabric)
+        _route(stage, fabric, h2)
+        _replace(stage, h1)
     return stage.summary(began, "docs/how-to/evpn.md")
 
 
-def play(stage: Stage, rack: Rack) -> None:
-    """All scenes."""
-    web, machine = _share(stage, rack), stage.lab.find_endpoint(MACHINE)
-    _quiet_machine(stage, web, machine)
-    _answer_on_host(stage, rack, web, machine)
-    _move(stage, rack, web, machine)
+def _reaches(stage: Stage, machine: str, address: str) -> Check:
+    return soon(f"{machine} reaches {address}", lambda: stage.lab.find_endpoint(machine).reaches(address))
 
 
-def _has_route(rack: Rack, endpoint: Endpoint) -> Check:
-    vtep = endpoint.host.address
-    return soon(f"FRR has {endpoint.mac} at {vtep}", lambda: rack.vtep_of(endpoint.mac, VNI) == vtep)
+def _share(stage: Stage, fabric: Fabric, h1: Server) -> None:
+    stage.scene("A container joins a subnet of the fabric")
+    stage.plait("bgp", "add", *fabric.addresses, "--as", str(ASN), "--local-as", str(CLUSTER_ASN))
+    stage.plait(*f"network create web --vni {VNI} --subnet 10.1.0.0/24 --subnet fd00:1::/64".split())
+    stage.plait("network", "share", "web", "--target", f"*:{VNI}")
+    stage.plait("router", "create", "edge", "--vni", str(ROUTER_VNI))
+    h1.run("docker compose up -d web db")
+    checks = [_reaches(stage, "near", address) for address in (WEB, "fd00:1::10")]
+    stage.claims("a machine at the first leaf reaches it by IPv4 and IPv6", checks)
 
 
-def _share(stage: Stage, rack: Rack) -> Endpoint:
-    stage.scene("The cluster gets a BGP neighbour, and shares one of two networks")
-    stage.plait("bgp", "add", rack.host.address, "--as", str(ASN))
-    stage.plait(
-        "network", "create", "web", "--vni", str(VNI), "--subnet", "10.1.0.0/24", "--subnet", "fd00:1::/64"
+def _add_leaf(stage: Stage, fabric: Fabric) -> None:
+    stage.scene("The fabric gets a second leaf, with its own AS and route targets")
+    fabric.start_leaf(fabric.leaves[1])
+    stage.claims(
+        "its machine reaches the container, without a command on Plait", [_reaches(stage, "judge", WEB)]
     )
-    stage.plait("network", "share", "web", "--target", f"{ASN}:{VNI}")
-    stage.lab.network("payroll", "10.2.0.0/24")
-    private = stage.lab.endpoint("payroll-1", network="payroll", host="h1")
-    web = stage.lab.endpoint("web-1", network="web", host="h1")
-    stage.claims("FRR has the route of web-1's MAC", [_has_route(rack, web)])
-    stage.show(rack.ask(f"show evpn mac vni {VNI} mac {web.mac}").splitlines()[:2])
+    stage.show(fabric.leaves[1].ask(f"show evpn arp-cache vni {VNI} ip {WEB}").splitlines()[:4])
+
+
+def _route(stage: Stage, fabric: Fabric, h2: Server) -> None:
+    stage.scene("A shared router becomes the anycast gateway on Plait's hosts")
+    stage.plait(*f"router set edge --import-target *:{ROUTER_VNI} --export-target *:{ROUTER_VNI}".split())
+    stage.plait("router", "interface", "add", "edge", "--network", "web")
+    h2.run("docker compose up -d api")
+    checks = [_reaches(stage, machine, address) for machine in ("judge", "office") for address in (WEB, API)]
+    stage.claims("machines in two subnets reach containers in two networks", checks)
     stage.claim(
-        "it has no route of the other network", holds=private.mac not in rack.ask("show bgp l2vpn evpn")
+        "the fabric has no route of the third network",
+        holds=DB not in fabric.spines[0].ask("show bgp l2vpn evpn"),
     )
-    return web
 
 
-def _quiet_machine(stage: Stage, web: Endpoint, machine: Endpoint) -> None:
-    stage.scene("A machine in the rack is found, although FRR knows none of its addresses")
-    by_v4 = soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
-    by_v6 = soon(f"web-1 reaches {machine.v6}", lambda: web.reaches(machine.v6))
-    stage.claims("web-1 reaches it by IPv4 and IPv6", [by_v4, by_v6])
-
-
-def _answer_on_host(stage: Stage, rack: Rack, web: Endpoint, machine: Endpoint) -> None:
-    stage.scene("Once FRR announces the machine's address, web-1's own host answers ARP")
-    rack.host.run(
-        "ip", "neigh", "replace", machine.v4, "lladdr", machine.mac, "dev", f"br{VNI}", "nud", "reachable"
+def _replace(stage: Stage, h1: Server) -> None:
+    stage.scene("A container is replaced, and gets a new MAC")
+    h1.run("docker compose up -d --force-recreate web")
+    mac, judge = (
+        h1.engine.docker("exec", "shop-web-1", "cat", "/sys/class/net/eth0/address"),
+        stage.lab.find_endpoint("judge"),
     )
-    announced = soon("h1 has the address", lambda: machine.v4 in str(web.host.ask("bgp_routes")))
-    stage.show(stage.plait("network", "foreign", "web").splitlines())
-    machine.exec("sh", "-c", "echo 8 >/proc/sys/net/ipv4/conf/eth0/arp_ignore")
-    web.exec("ip", "neigh", "flush", "all")
-    reached = soon(f"web-1 reaches {machine.v4}", lambda: web.reaches(machine.v4))
-    stage.claims("web-1 finds it again while the machine answers no ARP", [announced, reached])
-
-
-def _move(stage: Stage, rack: Rack, web: Endpoint, machine: Endpoint) -> None:
-    stage.scene("web-1 moves to h2, while the machine pings it")
-    stage.prepare("status", "--wait", "60")
-    ping = Pinger(machine.namespace, [web.v4], interval_s=0.02).start()
-    ping.wait_answered(10)
-    web.move("h2")
-    checks = [_has_route(rack, web), ("the pings are answered from h2", ping.wait_answered(20))]
-    stage.show(rack.ask(f"show evpn mac vni {VNI} mac {web.mac}").splitlines()[:2])
-    stage.claims(f"FRR follows: {ping.stop().summary}", checks)
+    learned = soon(f"judge has {mac}", lambda: mac in judge.exec("ip", "neigh", "show", WEB))
+    stage.claims("the machine learns it without asking", [learned, _reaches(stage, "judge", WEB)])

@@ -1,4 +1,4 @@
-"""`plait lab demo swarm`: a stack on three Docker engines, which outlasts the store and a host."""
+"""`plait lab demo swarm`: a stack on three hosts is closed by a label, and outlasts the store and a host."""
 
 import re
 from contextlib import suppress
@@ -21,10 +21,18 @@ services:
     command: httpd -f -h /etc -p 8000
     hostname: "web-on-{{.Node.Hostname}}"
     deploy: {mode: global, restart_policy: {delay: 1s}}
+  db:
+    image: lab
+    command: httpd -f -h /etc -p 5432
+    deploy: {placement: {constraints: [node.hostname == h2]}}
+  blog:
+    image: lab
+    command: sleep 3600
+    deploy: {placement: {constraints: [node.hostname == h1]}}
 networks:
   default: {driver: "plait:swarm", ipam: {driver: "plait:swarm"}}
 """
-PORT, REQUESTS = 8000, 30
+PORT, DB_PORT, REQUESTS = 8000, 5432, 30
 
 
 @showing_progress()
@@ -39,6 +47,7 @@ def main(name: str | None = None) -> int:
         swarm.form()
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         client = _deploy(stage, swarm)
+        _close_database(stage, swarm, client)
         _lose_store(stage, swarm, client)
         _lose_host(stage, swarm, client)
     return stage.summary(began, "docs/how-to/swarm.md")
@@ -49,7 +58,7 @@ def _deploy(stage: Stage, swarm: Swarm) -> Task:
     stage.show(STACK.splitlines())
     swarm.prepare()
     swarm.deploy("shop", STACK)
-    swarm.wait(lambda: len(swarm.tasks()) == 3, "each node has a task")
+    swarm.wait(lambda: len(swarm.tasks()) == 5, "all tasks run")
     client = of_service(swarm.tasks(), "shop_web")[0]
     stage.claims("the name tasks.web has the task of each host", [_finds(swarm, client, 3)])
     stage.show(f"{name}: {', '.join(_addresses(swarm, client, name))}" for name in ("web", "tasks.web"))
@@ -57,12 +66,38 @@ def _deploy(stage: Stage, swarm: Swarm) -> Task:
     return client
 
 
+def _close_database(stage: Stage, swarm: Swarm, web: Task) -> None:
+    stage.scene("A label closes the database to all services but web, in the same network")
+    (blog,) = of_service(swarm.tasks(), "shop_blog")
+    (address,) = swarm.virtual_addresses("shop_db").values()
+
+    def connects(task: Task) -> bool:
+        return bool(answering_host(task.namespace, address, DB_PORT))
+
+    stage.claims(
+        f"as on an overlay, blog reaches db:{DB_PORT}", [soon("it connects", lambda: connects(blog))]
+    )
+    stage.plait("group", "create", "web", "--ingress", "allow")
+    stage.plait("group", "create", "db", "--isolated")
+    stage.plait("rule", "add", "db", "--protocol", "tcp", "--port", str(DB_PORT), "--group", "web")
+    for name in ("web", "db"):
+        update = "service", "update", "-d", "--label-add", f"plait.groups={name}", f"shop_{name}"
+        print(f"  $ docker {' '.join(update)}", flush=True)
+        swarm.manager.docker(*update)
+    is_closed = soon("only web connects", lambda: not connects(blog) and connects(web))
+    stage.claims("blog is blocked, and web still connects", [is_closed])
+    why = stage.plait("why", "shop_blog", "shop_db", "--port", str(DB_PORT), status=1)
+    stage.show(line for line in why.splitlines() if "denied" in line)
+
+
 def _lose_store(stage: Stage, swarm: Swarm, client: Task) -> None:
-    stage.scene("The store is killed, and then the task on h2")
+    stage.scene("The store is killed, and then web's task on h2")
     stage.lab.storage.stop()
-    crashed = swarm.tasks()[1]
+    crashed = of_service(swarm.tasks(), "shop_web")[1]
     swarm.engines["h2"].docker("kill", crashed.container)
-    (successor,) = swarm.wait(lambda: [task for task in swarm.tasks() if task.host == "h2"], "h2 has a task")
+    (successor,) = swarm.wait(
+        lambda: [task for task in of_service(swarm.tasks(), "shop_web") if task.host == "h2"], "h2 has a task"
+    )
     (address,) = successor.addresses.values()
     found = soon(f"tasks.web has {address}", lambda: address in _addresses(swarm, client, "tasks.web"))
     stage.claims(f"its successor gets {address}, and h1 learns that by gossip", [found])

@@ -267,12 +267,13 @@ class HostServices(msgspec.Struct, frozen=True, gc=False):
     """The switch's port to the host's own services (names, health checks), and their MAC.
 
     `has_names`: whether the host answers DNS queries there, and endpoints receive that address. `ofport` 0:
-    the host has no agent, and no such port; the switch hands queries to its controller.
+    the host has no agent, and no such port; the switch hands queries to its controller. `zone`: its domain.
     """
 
     ofport: int
     mac: str
     has_names: bool = True
+    zone: str | None = None
 
 
 class Neighbour(msgspec.Struct, frozen=True, gc=False):

@@ -14,7 +14,14 @@ from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
 from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, Volume
-from plait.net.docker.swarm import ListedNode, ListedPlugin, ListedService, ListedTask, SwarmObject
+from plait.net.docker.swarm import (
+    AddressPools,
+    ListedNode,
+    ListedPlugin,
+    ListedService,
+    ListedTask,
+    SwarmObject,
+)
 from plait.net.unix_http import HttpError, whole
 
 T = TypeVar("T")
@@ -183,6 +190,15 @@ class DockerEngine:
         request = {"Container": container, "EndpointConfig": settings}
         await self._request("POST", f"{_path_of(network)}/connect", request)
 
+    async def reconnect(self, container: Container) -> None:
+        """Give a container its `lost_network` again, if any. A relay has a request of its own for that."""
+        if container.lost_network is None:
+            return
+        if self._socket is None:
+            await self._request("POST", f"/containers/{quote(container.id)}/reconnect")
+        else:
+            await self.connect(container.lost_network, container.id)
+
     async def disconnect(self, network: str, container: str) -> None:
         """This also takes a network that is gone out of a container's settings."""
         with _ignoring(_NOT_FOUND):
@@ -197,6 +213,9 @@ class DockerEngine:
         with _ignoring(_NO_MANAGER):
             return (await self._get("/swarm", SwarmObject)).id
         return None
+
+    async def swarm_pools(self) -> AddressPools:
+        return await self._get("/swarm", AddressPools)
 
     async def services(self) -> list[ListedService]:
         """All services of the swarm that this host manages."""

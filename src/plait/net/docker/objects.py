@@ -14,10 +14,15 @@ class _AddressRange(EngineObject, frozen=True, kw_only=True):
     base: str
 
 
+class _Swarm(EngineObject, frozen=True, kw_only=True):
+    data_path_port: int = 0
+
+
 class _SwarmNode(EngineObject, frozen=True, kw_only=True):
     id: str = msgspec.field(name="NodeID", default="")
     local_node_state: str = "inactive"
     control_available: bool = False
+    cluster: _Swarm | None = None
 
 
 class Installation(EngineObject, frozen=True, kw_only=True):

@@ -9,6 +9,19 @@ class SwarmObject(EngineObject, frozen=True, kw_only=True):
     id: str = msgspec.field(name="ID")
 
 
+class AddressPools(EngineObject, frozen=True, kw_only=True):
+    """The options `--default-addr-pool` and `--default-addr-pool-mask-length` of `docker swarm init`."""
+
+    default_addr_pool: tuple[str, ...] | None = None
+    subnet_size: int = 24
+
+    @property
+    def chosen(self) -> tuple[str, ...]:
+        """The operator's pools. Docker shows its default in the same fields."""
+        is_default = (self.default_addr_pool, self.subnet_size) == (("10.0.0.0/8",), 24)
+        return () if is_default else self.default_addr_pool or ()
+
+
 class _ManagerStatus(EngineObject, frozen=True, kw_only=True):
     leader: bool = False
 

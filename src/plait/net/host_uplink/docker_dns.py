@@ -30,6 +30,8 @@ from plait.net import host_dns
 from plait.net.dockerd import Dockerd
 
 DAEMON_JSON = Path("/etc/docker/daemon.json")
+QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
+"""The match of these queries in nftables."""
 
 
 class SetupRecord(msgspec.Struct, frozen=True):
@@ -79,6 +81,24 @@ def next_server(file: Path = DAEMON_JSON) -> str | None:
     listed = _listed(_text(file))
     others = _known_record(file).in_order(listed) if listed[:1] == [LINK_LOCAL_V4] else []
     return next((each for each in others if ":" not in each), None)
+
+
+def has_resolver(file: Path = DAEMON_JSON) -> bool:
+    """Whether Plait's resolver is the first server in Docker's configuration."""
+    return _listed(_text(file))[:1] == [LINK_LOCAL_V4]
+
+
+def stand_in(file: Path = DAEMON_JSON) -> str | None:
+    """Return the first IPv4 server that containers would ask without Plait, for a host without a resolver.
+
+    None if there is none, or if the host's own server has the resolver's address, as Amazon's does.
+    """
+    if LINK_LOCAL_V4 in (of_host := host_dns.of_containers()):
+        return None
+    # Without a record, the operator may have written the whole list.
+    unrecorded = None if _known_record(file).dns else next_server(file)
+    servers = filter(None, (*chosen_servers(file), unrecorded, *of_host))
+    return next((at for at in servers if ":" not in at and host_dns.answers_containers(at)), None)
 
 
 def needs_resolver(file: Path = DAEMON_JSON, root: Path = Path("/")) -> bool:

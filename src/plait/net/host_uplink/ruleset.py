@@ -33,6 +33,7 @@ from plait.model.host_uplink import (
 from plait.model.policy import Protocol
 from plait.model.topology import span
 from plait.net.conntrack import Connection
+from plait.net.host_uplink.docker_dns import QUERY
 from plait.net.host_uplink.link import DEVICE
 from plait.net.nftables import chain
 from plait.wire.internet import PROTO_TCP, PROTO_UDP
@@ -95,6 +96,7 @@ class Ruleset:
     """`exits`: the switch's SNAT addresses by IP version. `published`: the target of each port.
 
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
+    The containers on `engines_bridges` get the same addresses at published ports as the host's endpoints.
     `docker_dns`: see `docker_dns.py`; with `resolved_bridges`, the queries from these and from the host go to
     Plait's resolver instead.
     """
@@ -104,6 +106,7 @@ class Ruleset:
     tunnel_ports: tuple[int, ...] = ()
     mesh: str | None = None
     closed_devices: tuple[str, ...] = ()
+    engines_bridges: tuple[str, ...] = ()
     guard: Guard = field(default_factory=Guard)
     docker_dns: str | None = None
     resolved_bridges: tuple[str, ...] | None = None
@@ -186,10 +189,9 @@ class Ruleset:
 
     def _docker_dns(self) -> Iterator[str]:
         if self.docker_dns is not None:
-            query = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
             for device in self.guard.former.get(4, ()):
                 yield f'iifname "{device}" return'
-            query += f' oifname != "{HOST_NETWORKS}"'
+            query = f'{QUERY} oifname != "{HOST_NETWORKS}"'
             if self.resolved_bridges is not None and 4 in self.exits:
                 for source in ("meta iif 0", *(f'iifname "{each}"' for each in self.resolved_bridges)):
                     yield f"{query} {source} dnat ip to {self.exits[4]}"
@@ -199,6 +201,9 @@ class Ruleset:
         if self.resolved_bridges is not None:
             yield f"{_OUT} ct original ip daddr {LINK_LOCAL_V4} ip daddr {SUBNETS[4]} snat ip to {DNS_CLIENT}"
         loopback = f"{_OUT} ip saddr 127.0.0.0/8"
+        # An engine would masquerade its containers as the host.
+        names = (f'"{device}"' for device in (DEVICE, *self.engines_bridges))
+        hairpin = f"{_OUT} iifname {_set(names)}" if self.engines_bridges else f"{_OUT} {_IN}"
         for to in sorted({each._replace(number=0) for each in self.published.values()}):
             version = version_of(to.address)
             ip, gateway = _IP[version], to.gateway if version == 4 else f"[{to.gateway}]"
@@ -206,10 +211,10 @@ class Ruleset:
             if version == 4 and to.gateway != GATEWAY[4]:
                 yield f"{loopback} {as_gateway}:{_OWN_PORTS}"
             if to.is_unfiltered:
-                yield f"{_OUT} {_IN} {ip} saddr != {SUBNETS[version]} {as_gateway}:{_HAIRPIN_PORTS}"
+                yield f"{hairpin} {ip} saddr != {SUBNETS[version]} {as_gateway}:{_HAIRPIN_PORTS}"
         yield f"{loopback} snat ip to {GATEWAY[4]}"
         for version in self.exits:
-            yield f"{_OUT} {_IN} meta nfproto ipv{version} snat {_IP[version]} to {PROXY[version]}"
+            yield f"{hairpin} meta nfproto ipv{version} snat {_IP[version]} to {PROXY[version]}"
         yield f"{_OUT} meta iif 0 {_WITH_PORTS} th sport >= {FIRST_CHECK_PORT} snat to :{_OWN_PORTS}"
 
     def _egress(self) -> Iterator[str]:

@@ -21,9 +21,17 @@ from plait.net.stream import DIAL_TIMEOUT_S, TlsFiles
 from plait.net.vswitch.border import plan_border
 from plait.net.vswitch.collectors import collector_ports, plan_collectors
 from plait.net.vswitch.host_ports import host_uplink_ports, plan_host_uplink, plan_services, services_ofport
-from plait.net.vswitch.index import MONITORED, Difference, SwitchIndex, ovn_zones
+from plait.net.vswitch.index import MONITORED, Difference, KnownPort, SwitchIndex, ovn_zones
 from plait.net.vswitch.peers import peer_ofports, peers_met, peers_up, plan_peers
-from plait.net.vswitch.plan import PlugPlan, correction, plan_bridge, plan_plug, plan_records, plan_unplug
+from plait.net.vswitch.plan import (
+    PlugPlan,
+    correction,
+    plan_bridge,
+    plan_note,
+    plan_plug,
+    plan_records,
+    plan_unplug,
+)
 from plait.net.vswitch.report import Report
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
 from plait.net.vswitch.types import (
@@ -62,10 +70,12 @@ _ATTEMPTS = 3
 class Vswitch:
     """One bridge of one Open vSwitch, reconciled. Build it by `connect`."""
 
-    def __init__(self, database: OvsdbConnection, port_of: Callable[[str], str]) -> None:
+    def __init__(
+        self, database: OvsdbConnection, port_of: Callable[[str], str], known: KnownPort | None = None
+    ) -> None:
         self._database = database
         self._db_target = database.target
-        self._index = SwitchIndex(port_of)
+        self._index = SwitchIndex(port_of, known)
         self._report = Report(self._index, "")
         self._uplinks: tuple[UplinkPort, ...] = ()
         self._vlans: tuple[UplinkPort, ...] | None = None
@@ -98,9 +108,11 @@ class Vswitch:
         return vswitch
 
     @classmethod
-    async def over(cls, database: OvsdbConnection, *, port_of: Callable[[str], str] = str) -> "Vswitch":
+    async def over(
+        cls, database: OvsdbConnection, *, port_of: Callable[[str], str] = str, known: KnownPort | None = None
+    ) -> "Vswitch":
         """As `connect`, by an open connection, which is closed with the switch or on an error."""
-        vswitch = cls(database, port_of)
+        vswitch = cls(database, port_of, known)
         try:
             await database.monitor(MONITORED, listener=vswitch._take)
         except BaseException:
@@ -211,6 +223,14 @@ class Vswitch:
     def interface_of(self, port_id: str) -> Interface | None:
         """Return the interface by which a port is attached; None if it is not."""
         return self._index.interfaces.get(self.device_of(port_id) or "")
+
+    def taps(self) -> list[Interface]:
+        """Return the working interfaces that other programs have added for endpoints, with a port or not."""
+        return [tap for tap in self._index.foreign() if tap.bridge == self._report.bridge and tap.is_attached]
+
+    async def note_port(self, tap: Interface, port_id: str | None) -> None:
+        """Set a tap's `found_port`. Raises OvsdbError, ConnectionLost."""
+        await self._write(partial(plan_note, tap, port_id))
 
     async def set_mtus(self, devices: Mapping[str, int]) -> None:
         """Have the switch give these devices these MTUs. Raises OvsdbError, ConnectionLost."""

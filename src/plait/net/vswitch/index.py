@@ -7,6 +7,8 @@ come in any order, so first all changes are taken, then the interfaces they touc
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
+from plait.model.entities import Port
+from plait.model.libvirt import admits, port_in
 from plait.net.vswitch.types import KERNEL, BridgeInfo, Interface, PortIo
 from plait.wire.ovsdb.replica import Row, RowChange
 from plait.wire.ovsdb.values import Uuid, Value, as_map, as_set, optional
@@ -15,6 +17,12 @@ RECORDED_IFINDEX = "plait-ifindex"
 """The key in a Port's external_ids that holds the index of the device that was attached.
 
 ovs-vswitchd wakes up for the external_ids of an Interface only, so writing this costs it nothing.
+"""
+
+FOUND_PORT = "plait-port"
+"""The key in a Port's external_ids that holds "PORT MAC IFACE-ID" for a tap whose port was found by its MAC.
+
+The note counts only for that MAC and iface-id, because the next machine may get the same row after a crash.
 """
 
 OWNED = ("plait", "owned")
@@ -50,13 +58,18 @@ Difference = tuple[Interface | None, Interface | None]
 """An interface before and after a change; None: there was, or is, none."""
 
 
+KnownPort = Callable[[str], Port | None]
+
+
 class SwitchIndex:
     """All interfaces of the switch, current as of the last `apply`.
 
-    `port_of` returns the id of the port that another program means by an iface-id.
+    `port_of` returns the id of the port that another program means by an iface-id, and `known` the port of
+    an id, if this host has or expects it.
     """
 
-    def __init__(self, port_of: Callable[[str], str] = str) -> None:
+    def __init__(self, port_of: Callable[[str], str] = str, known: KnownPort | None = None) -> None:
+        self._known = known
         self._port_of = port_of
         self.bridges: dict[str, tuple[Uuid, Row]] = {}
         self.interfaces: dict[str, Interface] = {}
@@ -101,6 +114,11 @@ class SwitchIndex:
         uuids = {str(self._rows[uuid].get("name", "")): uuid for uuid in rows}
         return list(self._renew(set(uuids), uuids))
 
+    def foreign(self) -> Iterator[Interface]:
+        """Yield the interfaces to which other programs have given an iface-id or a MAC."""
+        rows = (self._rows[uuid] for uuids in self._by_iface_id.values() for uuid in uuids)
+        return (self.interfaces[str(row.get("name", ""))] for row in rows)
+
     def on_bridge(self, bridge: str) -> Iterator[Interface]:
         """The bridge's interfaces."""
         return map(self.interfaces.__getitem__, self._on_bridge.get(bridge, ()))
@@ -113,13 +131,21 @@ class SwitchIndex:
     def with_port_id(self, port_id: str, bridge: str) -> list[Interface]:
         """Return the bridge's interfaces with this port id: one, unless an operator gave it to two.
 
-        The first one counts: it connects to the endpoint itself, has a port number, or Plait plugged it in,
-        or else it has the lowest name.
+        The first one counts: it connects to the endpoint itself, has a port number, or Plait plugged it in.
+        Of machines' taps, it has the port's MAC, has its id, or is the oldest. Else it has the lowest name.
         """
         found = [self.interfaces[name] for name in self._by_port_id.get(port_id, ())]
         return sorted(
             (interface for interface in found if interface.bridge == bridge),
-            key=lambda each: (each.is_hybrid, not each.is_attached, not each.is_owned, each.name),
+            key=lambda each: (
+                (each.is_hybrid, not each.is_attached, not each.is_owned),
+                (
+                    each.has_other_mac,
+                    each.found_port is not None,
+                    each.ifindex or 0 if each.attached_mac else 0,
+                ),
+                each.name,
+            ),
         )
 
     def bridge_of_port(self, name: str) -> str | None:
@@ -233,8 +259,11 @@ class SwitchIndex:
         row, port = self._rows[uuid], self._holder_of.get(uuid)
         external_ids = as_map(row.get("external_ids"))
         port_id = external_ids.get("iface-id")
+        mac = str(external_ids.get("attached-mac", "")).lower() or None
+        found, has_other_mac = None, False
         if (foreign := _foreign_iface_id(row)) is not None:
-            port_id = self._port_of(foreign)
+            found = _found_port(None if port is None else self._ports.get(port), mac, foreign)
+            port_id, has_other_mac = self._port_of_tap(foreign, mac, found)
         states = optional(row.get("admin_state")), optional(row.get("link_state"))
         return Interface(
             name=str(row.get("name", "")),
@@ -262,8 +291,20 @@ class SwitchIndex:
             recorded_ifindex=_recorded_ifindex(None if port is None else self._ports.get(port)),
             vlan=_int(None if port is None else self._ports.get(port, {}).get("tag")),
             foreign_id=foreign,
-            attached_mac=str(external_ids.get("attached-mac", "")).lower() or None,
+            attached_mac=mac,
+            machine=str(external_ids.get("vm-id", "")) or None,
+            found_port=found,
+            has_other_mac=has_other_mac,
         )
+
+    def _port_of_tap(self, iface_id: str, mac: str | None, found: str | None) -> tuple[str, bool]:
+        """Return the port's id, and whether the port has another MAC. A clone keeps its bare iface-id."""
+        id = found or self._port_of(iface_id)
+        port = None if self._known is None else self._known(id)
+        if port is None or mac in (None, port.mac):
+            return id, False
+        is_clone = (found or port_in(iface_id)) and not admits(port, mac)
+        return iface_id if is_clone else id, True
 
 
 def ovn_zones(bridge: Row) -> frozenset[int]:
@@ -280,9 +321,17 @@ def is_owned(row: Row) -> bool:
 
 
 def _foreign_iface_id(row: Row | None) -> str | None:
-    """Return the iface-id that another program wrote; Plait's own are ids of ports."""
-    found = None if row is None or is_owned(row) else as_map(row.get("external_ids")).get("iface-id")
+    """Return the iface-id that another program wrote, or else its MAC; Plait's own are ids of ports."""
+    if row is None or is_owned(row):
+        return None
+    ids = as_map(row.get("external_ids"))
+    found = ids.get("iface-id", ids.get("attached-mac"))
     return None if found is None else str(found)
+
+
+def _found_port(port: Row | None, mac: str | None, iface_id: str) -> str | None:
+    id, _, tap = str(as_map((port or {}).get("external_ids")).get(FOUND_PORT, "")).partition(" ")
+    return id if tap == f"{mac} {iface_id}" else None
 
 
 def _recorded_ifindex(port: Row | None) -> int | None:

@@ -14,7 +14,7 @@ from typing import Any
 from plait.flows.zones import LAST_PORT
 from plait.model import checks
 from plait.model.numbers import Space
-from plait.net.vswitch.index import OWNED, RECORDED_IFINDEX, SwitchIndex, is_owned, ovn_zones
+from plait.net.vswitch.index import FOUND_PORT, OWNED, RECORDED_IFINDEX, SwitchIndex, is_owned, ovn_zones
 from plait.net.vswitch.subports import is_made, pair, subport_rows
 from plait.net.vswitch.types import (
     AFXDP_MTU_BYTES,
@@ -127,6 +127,13 @@ def plan_records(interfaces: Sequence[Interface]) -> list[Operation]:
         for interface in interfaces
         if interface.port_uuid is not None and interface.is_unrecorded
     ]
+
+
+def plan_note(tap: Interface, port_id: str | None) -> list[Operation]:
+    """Return the operation that notes the port which a tap's MAC has given it; None removes the note."""
+    note = {} if port_id is None else {FOUND_PORT: f"{port_id} {tap.attached_mac} {tap.foreign_id}"}
+    changes = ("external_ids", "delete", [FOUND_PORT]), ("external_ids", "insert", note)
+    return [] if tap.port_uuid is None else [mutate("Port", is_row(tap.port_uuid), changes)]
 
 
 def _record(interface: Interface) -> list[tuple[str, str, Any]]:

@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from plait.model.entities import Transport
+from plait.model.libvirt import port_in
 from plait.model.messages import Message, PlaitError
 from plait.model.segments import segment_of
 from plait.model.tunnels import Tunnel
@@ -276,6 +277,17 @@ class Interface:
     foreign_id: str | None = None
     attached_mac: str | None = None
     """The iface-id and the machine's MAC, as a hypervisor wrote them."""
+    machine: str | None = None
+    """The UUID of its machine in libvirt."""
+    found_port: str | None = None
+    """The id of the port that the agent has found by `attached_mac`."""
+    has_other_mac: bool = False
+    """Whether its port is known, and has another MAC than `attached_mac`."""
+
+    @property
+    def followed_port(self) -> str | None:
+        """The id of the port that follows this tap from host to host."""
+        return self.found_port or port_in(self.foreign_id or "")
 
     @property
     def is_attached(self) -> bool:

@@ -132,14 +132,21 @@ async def set_(context: Context, network: str, settings: Settings) -> Result[Net
     metavar="AS:NUMBER",
     multiple=True,
     required=True,
-    help="The BGP route target that both sides import and export; repeatable.",
+    help="The BGP route target that both sides import and export; repeatable. '*:100' imports that "
+    "number of any AS, and exports it with the cluster's.",
 )
 async def share(context: Context, network: str, targets: tuple[str, ...]) -> Result[NetworkRow]:
     """Share a network with racks and other clusters, by the neighbors of 'plait bgp add'.
 
     The other side needs the same VNI and route target. Traffic with it is not encrypted.
     """
+    before = await context.intent.networks.get(network)
     shared = await context.intent.networks.share(network, targets)
+    former = sorted({*before.import_targets, *before.export_targets} - {*targets})
+    if removed := [target for target in former if f"*:{target.rpartition(':')[2]}" not in targets]:
+        context.warn(
+            f"this removes {some('route target', removed)}: repeat --target for all that are to stay"
+        )
     context.warn(
         f"traffic of {shared.name!r} with other sides is plain VXLAN (VNI {shared.vni}), not encrypted"
     )

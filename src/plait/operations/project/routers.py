@@ -306,11 +306,11 @@ async def add_interface(
     """Attach a router to subnets. A second router on a subnet needs an --address of its own."""
     if not subnets and not networks:
         raise click.UsageError("name a subnet, or --network NETWORK for all subnets of a network")
-    if (address, mac) != (None, None) and (len(subnets) > 1 or networks):
-        raise UsageError("--address and --mac are for one subnet", "name one")
     intent = context.intent
     names = {each.id: each.name for each in await intent.networks.list()}
     of_networks = [each.id for network in networks for each in await intent.subnets.list(network)]
+    if (address, mac) != (None, None) and len(subnets) + len(of_networks) != 1:
+        raise UsageError("--address and --mac are for one subnet", "name one")
     made = await intent.interfaces.add_all(router, (*subnets, *of_networks), address=address, mac=mac)
     rows = [interface_row(each, names) for each in made]
     return Result(rows[0] if len(rows) == 1 else rows, (row["subnet"] for row in rows), "subnet")

@@ -1,6 +1,7 @@
 """`plait rule`, and `connect`, `disconnect` and `connections`, which write the rules for a pair."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from operator import itemgetter
 from typing import NotRequired, TypedDict
@@ -8,14 +9,16 @@ from typing import NotRequired, TypedDict
 import click
 
 from plait.fields.policy import RuleRow, rule_rows
-from plait.intent import Intent
-from plait.intent.lookup.names import find_all
+from plait.intent import Intent, IntentError
+from plait.intent.lookup.listing import routers_on
+from plait.intent.lookup.names import find_all, network_of_port
 from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
 from plait.model import domains, spelling
-from plait.model.entities import Port
+from plait.model.checks import Invalid
+from plait.model.entities import Network, Port
 from plait.model.policy import Action, Direction, Protocol, Rule
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
@@ -32,6 +35,8 @@ from plait.operations.parameters import PORT_LIST, CommaList, OneOf, ProtocolNam
 from plait.operations.project.counters import RULE_COLUMNS, counted, counters_option, with_counters
 from plait.operations.project.other_ports import warn_of_other_ports
 from plait.operations.results import Columns, Remark, Result, deleted
+from plait.store import keys
+from plait.store.reads import read_objects
 
 RULE_LIST = ListOf(RuleRow, RULE_COLUMNS, filters={"address": ("cidr",)}, key=("group", "id"))
 _wait_options = partial(wait_options, until="the change is in force on all hosts with a port in the group")
@@ -266,7 +271,36 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
     """
     connection = await context.intent.connections.connect(one, other)
     warn_of_other_ports(context, await context.intent.lookup.other_ports((one, other)))
+    near, far = await _reach(context.intent, one), await _reach(context.intent, other)
+    if near and far and near.isdisjoint(far):
+        context.warn(
+            f"the rules allow it, but no router joins the networks of {one} and {other}: "
+            "see 'plait router interface add' and 'plait router peer add'"
+        )
     return _result(_row(context.intent, connection))
+
+
+async def _reach(intent: Intent, end: str) -> set[str]:
+    """Return the ids of an end's networks, of their routers and of those routers' peers.
+
+    The set is empty if that does not tell: the end has no port, or its packets may take another path.
+    """
+    from plait.intent.lookup.router_checks import read_router
+
+    ports: Iterable[str] = ()
+    with suppress(IntentError, Invalid):
+        ports = await intent.groups.members(end.removeprefix("group:"))
+    with suppress(IntentError, Invalid):
+        ports = ports or [port.id for port in await intent.lookup.ports(end)]
+    reach = set(filter(None, map(network_of_port, ports)))
+    for network in await read_objects(intent.store, Network, map(keys.network, reach)):
+        routers = await routers_on(intent.store, network.id)
+        if network.physical is not None or any(router.routes or router.import_targets for router in routers):
+            return set()
+        for router in routers:
+            state = await read_router(intent.store, router.id)
+            reach.update((router.id,), () if state is None else state.asked)
+    return reach
 
 
 @operation("disconnect", "plait disconnect web db", "plait disconnect web db --forget")

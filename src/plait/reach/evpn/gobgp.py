@@ -21,6 +21,8 @@ END_OF_INIT = 2
 NAMELESS = ("", "<nil>", "invalid IP")
 """The neighbour that GoBGP 3 and 4 report for the routes that were added through their API."""
 
+_ADJ_IN = 2
+"""TableType, counted from the global table."""
 _PATHS_AT_ONCE = 500
 _EVENTS_AT_ONCE = 1000
 _TIMEOUT_S = 30.0
@@ -146,6 +148,22 @@ class Gobgp:
             return [reply.peer async for reply in call]
         except grpc.aio.AioRpcError as error:
             raise self._error(error) from None
+
+    async def received(self, address: str, family: pb.Family, *, most: int) -> list[pb.Path]:
+        """Return paths that a neighbour has sent, also those that the daemon's policy rejects."""
+        request = pb.ListPathRequest(table_type=self._version.first + _ADJ_IN, name=address, family=family)
+        call = self._stream("ListPath", pb.ListPathResponse)(request, timeout=self._timeout_s)
+        paths: list[pb.Path] = []
+        try:
+            async for reply in call:
+                paths += reply.destination.paths
+                if len(paths) >= most:
+                    break
+        except grpc.aio.AioRpcError as error:
+            raise self._error(error) from None
+        finally:
+            call.cancel()
+        return paths
 
     def _call(self, method: str, answer: type[M]) -> Any:
         return self._channel.unary_unary(

@@ -20,6 +20,7 @@ from typing import Any
 import msgspec
 import structlog
 
+from plait.model.border import is_wildcard
 from plait.model.entities import Endpoint, LiveHost
 from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable, require_own
 from plait.reach.evpn import report
@@ -400,7 +401,8 @@ class EvpnReach:
         networks = self._listeners.networks & self.segments.keys()
         segments = [self.segments[network] for network in networks]
         learned = {target for each in self._given.routers.values() for target in each.imports}
-        return frozenset(target for each in segments for target in each.imports) | learned
+        imported = {target for each in segments for target in each.imports} | learned
+        return frozenset(target for target in imported if not is_wildcard(target))
 
     def _route(self) -> None:
         if self._was_connected:

@@ -7,7 +7,16 @@ import structlog
 
 from plait.reach.evpn.codec import EVPN
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.routes import FloodRoute, Learner, MacRoute, PrefixRoute, Route, Segment, public_targets
+from plait.reach.evpn.routes import (
+    FloodRoute,
+    Learner,
+    MacRoute,
+    PrefixRoute,
+    Route,
+    Segment,
+    public_targets,
+    with_wildcards,
+)
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 
@@ -46,7 +55,7 @@ def routes(
         taking = (
             id
             for id, importer in importers.items()
-            if importer.vni == route.vni and not importer.imports.isdisjoint(route.targets)
+            if importer.vni == route.vni and not importer.imports.isdisjoint(with_wildcards(route.targets))
         )
         yield {
             "type": _TYPES[type(route)],

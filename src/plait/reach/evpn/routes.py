@@ -4,9 +4,11 @@ Route targets and distinguishers are text as in router configurations: `65000:50
 """
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from hashlib import blake2b
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.model.entities import Transport
 from plait.model.topology import span
@@ -154,6 +156,17 @@ def public_targets(targets: Targets) -> list[str]:
     ]
 
 
+@lru_cache(maxsize=4096)
+def with_wildcards(targets: Targets) -> Targets:
+    """Return all targets that import a route with these. No wildcard matches a private target."""
+    return targets | {f"*:{target.rpartition(':')[2]}" for target in public_targets(targets)}
+
+
+def _in_as(targets: Targets, asn: int) -> Targets:
+    """Put the AS number's lower half in place of each `*`, as routers do for their automatic targets."""
+    return frozenset(target.replace("*", str(asn & 0xFFFF)) for target in targets)
+
+
 def is_of_plait(route: Route) -> bool:
     """Whether a host of any cluster has announced a route, and not a rack."""
     has_record = isinstance(route, MacRoute) and bool(route.record)
@@ -184,7 +197,7 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def needs_derived_target(self) -> bool:
         """Whether `completed` opens it by a target that its owner has not named."""
-        return not self.exports if self.imports else self.derives
+        return not (self.exports or f"*:{self.vni}" in self.imports) if self.imports else self.derives
 
     def completed(self, asn: int) -> "Segment":
         """Add the private target, and the one that routers derive: the AS number's lower half, the VNI.
@@ -200,7 +213,9 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
         if self.private:
             exports |= {self.private}
         named = self.exports | self.imports
-        return msgspec.structs.replace(self, exports=exports, imports=exports | imports, named=named)
+        sent = _in_as(exports, asn)
+        routed = tuple(replace(subnet, exports=_in_as(subnet.exports, asn)) for subnet in self.routed)
+        return replace(self, exports=sent, imports=sent | exports | imports, named=named, routed=routed)
 
 
 _LAST_NUMBER = 0xFFFF

@@ -233,6 +233,7 @@ def test_the_page_of_the_documentation_is_up_to_date() -> None:
         ("dns_upstreams", "0.0.0.0", "server 0.0.0.0 is not a valid server address"),
         ("dns_upstreams", "fd70:6c61:6974::101", "is not a valid server address"),
         ("dns_zone", "a..b", "domain 'a..b' is not a domain name"),
+        ("host_networks_from", "wg0,10.0.0.0/8", "'10.0.0.0/8' is not a device's name"),
         ("dns_ttl_s", "6", "takes a whole number from 0 to 5"),
         ("gossip_seeds", "172.16.0.1", "write it like 172.16.0.1:7947"),
         ("gossip_seeds", "172.16.0.1:7947,h2:7947", "'h2:7947' is not an address and port"),

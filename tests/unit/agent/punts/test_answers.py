@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine, ViewCache
@@ -28,7 +29,7 @@ from plait.model.policy import Protocol
 from plait.model.routers import RouterInterface
 from plait.model.services import Service, ServicePort
 from plait.model.view.lens import Lens
-from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
+from plait.model.view.records import Attachment, Change, Claim, HostServices, LearnedAddresses
 from plait.wire.announcement import Announcement, decode_announcement
 from plait.wire.datagram import Datagram, decode_datagram, encode_datagram
 from plait.wire.dhcp import DhcpMessageType, decode_message, encode_message
@@ -102,6 +103,39 @@ def offered(dhcp: Dhcp, number: int) -> dict[int, bytes]:
     frame = dhcp.answer_v4(Punted(number, NETWORK.vni, discover(number)))
     assert frame is not None
     return decode_message(decode_datagram(frame).payload).options
+
+
+@pytest.mark.parametrize(
+    ("settings", "domain"),
+    [
+        ({}, b"our.zone"),
+        ({"domain": "example.org"}, b"example.org"),
+        ({"search": ("example.org",)}, None),
+        ({"dns": ("192.0.2.53",)}, None),
+        ({"ipam": "Neutron"}, None),
+    ],
+)
+async def test_dhcp_offers_the_zone_with_the_hosts_resolver(engine: Engine, settings, domain) -> None:
+    services = HostServices(9, "02:00:00:00:00:09", zone="our.zone")
+    engine.change([Change(HostServices, "", services), Change(Subnet, "s4", replace(SUBNETS[0], **settings))])
+    assert offered(Dhcp(engine), 1).get(15) == domain
+
+
+@pytest.mark.parametrize(
+    ("settings", "router", "routes"),
+    [
+        ({}, None, None),
+        ({"dns": ("169.254.169.253",)}, None, bytes((32, 169, 254, 169, 253, 0, 0, 0, 0))),
+        ({"has_gateway_port": True}, bytes((10, 0, 0, 1)), None),
+    ],
+)
+async def test_an_internal_network_offers_no_default_route_without_a_gateway_port(
+    engine: Engine, settings, router, routes
+) -> None:
+    network, subnet = replace(NETWORK, is_internal=True), replace(SUBNETS[0], **settings)
+    engine.change([Change(Network, "n1", network), Change(Subnet, "s4", subnet)])
+    options = offered(Dhcp(engine), 2)
+    assert (options.get(3), options.get(121)) == (router, routes)
 
 
 async def test_dhcp_answers_follow_the_view(engine: Engine) -> None:

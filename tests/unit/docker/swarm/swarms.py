@@ -28,6 +28,7 @@ class Swarm:
         self.store = MemoryStore()
         self.services: dict[str, Any] = {}
         self.tasks: list[Any] = []
+        self.pools = {"DefaultAddrPool": ["10.0.0.0/8"], "SubnetSize": 24}
         ipam = {"Config": [{"Subnet": PREFIX, "Gateway": "10.0.0.1"}]}
         named = {"Id": NETWORK, "Name": "s_back", "Options": {"plait.network": "back"}}
         self.networks = [named | {"Scope": "swarm", "Driver": PLUGIN, "IPAM": ipam}]
@@ -91,7 +92,7 @@ class Node:
         }
         if self.id == "h1":
             answers |= {
-                "/swarm": {"ID": "s1"},
+                "/swarm": {"ID": "s1", **swarm.pools},
                 "/services": [*swarm.services.values()],
                 "/tasks": swarm.tasks,
             }

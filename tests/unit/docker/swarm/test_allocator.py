@@ -10,6 +10,8 @@ from plait.docker.driver.protocol import SWARM_SPACE
 from plait.docker.swarm.allocator import LISTED_WITHIN_S
 from plait.intent import Intent, PortSpec, Taken
 from plait.model.entities import Port
+from plait.net.host_links import HostLinks
+from plait.net.links import Reached
 
 SMALL = "swarm:10.9.0.0/28"
 
@@ -24,6 +26,40 @@ async def test_a_leader_gets_its_pool_its_network_and_addresses_without_the_stor
     assert await leader.request("", pool["PoolID"]) == "10.0.0.8"
 
 
+async def new_subnet(node: Node) -> str:
+    """Return the subnet of a network that names none, or the refusal."""
+    reply = await node.call("IpamDriver.RequestPool", AddressSpace=SWARM_SPACE)
+    if "Pool" in reply:
+        await node.request(pool=reply["PoolID"])
+    return reply.get("Error") or reply["Pool"]
+
+
+async def test_subnets_come_from_the_free_end_of_the_operators_pools(
+    leader: Node, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def reached(_: HostLinks) -> list[Reached]:
+        routes = {"10.0.0.0/8": False, "10.99.8.0/21": True, "10.99.21.0/24": False}
+        return [Reached(prefix=to, device="eth0", is_on_link=is_on_link) for to, is_on_link in routes.items()]
+
+    monkeypatch.setattr(HostLinks, "reached", reached)
+    swarm.pools = {"DefaultAddrPool": ["10.98.0.0/22", "10.99.0.0/19"], "SubnetSize": 22}
+    ipam = {"Config": [{"Subnet": "10.99.24.0/24", "Gateway": "10.99.24.1"}]}
+    swarm.networks.append({"Id": "o" * 25, "Name": "o", "Scope": "swarm", "Driver": "overlay", "IPAM": ipam})
+    await leader.follow()
+    *given, refusal = [await new_subnet(leader) for _ in range(6)]
+    assert given == ["10.99.28.0/22", "10.99.16.0/22", "10.99.4.0/22", "10.99.0.0/22", "10.98.0.0/22"]
+    assert "10.98.0.0/22, 10.99.0.0/19 has no free subnet of length 22" in refusal
+
+
+async def test_dockers_default_pool_is_not_taken_for_a_choice(leader: Node, swarm: Swarm) -> None:
+    await leader.request("10.0.0.1", "swarm:10.0.0.0/8")
+    assert (await new_subnet(leader)).startswith(("172.", "192.168."))
+
+
+async def test_no_subnet_is_guessed_while_docker_does_not_show_the_pools(worker: Node) -> None:
+    assert "does not show the swarm's address pools" in await new_subnet(worker)
+
+
 async def test_addresses_are_given_in_turn_and_once_also_by_a_restarted_agent(leader: Node) -> None:
     given = [await leader.request(pool=SMALL) for _ in range(3)]
     await leader.call("IpamDriver.ReleaseAddress", PoolID=SMALL, Address=given[0])
@@ -32,7 +68,7 @@ async def test_addresses_are_given_in_turn_and_once_also_by_a_restarted_agent(le
     assert later == [f"10.9.0.{number}" for number in (*range(5, 14), 2, 14)]
     assert (
         await leader.request(pool=SMALL)
-        == "pool 10.9.0.0/28 is full: create the network with a larger --subnet"
+        == "[plait] pool 10.9.0.0/28 is full: create the network with a larger --subnet"
     )
 
 

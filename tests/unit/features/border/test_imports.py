@@ -1,12 +1,14 @@
 """The routes that count as foreign, at the border and in the reach plane `evpn`."""
 
 from ipaddress import IPv4Network
+from random import Random
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from plait.features.border.imports import Imports, Underlay
+from plait.features.border import imports as module
+from plait.features.border.imports import Imports, Scope, Underlay
 from plait.model.border import ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost
@@ -26,8 +28,20 @@ OF_CLUSTER = replace(OF_RACK, targets=TARGET | {private_target("guests")})
 OF_OLDER_CLUSTER = replace(OF_RACK, record=encode(Endpoint(network="guests", port="p", mac=MAC, host="h")))
 
 
-def imported(*routes: Route, segment: Segment = SHARED) -> Imports:
-    return Imports(routes, {"web": segment.completed(65000)}, {}, UNDERLAY)
+def imported(
+    *routes: Route, segment: Segment = SHARED, before=(), is_complete=True, members=None, limit=999
+) -> Imports:
+    imports = Imports(Scope({"web": segment.completed(65000)}, {}, UNDERLAY), routes, before, limit=limit)
+    imports.take_changes(is_complete=is_complete, members=members)
+    return imports
+
+
+def machines(imports: Imports) -> list[ForeignMac]:
+    return [record for record in imports.records.values() if isinstance(record, ForeignMac)]
+
+
+def numbered(number: int) -> MacRoute:
+    return replace(OF_RACK, mac=f"02:aa:00:00:01:{number:02x}")
 
 
 @pytest.mark.parametrize("route", [OF_RACK, OF_CLUSTER, OF_OLDER_CLUSTER])
@@ -49,7 +63,7 @@ def test_an_unshared_network_exports_only_its_private_target() -> None:
 @pytest.mark.parametrize("own", [{"targets": SHARED.completed(65000).exports}, {"vtep": "192.0.2.12"}])
 def test_a_reflected_route_of_a_member_is_not_foreign(own: dict[str, Any]) -> None:
     imports = imported(replace(FLOOD, **own), replace(OF_RACK, **own))
-    assert (imports.records, imports.refused) == ([], {})
+    assert (imports.records, imports.refused) == ({}, {})
 
 
 @pytest.mark.parametrize(
@@ -65,22 +79,72 @@ def test_a_reflected_route_of_a_member_is_not_foreign(own: dict[str, Any]) -> No
 )
 def test_an_unusable_route_is_refused_with_its_reason(wrong: dict[str, Any], reason: str) -> None:
     imports = imported(replace(OF_RACK, **wrong))
-    assert (imports.records, [refusal.reason for refusal in imports.refused.values()]) == ([], [reason])
+    assert (imports.records, [refusal.reason for refusal in imports.refused.values()]) == ({}, [reason])
 
 
 def test_a_mac_is_behind_the_vtep_with_the_highest_sequence() -> None:
     moved = replace(OF_RACK, rd="2:1", vtep="192.0.2.51", sequence=1, ip="")
-    assert imported(OF_RACK, moved).records[-1] == ForeignMac("web", MAC, moved.vtep, (), (*TARGET,))
+    assert machines(imported(OF_RACK, moved))[0] == ForeignMac("web", MAC, moved.vtep, (), (*TARGET,))
 
 
 def test_a_withdrawn_mac_keeps_its_place_until_its_vtep_leaves_or_a_member_has_it() -> None:
-    before = imported(FLOOD, OF_RACK).records
-    assert imported(FLOOD).last_places(before, ()) == [ForeignMac("web", MAC, RACK, (), (*TARGET,), True)]
-    assert imported().last_places(before, ()) == []
-    assert imported(FLOOD).last_places(before, {MAC}) == []
+    before = imported(FLOOD, OF_RACK).records.values()
+    imports = imported(FLOOD, before=before, members=())
+    assert machines(imports) == [ForeignMac("web", MAC, RACK, (), (*TARGET,), True)]
+    imports.update(FLOOD.key, None)
+    imports.take_changes(is_complete=True, members=())
+    assert imports.records == {}
+    assert machines(imported(FLOOD, before=before, members={MAC})) == []
 
 
-def test_records_outlast_the_daemon_but_not_their_target() -> None:
-    before = imported(FLOOD, OF_RACK).records
-    assert imported().unconfirmed(before) == before
-    assert imported(segment=replace(SHARED, exports=frozenset({"1:1"}))).unconfirmed(before) == []
+@pytest.mark.parametrize(("target", "stays"), [("65000:100", True), ("*:100", True), ("1:1", False)])
+def test_records_outlast_the_daemon_but_not_their_target(target: str, stays: bool) -> None:
+    before, segment = imported(FLOOD, OF_RACK).records, replace(SHARED, exports=frozenset({target}))
+    imports = imported(segment=segment, before=before.values(), is_complete=False)
+    assert imports.records == (before if stays else {})
+    imports.take_changes(is_complete=True)
+    assert imports.records == {}
+
+
+def test_another_leaf_is_refused_beside_a_usable_one_until_the_owner_names_a_wildcard() -> None:
+    other = replace(numbered(1), vtep="192.0.2.51", targets=frozenset({"60006:100"}))
+    assert [refusal.wildcard for refusal in imported(OF_RACK, other).refusals] == ["*:100"]
+    segment = replace(SHARED, exports=frozenset({"*:100"}))
+    assert len(machines(imported(OF_RACK, other, segment=segment))) == 2
+    assert segment.completed(0x10007).exports == {"7:100", segment.private}
+
+
+def test_no_wildcard_matches_a_private_target() -> None:
+    private = private_target("guests")
+    segment = replace(SHARED, exports=frozenset({private.replace("65535:", "*:")}))
+    assert imported(replace(OF_RACK, targets=frozenset({private})), segment=segment).records == {}
+
+
+def test_routes_beyond_the_limit_wait_and_displace_none_also_after_a_restart() -> None:
+    routes = [*map(numbered, range(3))]
+    imports = imported(*routes, limit=2)
+    assert [*imports.waiting] == [routes[2].key]
+    assert imported(*routes[::-1], before=imports.records.values(), limit=2).records == imports.records
+    imports.update(routes[0].key, None)
+    imports.take_changes(is_complete=True)
+    assert (imports.records, imports.waiting) == (imported(*routes[1:]).records, {})
+
+
+def test_a_changed_route_is_compared_with_no_other_machine_s(monkeypatch) -> None:
+    imports, compared, record = imported(*map(numbered, range(200))), [], module._record
+    monkeypatch.setattr(module, "_record", lambda id, claims: compared.extend(claims) or record(id, claims))
+    imports.update(OF_RACK.key, OF_RACK)
+    assert (len(imports.take_changes(is_complete=True)), len(compared)) == (1, 2)
+
+
+@pytest.mark.parametrize("segment", [SHARED, FORMER])
+def test_single_changes_give_the_records_of_the_whole_table(segment: Segment) -> None:
+    random, imports, table = Random(1), imported(segment=segment), {}
+    for _ in range(200):
+        route = random.choice([FLOOD, OF_RACK, OF_OLDER_CLUSTER, numbered(1), replace(OF_RACK, vni=7)])
+        route = replace(route, rd=random.choice(["1:1", "2:1"]), vtep=random.choice([RACK, "192.0.2.51"]))
+        table[route.key] = random.choice([route, route, None])
+        imports.update(route.key, table[route.key])
+        imports.take_changes(is_complete=True)
+        whole = imported(*filter(None, table.values()), segment=segment)
+        assert (imports.records, imports.refusals) == (whole.records, whole.refusals)

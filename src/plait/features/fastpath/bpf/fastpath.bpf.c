@@ -16,17 +16,21 @@
 // Rule 3: fragments, ICMP, multicast, VLAN tags and packets larger than an MTU on their way are Open vSwitch's, always.
 //         So are flows that the kernel refuses to encapsulate, because it has marked their packets as encapsulated: those
 //         of an endpoint's own tunnels, and those that an endpoint forwards from one of ours.
-// Rule 4: its connection tracker knows every connection that lasts. What opens or resets one, and what asks whether a
-//         way still holds, goes twice: past the switch, and as a copy through it, which comes out nowhere.
-// Rule 5: the FIN of a connection that the tracker knows goes only through the switch. A copy could be overtaken by
-//         its acknowledgement, and the tracker would take the next SYN from that port for the old connection's.
-// Rule 6: a SYN that goes through the switch ends the ways of an earlier connection from the same port, even if nothing is
-//         learned from it. The tracker may give it another backend, or another source port.
+// Rule 4: its connection tracker knows every connection that lasts. What asks whether a way still holds goes twice:
+//         past the switch, and as a copy through it, which comes out nowhere.
+// Rule 5: the SYN-ACK, FIN and RST of a connection that the tracker knows go only through the switch, as does the
+//         acknowledgement of a FIN. A copy could be overtaken, and the tracker would take the next SYN from that port for
+//         the old connection's.
+// Rule 6: a SYN or SYN-ACK that goes through the switch ends the way of an earlier connection with the same ports, even if
+//         nothing is learned from it. The tracker may give the new one another backend, or another source port.
+// Rule 7: after a new way of TCP, the next packet in the other direction asks. A tracker that has picked a connection up in
+//         its middle keeps it only for 30 s, until it has seen each end acknowledge the other.
 //
 // A TCP connection opens by the ways of the last one that led from and to the same endpoints and port, if the agent
 // allows it. Most such connections are closed a moment later, and the switch never has work with them. For each that
 // lasts the agent repeats the SYN [introduce]. Where its copy comes out of the switch, it is turned around: it goes
-// back as the answer, and once more as the acknowledgement, so that the tracker takes the connection for open.
+// back as the answer, and once more as the acknowledgement, so that the tracker takes the connection for open. A FIN
+// that has gone past the switch by then follows in the same manner.
 //
 // A packet on its way through Open vSwitch is recognised by a number that stands in its IP identification, or
 // in its IPv6 flow label. The switch forwards both as they are. Nobody can write another packet's number there:
@@ -68,6 +72,7 @@
 #define TUNNELLED_MAX (65535 - OUTER + ETH_HLEN) /* what fits into VXLAN, with its Ethernet header */
 #define INTO_VXLAN (BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP \
     | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) | BPF_F_ADJ_ROOM_ENCAP_L2_ETH)
+#define TCP_FIN 0x01
 #define TCP_SYN 0x02
 #define TCP_ACK 0x10
 
@@ -120,14 +125,16 @@ struct question {
     __u32 sequence;
     __u64 mac, at_ns;
     __u32 generation, id;
-    __u8 ttl, tos, is_copy, rest[5];
+    __u8 ttl, tos, is_copy;
+    __u8 fins, rest[4]; /* whose FIN an introduction has yet to show: 1, this packet's sender's; 2, its receiver's */
 };
 
 /* A connection that opened past the switch, until the copy of its SYN comes out there. */
 struct opening {
     __u64 at_ns;
     __u32 introductions; /* copies of its SYN that were sent to the switch */
-    __u8 is_answered, closed, rest[2]; /* which ends have sent their last: bits */
+    __u8 is_answered, closed; /* which ends have sent their last: bits */
+    __u8 is_picked_up, rest;  /* the switch has got a copy of a later packet, because no agent was there */
 };
 
 /* When an endpoint last sent bulk past the switch: into another container of this host, and to anywhere else. */
@@ -187,7 +194,8 @@ struct packet {
     __u8 ttl, tos, is_v6;
     __u8 is_opening, is_answer, is_closing, is_reset; /* TCP's SYN, the answer to it, FIN or RST, RST */
     __u8 is_copied; /* through the switch, while it goes past it */
-    __u8 is_tracked_fin; /* see rule 5 */
+    __u8 needs_switch; /* see rule 5 */
+    __u8 fins; /* see struct question */
 };
 
 /* Makes all headers readable: a container may send packets whose headers are not. Returns whether they are. */
@@ -270,7 +278,7 @@ static __always_inline void note(struct question *q, struct packet *p, __u32 gen
     q->flow = p->flow;
     q->sequence = p->sequence; q->mac = p->mac; q->at_ns = now;
     q->generation = generation; q->id = p->id;
-    q->ttl = p->ttl; q->tos = p->tos; q->is_copy = is_copy;
+    q->ttl = p->ttl; q->tos = p->tos; q->is_copy = is_copy; q->fins = p->fins;
 }
 
 /* Gives the packet a number that nobody can guess, and notes it as a question to the switch. */
@@ -347,10 +355,24 @@ static __always_inline struct flow answers_to(struct way *way, __u32 vni) {
     return reversed(&way->as, way->is_remote ? vni | WIRE : way->device);
 }
 
-/* See rule 6. A flow without an answer keeps its count of questions. */
+/* A flow without an answer keeps its count of questions. */
 static __always_inline void end_way(struct flow *flow) {
     struct way *way = bpf_map_lookup_elem(&ways, flow);
     if (way && way->device) bpf_map_delete_elem(&ways, flow);
+}
+
+/* A packet enters the switch; see rules 5 and 6. */
+static __always_inline void enter_switch(struct packet *p) {
+    if (!(p->is_opening | p->is_answer | p->is_closing)) return;
+    bpf_map_delete_elem(&openings, &p->flow); /* the switch hears of it now */
+    end_way(&p->flow);
+}
+
+/* A packet leaves the switch, and its answers come in at `at`. The tracker has to see the answer to a SYN or FIN. */
+static __always_inline void leave_switch(struct packet *p, __u32 at) {
+    if (!(p->is_opening | p->is_closing)) return;
+    struct flow answers = reversed(&p->flow, at);
+    bpf_map_delete_elem(&ways, &answers);
 }
 
 /* The way of a new connection: that of the last one between the same two, to the same port. Its answers get theirs, too. */
@@ -382,20 +404,16 @@ static __always_inline int is_shown(struct packet *p, struct way *way, struct se
     struct opening *own = bpf_map_lookup_elem(&openings, &p->flow);
     struct opening *opening = own ?: bpf_map_lookup_elem(&openings, &answers);
     if (opening) {
-        int is_known = opening->introductions || (own && now > s->opens_until_ns); /* nobody will introduce it */
+        if (own && now > s->opens_until_ns) opening->is_picked_up = 1;
+        int is_known = opening->is_picked_up;
         if (p->is_answer) opening->is_answered = 1;
         if (p->is_closing) opening->closed |= p->is_reset ? 3 : own ? 1 : 2;
-        if (opening->closed == 3 && !is_known) refund_opening(own ? p->flow.at : answers.at);
-        if (opening->closed == 3 || (is_known && !opening->introductions))
-            bpf_map_delete_elem(&openings, own ? &p->flow : &answers);
+        if (opening->closed == 3 && !is_known && !opening->introductions) refund_opening(own ? p->flow.at : answers.at);
+        if (opening->closed == 3) bpf_map_delete_elem(&openings, own ? &p->flow : &answers);
         return is_known;
     }
-    if (p->is_closing) { /* the acknowledgements ask, too */
-        struct way *there = bpf_map_lookup_elem(&ways, &p->flow), *back = bpf_map_lookup_elem(&ways, &answers);
-        if (there) there->ask_ns = 0;
-        if (back) back->ask_ns = 0;
-        p->is_tracked_fin = !p->is_reset;
-    }
+    if (p->is_closing) end_way(&answers); /* also here, because to_wire may not know the sender's network */
+    p->needs_switch = p->is_closing | p->is_answer;
     return 1;
 }
 
@@ -496,6 +514,7 @@ static __always_inline __u32 kind_of(struct question *q, struct packet *p, struc
 static __always_inline void learn(struct question *q, struct packet *p, struct settings *s, __u64 now, struct way *way, int is_uplink) {
     if (!q->generation || !s->learns || p->is_closing) return;
     struct way *old = bpf_map_lookup_elem(&ways, &q->flow);
+    int is_new = !old || !old->device || old->generation != q->generation || now > old->until_ns;
     if (old) { way->packets = old->packets; way->bytes = old->bytes; way->is_refused = old->is_refused; }
     way->generation = q->generation;
     way->mac = q->mac;
@@ -506,9 +525,10 @@ static __always_inline void learn(struct question *q, struct packet *p, struct s
     struct port *sender = bpf_map_lookup_elem(&ports, &at);
     __u32 vni = sender ? sender->vni : 0;
     way->kind = kind_of(q, p, way, vni);
-    if (p->is_opening && !q->is_copy) { /* an earlier connection from the same port may have been translated otherwise */
+    if (is_new && p->flow.protocol == IPPROTO_TCP) { /* rule 7 */
         struct flow answers = answers_to(way, vni);
-        bpf_map_delete_elem(&ways, &answers);
+        struct way *back = bpf_map_lookup_elem(&ways, &answers);
+        if (back) back->ask_ns = 0;
     }
     way->until_ns = now + s->lease_ms * 1000000ull;
     /* The tracker has to see the acknowledgement that ends the opening. */
@@ -547,7 +567,7 @@ static __always_inline __u32 mtu_from(struct question *q, struct packet *p, __u3
 
 /* Frames of a large packet would have one number; and a datagram must not arrive twice if its copy is not known. */
 static __always_inline int can_be_copied(struct __sk_buff *skb, struct packet *p) {
-    return !skb->gso_size && p->flow.protocol == IPPROTO_TCP && !p->is_tracked_fin;
+    return !skb->gso_size && p->flow.protocol == IPPROTO_TCP && !p->needs_switch;
 }
 
 /* Whether this answers a connection that the switch has not heard of: it would take the answer for a connection of its
@@ -559,11 +579,17 @@ static __always_inline int is_too_early(struct packet *p, struct settings *s, __
     return !!bpf_map_lookup_elem(&openings, &answers);
 }
 
-/* A copy has come out of the switch, as `p`. If it opens a connection, it goes back as what follows, and comes in at
+/* A copy has come out of the switch, as `p`. If it introduces a connection, it goes back as what follows, and comes in at
    `where`. Returns whether it does. */
 static __always_inline int turns_back(struct __sk_buff *skb, __u32 at, struct question *q, struct packet *p, __u32 where, __u64 now) {
-    if (!p->is_opening && !p->is_answer) return 0;
-    if (p->is_opening) bpf_map_delete_elem(&openings, &q->flow);
+    __u8 fins = q->fins;
+    if (p->is_opening) {
+        struct opening *opening = bpf_map_lookup_elem(&openings, &q->flow);
+        if (!opening || !opening->introductions) return 0; /* closed meanwhile; the port may have its next connection */
+        fins = opening->closed;
+        bpf_map_delete_elem(&openings, &q->flow);
+    } else if (!p->is_answer && !fins) return 0;
+    p->fins = fins >> 1 | (p->is_closing ? 0 : (fins & 1) << 1);
     __u32 ip = at + ETH_HLEN, tcp = ip + (p->is_v6 ? sizeof(struct ipv6hdr) : sizeof(struct iphdr));
     __u16 macs[6], turned[6], before, after;
     bpf_skb_load_bytes(skb, at, macs, sizeof macs);
@@ -579,7 +605,7 @@ static __always_inline int turns_back(struct __sk_buff *skb, __u32 at, struct qu
     }
     bpf_skb_store_bytes(skb, tcp, &p->flow.source_port, 4, 0);
     bpf_skb_load_bytes(skb, tcp + 12, &before, 2);
-    after = (before & bpf_htons(0xff00)) | bpf_htons(p->is_opening ? TCP_SYN | TCP_ACK : TCP_ACK);
+    after = (before & bpf_htons(0xff00)) | bpf_htons(p->is_opening ? TCP_SYN | TCP_ACK : p->fins & 1 ? TCP_FIN | TCP_ACK : TCP_ACK);
     bpf_l4_csum_replace(skb, tcp + 16, before, after, 2);
     bpf_skb_store_bytes(skb, tcp + 12, &after, 2, 0);
     ask(skb, at, p, q->generation, now, 1);
@@ -716,12 +742,7 @@ SEC("tc") int from_endpoint(struct __sk_buff *skb) {
     if (is_too_early(&p, s, port->vni, now)) return TC_ACT_SHOT; /* it is sent again */
     if (!p.is_opening && !is_within_share(skb, now, 1)) return TC_ACT_SHOT;
     count(SLOW);
-    if (p.is_opening) { /* the switch hears of it now */
-        bpf_map_delete_elem(&openings, &p.flow);
-        end_way(&p.flow);
-    }
-    /* The tracker has to see the acknowledgement that follows, or it takes the connection for open. */
-    if (p.is_closing) bpf_map_delete_elem(&ways, &p.flow);
+    enter_switch(&p);
     int is_asked = port->learns && s->learns && !p.is_closing && asks(&p, s, now);
     if (is_asked || !p.is_v6) ask(skb, 0, &p, is_asked ? s->generation : 0, now, 0);
     else if ((bpf_ntohl(p.id) & LABELLED) == LABELLED) { /* a label that a numbered packet would have */
@@ -765,10 +786,7 @@ SEC("tc") int to_endpoint(struct __sk_buff *skb) {
     }
     if (q && learns && way->mtu) learn(q, &p, s, now, way, 0);
     if (q && q->is_copy) return turns_back(skb, 0, q, &p, device, now) ? bpf_redirect(me, 0) : TC_ACT_STOLEN;
-    if (p.is_closing || p.is_opening) { /* see from_endpoint */
-        struct flow answers = reversed(&p.flow, device);
-        bpf_map_delete_elem(&ways, &answers);
-    }
+    leave_switch(&p, device);
     return deliver(skb, device, is_near);
 }
 
@@ -798,6 +816,7 @@ static __always_inline int to_uplink(struct __sk_buff *skb, struct settings *s) 
     __u64 now = bpf_ktime_get_ns();
     struct question *q = question_of(&p, now);
     struct way *way = empty_way();
+    leave_switch(&p, me);
     if (!q || !way) return TC_ACT_UNSPEC;
     way->device = me;
     way->is_near = 1;
@@ -819,11 +838,10 @@ SEC("tc") int to_wire(struct __sk_buff *skb) {
     if (!parse(skb, OUTER, 0, &p)) return TC_ACT_UNSPEC;
     __u64 now = bpf_ktime_get_ns();
     struct question *q = question_of(&p, now);
-    if (!q && p.is_opening) {
-        struct flow answers = reversed(&p.flow, o.vni | WIRE);
-        end_way(&answers);
+    if (!q) { /* the sender's network is unknown; in another one, the SYN-ACK ends the way itself */
+        leave_switch(&p, o.vni | WIRE);
+        return TC_ACT_UNSPEC;
     }
-    if (!q) return TC_ACT_UNSPEC;
     __u32 from = q->flow.at;
     struct port *port = bpf_map_lookup_elem(&ports, &from);
     __u32 *mtu = bpf_map_lookup_elem(&mtus, &o.vni);
@@ -860,6 +878,7 @@ SEC("tc") int to_wire(struct __sk_buff *skb) {
         skb->mark = BACK;
         return bpf_redirect(s->underlay, BPF_F_INGRESS);
     }
+    leave_switch(&p, port->vni | WIRE);
     if (way->is_translated) { /* and its answers will be, the other way round */
         struct flow said = reversed(&q->flow, port->vni | WIRE), came = reversed(&p.flow, port->vni | WIRE);
         bpf_map_update_elem(&untranslated, &said, &came, BPF_ANY);
@@ -914,7 +933,7 @@ static __always_inline int from_uplink(struct __sk_buff *skb, struct settings *s
     int is_learnable = parse(skb, 0, me, &p);
     __u64 now = bpf_ktime_get_ns();
     if (!is_left_out) {
-        if (p.is_opening) end_way(&p.flow);
+        enter_switch(&p);
         if (!is_learnable || !s->learns) return TC_ACT_UNSPEC;
         struct flow from = came_from(&p);
         struct question q = {};
@@ -951,10 +970,7 @@ SEC("tc") int from_wire(struct __sk_buff *skb) {
     if (!is_left_out) { /* Open vSwitch has a copy of it */
         struct question *own = is_learnable ? question_of(&p, now) : 0;
         if (!is_learnable || (own && own->is_copy && own->flow.at == p.flow.at)) return TC_ACT_UNSPEC;
-        if (p.is_opening) {
-            bpf_map_delete_elem(&openings, &p.flow);
-            end_way(&p.flow);
-        }
+        enter_switch(&p);
         if (!s->learns) return TC_ACT_UNSPEC;
         struct question q = {};
         note(&q, &p, s->generation, now, 0);

@@ -95,6 +95,8 @@ class Programs:
         self._generation = 1
         self._learns = False
         self._grace_until_ns = self._opens_until_ns = 0
+        self._attended_since_ns = time.monotonic_ns()
+        """The time without a working agent does not count towards `_GIVEN_UP_S`."""
         self._underlay = self._cutter = 0
         self._address, self._vxlan_port = bytes(4), bytes(2)
         self._write_settings()
@@ -193,7 +195,10 @@ class Programs:
 
     def let_open(self, seconds: float) -> None:
         """Let connections open past the switch for the given time, as earlier ones did. See `opened`."""
-        self._opens_until_ns = time.monotonic_ns() + int(seconds * 1e9) if seconds else 0
+        now = time.monotonic_ns()
+        if seconds and now > self._opens_until_ns:
+            self._attended_since_ns = now
+        self._opens_until_ns = now + int(seconds * 1e9) if seconds else 0
         self._write_settings()
 
     @property
@@ -212,7 +217,7 @@ class Programs:
         for key, value in dict(self._openings.items()).items():
             opening = Opening.unpack(value)
             age_s = (now - opening.at_ns) / 1e9
-            if age_s > _GIVEN_UP_S:
+            if min(age_s, (now - self._attended_since_ns) / 1e9) > _GIVEN_UP_S:
                 self._openings.remove(key)
                 continue
             is_due = opening.is_answered and age_s >= before_s and found < _OPENINGS_AT_ONCE

@@ -57,12 +57,14 @@ class AddPathStreamRequest(_message.Message):
     def __init__(self, table_type: _Optional[int] = ..., paths: _Optional[_Iterable[_Union[Path, _Mapping]]] = ...) -> None: ...
 
 class ListPathRequest(_message.Message):
-    __slots__ = ("table_type", "family")
+    __slots__ = ("table_type", "name", "family")
     TABLE_TYPE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     FAMILY_FIELD_NUMBER: _ClassVar[int]
     table_type: int
+    name: str
     family: Family
-    def __init__(self, table_type: _Optional[int] = ..., family: _Optional[_Union[Family, _Mapping]] = ...) -> None: ...
+    def __init__(self, table_type: _Optional[int] = ..., name: _Optional[str] = ..., family: _Optional[_Union[Family, _Mapping]] = ...) -> None: ...
 
 class ListPathResponse(_message.Message):
     __slots__ = ("destination",)

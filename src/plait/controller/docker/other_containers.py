@@ -1,0 +1,74 @@
+"""Keeps DNS working for the containers of the relay's host that are not in Plait's networks.
+
+`net/host_uplink/docker_dns.py` explains the translation, which an agent writes with its host uplink.
+
+Rule 1: it needs no controller, and outlasts the relay.
+Rule 2: it also outlasts the resolver's entry in Docker's configuration, because dockerd and its containers
+keep their servers until they restart.
+"""
+
+import asyncio
+from pathlib import Path
+
+import structlog
+
+from plait.model.host_address import LINK_LOCAL_V4
+from plait.net import nftables
+from plait.net.host_uplink import docker_dns
+from plait.net.namespaces import NamespaceUnusable
+
+log = structlog.get_logger("plait.docker")
+
+_NAME = "plait-docker-dns"
+TABLE = f"ip {_NAME}"
+_READS_EVERY_S = 1.0
+
+
+def chains(server: str) -> tuple[str, ...]:
+    """Return the chains that lead the queries of bridges, and of the host's own network, to a server."""
+    translation = f"{docker_dns.QUERY} dnat to {server}"
+    # The kernel has chosen the source by the default route, but the server may be behind another NIC.
+    source = f"ct status dnat ct original ip daddr {LINK_LOCAL_V4} meta iif 0 masquerade"
+    return (
+        nftables.chain(
+            "bridges", [f'meta iifkind "bridge" {translation}'], hook="nat hook prerouting priority -99"
+        ),
+        nftables.chain("host", [translation], hook="nat hook output priority -99"),
+        nftables.chain("sources", [source], hook="nat hook postrouting priority 101"),
+    )
+
+
+class DnsTranslation:
+    """Follows Docker's configuration `file`, and the host's DNS servers."""
+
+    def __init__(self, file: Path = docker_dns.DAEMON_JSON) -> None:
+        self._file = file
+        self._table = nftables.Table(TABLE)
+        self._server: str | None = None
+        self._has_failed = False
+
+    def reconcile(self, *, is_suspect: bool = False) -> None:
+        """Write the table if it differs. Blocks. `is_suspect`: another program has changed it."""
+        if self._server or docker_dns.has_resolver(self._file):
+            self._server = docker_dns.stand_in(self._file) or self._server
+        if self._server is None:
+            return
+        try:
+            self._table.ensure(*chains(self._server), is_suspect=is_suspect)
+        except NamespaceUnusable as error:
+            if not self._has_failed:
+                log.warning(
+                    "other containers' DNS queries can't be translated, trying again", reason=str(error)
+                )
+            self._has_failed = True
+        else:
+            self._has_failed = False
+
+    async def run(self) -> None:
+        """Run for ever."""
+        foreign, is_suspect = nftables.ForeignChanges(), True
+        with nftables.subscribe() as notices:
+            while True:
+                await asyncio.to_thread(self.reconcile, is_suspect=is_suspect)
+                await asyncio.sleep(_READS_EVERY_S)
+                is_suspect = foreign.concern(_NAME, notices)

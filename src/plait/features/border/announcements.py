@@ -1,0 +1,109 @@
+"""Gratuitous ARP and unsolicited advertisements across the border, because no route changes an ARP cache.
+
+this host announces a new route of an address --> the foreign VTEPs, twice (RFC 5227, section 2.3)
+a foreign machine announces itself --> the guards in BORDER --> the agent --> this host's endpoints
+BGP gives a foreign address another MAC --> the same, from BORDER on
+"""
+
+import asyncio
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Mapping
+from time import monotonic
+
+from plait.agent.engine import Engine
+from plait.agent.part import Part
+from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
+from plait.features.border.flows import to_foreign_vteps
+from plait.features.border.view import HOLDERS, foreign_holders, network_with_vni, own_addresses
+from plait.flows.pipeline import Table
+from plait.flows.punt import Punt
+from plait.flows.registers import NETWORK
+from plait.model.topology import span
+from plait.model.view.lens import Lens
+from plait.model.view.records import Key
+from plait.tasks import wait_until
+from plait.wire.announcement import Announcement, decode_announcement, encode_announcement
+from plait.wire.errors import MalformedMessage
+from plait.wire.openflow.actions import output, resubmit
+
+_REPEAT_AFTER_S = 1.0
+_REMEMBERED = 20_000
+"""The foreign addresses whose last MAC is kept, and the packets that may wait."""
+
+
+class BorderAnnouncements(Part):
+    """Sends the announcements of both directions."""
+
+    def __init__(self, engine: Engine, send: Send) -> None:
+        self._engine = engine
+        self._send = send
+        self._packets: deque[tuple[bytes, bytes]] = deque(maxlen=_REMEMBERED)
+        self._repeats: deque[tuple[float, int, set[str]]] = deque()
+        self._last_macs: OrderedDict[str, str] = OrderedDict()
+        self._wake = asyncio.Event()
+        engine.on_dirty(self._on_dirty, HOLDERS)
+
+    def punts(self) -> Mapping[Punt, PuntService]:
+        return {Punt.FOREIGN_CLAIM: self._pass_inward}
+
+    def announce(self, vni: int, addresses: set[str]) -> None:
+        """Announce addresses of this host to the foreign machines of a network."""
+        self._send_outward(vni, addresses)
+        self._repeats.append((monotonic() + _REPEAT_AFTER_S, vni, addresses))
+        self._wake.set()
+
+    async def run(self) -> None:
+        self._follow_bgp(self._engine.view.sets(HOLDERS))
+        while True:
+            self._wake.clear()
+            while self._repeats and self._repeats[0][0] <= monotonic():
+                self._send_outward(*self._repeats.popleft()[1:])
+            while self._packets:
+                await self._send(*self._packets.popleft())
+                await asyncio.sleep(0)
+            await wait_until(self._wake, self._repeats[0][0] if self._repeats else None)
+
+    def _send_outward(self, vni: int, addresses: set[str]) -> None:
+        view = self._engine.view
+        lens, network = Lens(view), network_with_vni(view, vni)
+        if network is None or not (copies := to_foreign_vteps(lens, network.id)):
+            return
+        for own in own_addresses(view, network.id):
+            if own.ip in addresses and not foreign_holders(lens, network.id, own.ip):
+                self._queue(encode_announcement(Announcement(own.mac, own.ip)), copies)
+
+    def _pass_inward(self, punted: Punted) -> None:
+        try:
+            address = decode_announcement(punted.frame).address
+        except MalformedMessage:
+            return  # The switch can't tell an ordinary request from an announcement.
+        lens, network = Lens(self._engine.view), network_with_vni(self._engine.view, punted.vni)
+        if network is None or punted.table != Table.BORDER:
+            return
+        if any(span(subnet.prefix).covers(span(address)) for subnet in lens.subnets(network.id)):
+            ofports = lens.ofports_on(network.id)
+            for at in range(0, len(ofports), PORTS_AT_ONCE):
+                self._queue(punted.frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
+
+    def _on_dirty(self, dirty: set[Key]) -> None:
+        self._follow_bgp(key.id for key in dirty if key.kind == HOLDERS)
+
+    def _follow_bgp(self, places: Iterable[str]) -> None:
+        lens = Lens(self._engine.view)
+        for place in places:
+            id, address = place.split("/")
+            holders = foreign_holders(lens, id, address)
+            if len(holders) != 1:
+                continue
+            mac = holders[0].mac
+            if self._last_macs.pop(place, mac) != mac and (network := lens.network(id)) is not None:
+                as_foreign = NETWORK.set(network.vni) + resubmit(Table.BORDER)
+                self._queue(encode_announcement(Announcement(mac, address)), as_foreign)
+            self._last_macs[place] = mac
+            if len(self._last_macs) > _REMEMBERED:
+                self._last_macs.popitem(last=False)
+
+    def _queue(self, frame: bytes, actions: bytes) -> None:
+        self._packets.append((frame, actions))
+        self._wake.set()

@@ -1,0 +1,60 @@
+"""A swarm's manager and its worker, whose Docker does not name the data port."""
+
+import json
+import signal
+
+import pytest
+from tests.lab.border.conftest import eventually
+from tests.lab.conftest import lab_name
+from tests.lab.observe.conftest import do, plait
+
+from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.host import LabHost
+from plait.lab.lab import Lab
+
+pytestmark = pytest.mark.slow
+
+
+def has_port(host: LabHost) -> bool:
+    return "plait-border" in host.switch.vsctl("show")
+
+
+def wait_yields(lab: Lab, host: LabHost) -> None:
+    def is_reported() -> bool:
+        problems = json.loads(plait(lab, "status -o json")[1])["problems"]
+        return any(
+            host.name in problem.values() and "--data-path-port" in str(problem) for problem in problems
+        )
+
+    eventually(is_reported, f"{host.name} reports the swarm")
+    assert not has_port(host)
+
+
+def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
+    # No cluster, because no packet is sent.
+    with Lab.up(lab_name(), hosts=3, provider=True, rack=True) as lab:
+        lab.start_agents()
+        manager, worker = start_engines(lab.members.values(), AS_INSTALLED).values()
+
+        def form(*options: str) -> None:
+            manager.docker("swarm", "init", "--advertise-addr", manager.host.address, *options)
+            token = manager.docker("swarm", "join-token", "--quiet", "worker")
+            worker.docker("swarm", "join", "--token", token, manager.host.address)
+
+        form()
+        do(lab, f"bgp add {lab.host('h3').address} --as 65000")
+        for host in lab.members.values():
+            wait_yields(lab, host)
+        worker.kill_dockerd(signal.SIGTERM, timeout_s=90)
+        worker.host.kill_agent(signal.SIGTERM)
+        lab.start_agents()
+        wait_yields(lab, worker.host)
+
+        worker.start_dockerd(AS_INSTALLED)
+        for host in lab.members.values():
+            host.kill_agent(signal.SIGTERM)
+        for engine in (worker, manager):
+            engine.docker("swarm", "leave", "--force")
+        form("--data-path-port", "7777")
+        lab.start_agents()
+        eventually(lambda: all(map(has_port, lab.members.values())), "both hosts have the border's port")

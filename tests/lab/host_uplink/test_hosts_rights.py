@@ -1,0 +1,124 @@
+"""Only the host's own programs have its rights, although an engine masquerades its containers as the host."""
+
+import signal
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from plait.lab import netns
+from plait.lab.host import LabHost, plait_command
+from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
+from plait.model.host_uplink import GATEWAY, PROXY
+from plait.net.host_networks_guard import TABLE
+
+BRIDGE = {4: "172.17.0.1", 6: "fd00:17::1"}
+MASQUERADE = """table inet engine {
+    chain out { type nat hook postrouting priority srcnat; iifname "docker0" masquerade; }
+}"""
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    # Without a cluster's defaults, because the guard must not need the host uplink.
+    with Lab.up(hosts=1) as lab:
+        plait(lab, "network create inner --internal --subnet 10.8.0.0/24 --subnet fd00:8::/64")
+        lab.start_agents(host_networks="inner")
+        lab.endpoint("db", network="inner", host="h1")
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def container(lab: Lab) -> str:
+    """The namespace of a container on a bridge like Docker's."""
+    host = lab.host("h1")
+    end = lab.plain_endpoint("c", "h1", mac="02:00:00:00:17:02", addresses=("172.17.0.2/16", "fd00:17::2/64"))
+    script = f"""sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+        ip link add docker0 type bridge
+        sysctl -qw net.ipv6.conf.docker0.disable_ipv6=0 net.ipv6.conf.docker0.accept_dad=0
+        ip link set {end.device} master docker0; ip link set docker0 up
+        ip address add {BRIDGE[4]}/16 dev docker0; ip address add {BRIDGE[6]}/64 dev docker0"""
+    host.run("sh", "-ec", script)
+    host.run("nft", MASQUERADE)
+    for gateway in BRIDGE.values():
+        end.exec("ip", "route", "add", "default", "via", gateway)
+    return end.namespace
+
+
+def plait(lab: Lab, words: str) -> str:
+    return lab.host("h1").run("sh", "-c", f"{plait_command()} {words}")
+
+
+def source_seen(client: str, server: str, address: str) -> str | None:
+    """Return the address from which a connection between two namespaces arrives; None if it does not."""
+    with netns.inside(
+        server, lambda: socket.create_server(("::", 8080), family=socket.AF_INET6, dualstack_ipv6=True)
+    ) as listener:
+        listener.settimeout(1)
+        try:
+            with netns.inside(client, lambda: socket.create_connection((address, 8080), timeout=1)):
+                connection, (source, *_) = listener.accept()
+        except OSError:
+            return None
+        connection.close()
+        return source.removeprefix("::ffff:")
+
+
+def enters(lab: Lab, client: str) -> list[bool]:
+    db = lab.find_endpoint("db")
+    return [source_seen(client, db.namespace, address) is not None for address in (db.v4, db.v6)]
+
+
+def restart(host: LabHost, **options: str) -> None:
+    host.kill_agent(signal.SIGTERM)
+    host.start_agent(**options)
+
+
+def has_guard(host: LabHost) -> bool:
+    return TABLE in host.run("nft", "list tables")
+
+
+def test_forwarded_packets_enter_a_network_of_the_host_only_by_the_option(lab, container):
+    host = lab.host("h1")
+    wait_until(lambda: all(enters(lab, host.namespace)), "the host is in the network", timeout_s=60)
+    assert enters(lab, container) == [False, False]
+    host.run("nft", f"flush ruleset; {MASQUERADE}")
+    wait_until(lambda: has_guard(host), "the guard is back after a firewall's reload", timeout_s=60)
+    assert enters(lab, container) == [False, False]
+    restart(host, host_networks="inner", host_networks_from="wg0,docker*")
+    wait_until(lambda: all(enters(lab, container)), "the container has the host's rights", timeout_s=60)
+
+
+def test_the_host_is_out_of_its_networks_while_the_guard_cannot_be_written(lab):
+    def state() -> str:
+        return host.ask("status")["components"].get("networks of the host", "")
+
+    host = lab.host("h1")
+    wait_until(lambda: state() == "ok", "the host is in the network", timeout_s=60)
+    host.run("nft", f"delete table {TABLE}; add table {TABLE}; add chain {TABLE} forward")
+    wait_until(lambda: "its filter can't be written" in state(), "it is reported", timeout_s=60)
+    assert "to-inner" not in host.run("ip", "route") + host.run("ip", "-6", "route")
+    host.run("nft", f"delete table {TABLE}")
+    wait_until(lambda: all(enters(lab, host.namespace)), "the host is back", timeout_s=60)
+
+
+def test_a_bridges_container_is_not_the_host_at_a_published_port(lab, container):
+    plait(lab, "network create web --subnet 10.9.0.0/24 --subnet fd00:9::/64")
+    plait(lab, "host-uplink enable web")
+    web = lab.endpoint("web", network="web", host="h1")
+    for gateway in ("10.9.0.1", "fd00:9::1"):
+        web.exec("ip", "route", "add", "default", "via", gateway)
+    plait(lab, "publish web 8080")
+
+    def seen(client: str, address: str) -> str:
+        return wait_until(lambda: source_seen(client, web.namespace, address), "it is open", timeout_s=60)
+
+    assert seen(lab.host("h1").namespace, "127.0.0.1") == GATEWAY[4]
+    assert {version: seen(container, address) for version, address in BRIDGE.items()} == PROXY
+
+
+def test_the_guard_is_removed_with_the_last_network(lab):
+    wait_until(lambda: all(enters(lab, lab.host("h1").namespace)), "the host has joined", timeout_s=60)
+    restart(host := lab.host("h1"))
+    wait_until(lambda: not has_guard(host), "the table is gone", timeout_s=60)

@@ -1,0 +1,55 @@
+"""Commands on a server that `join.sh` has joined to a pool of controllers."""
+
+from pathlib import Path
+
+import pytest
+
+from plait import agentless
+from plait.cli.main import run
+from plait.controller.scripts import CERTIFICATE, ON_HOST
+
+
+@pytest.fixture(autouse=True)
+def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    file = tmp_path / ON_HOST.relative_to("/etc") / CERTIFICATE
+    file.parent.mkdir(parents=True)
+    file.touch()
+    monkeypatch.setenv("OVS_SYSCONFDIR", str(tmp_path))
+    monkeypatch.setattr(agentless, "DEFAULT_STORE", str(tmp_path / "plait.db"))
+    monkeypatch.setattr(agentless, "DEFAULT_SOCKET", str(tmp_path / "agent.sock"))
+    monkeypatch.setenv("PLAIT_STORE", f"sqlite://{agentless.DEFAULT_STORE}")
+    monkeypatch.setenv("PLAIT_SOCKET", agentless.DEFAULT_SOCKET)
+    monkeypatch.chdir(tmp_path)
+    return file
+
+
+@pytest.mark.parametrize(
+    ("command", "remedy"),
+    [
+        ("status", "on a manager"),
+        ("status --wait 600", "on a manager"),
+        ("doctor", "on a manager"),
+        ("network list", "on a manager"),
+        ("group create closed", "on a manager"),
+        ("why web db", "on a manager"),
+        ("observe", "on a manager"),
+        ("docker move", "driver in its file"),
+        ("docker adopt --all", "controllers.md"),
+        ("flows", "on a manager"),
+        ("gossip members", "controllers.md"),
+    ],
+)
+def test_a_command_says_that_the_server_has_no_agent(command: str, remedy: str, capsys) -> None:
+    assert run(command.split()) == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "this server has no agent" in line
+    assert remedy in line
+    assert not Path(agentless.DEFAULT_STORE).exists()
+
+
+def test_a_store_that_is_named_or_exists_is_used(certificate: Path, tmp_path: Path) -> None:
+    assert run(["group", "create", "named", f"--store=sqlite://{tmp_path}/other.db"]) == 0
+    certificate.unlink()
+    assert run(["group", "create", "before"]) == 0
+    certificate.touch()
+    assert run(["group", "show", "before"]) == 0
