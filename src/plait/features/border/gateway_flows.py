@@ -4,6 +4,7 @@
     BORDER_TO    to the gateway's MAC, for the router's own subnets --> ROUTE, as if it began on this host
                  a reply to this host's probe --> the agent
     NEIGHBOUR    a foreign address, by BGP or by a probe --> L2; an unknown one --> the agent
+    EXIT         from the border --> drop
 
 The flows in NEIGHBOUR match the router, so no other one brings a foreign machine any packet.
 """
@@ -17,7 +18,7 @@ from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter, flow
 from plait.flows.matches import ADVERTISEMENT, ETH_TYPES, REPLY
-from plait.flows.pipeline import Table
+from plait.flows.pipeline import CONFINED_PRIORITY, Table
 from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
 from plait.model.routers import RouterInterface
@@ -29,6 +30,7 @@ _PROBED, _UNKNOWN = 91, 15
 """In NEIGHBOUR: below the addresses that BGP announces, and below the flow of `reconcile/refill.py`."""
 _OWN_ADDRESS = 250
 """In BORDER_TO: above all routes."""
+_NO_EGRESS = CONFINED_PRIORITY - 1
 
 
 def meters(lens: Lens, id: str) -> Iterator[Meter]:
@@ -50,6 +52,8 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     # Between foreign machines in two networks, a packet leaves by the port that it came from.
     returning = match(in_port=border.ofport, **TUNNEL_PORT.is_(border.ofport))
     yield flow(Table.ENCAPSULATE, 60, returning, apply(output(IN_PORT)))
+    # A wide static route admits packets that ROUTE then sends to an external network, or to the host.
+    yield flow(Table.EXIT, _NO_EGRESS, match(in_port=border.ofport), b"")
     for interface in lens.interfaces_on(id):
         if interface.router in routers:
             yield from _gateway(lens, border, interface, vni=vni, router=routers[interface.router])
