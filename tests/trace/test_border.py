@@ -41,6 +41,7 @@ from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import FixedAddress, LiveHost, Network, ReachMode, Subnet
 from plait.model.policy import Protocol
+from plait.model.route_targets import private_target
 from plait.model.routers import Router, router_mac
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
@@ -242,14 +243,21 @@ def test_the_gateway_answers_foreign_machines_only_if_the_fabric_has_none() -> N
         assert Answered not in arrivals(request, *changes)
 
 
+def test_another_cluster_that_routes_is_not_the_fabric_s_gateway() -> None:
+    cluster = put(*(ForeignVtep(id, LEAF, targets=(*TARGETS, private_target(id))) for id in ("web", "r1")))
+    request = packets.request(MACHINE.mac, MACHINE.ip, "10.1.0.1")
+    assert arrivals(request, *ONLY_BRIDGING, *cluster) == [Answered]
+
+
 def test_only_an_unshared_router_hides_the_fabric_s_gateway() -> None:
     assert not [*faults.hidden_gateways(view_with(*ALL, *ANYCAST))]
     (fault,) = faults.hidden_gateways(view_with(*ALL, *ANYCAST, *UNSHARED_ROUTER))
     assert "the unshared router 'r1' answers" in fault.text
 
 
-def test_a_wildcard_is_a_fault_in_the_reach_plane() -> None:
-    view = view_with(*SHARED, *put(replace(NETWORKS[1], import_targets=("*:200",))))
+def test_an_imported_wildcard_is_a_fault_in_the_reach_plane() -> None:
+    exporting = replace(NETWORKS[2], export_targets=("*:300",))
+    view = view_with(*SHARED, *put(replace(NETWORKS[1], import_targets=("*:200",)), exporting))
     assert [fault.subject for fault in faults.wildcards_in_plane(view)] == ["network 'db'"]
 
 

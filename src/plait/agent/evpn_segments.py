@@ -8,12 +8,13 @@ from plait.model import fault_kinds
 from plait.model.border import HAS_BORDER
 from plait.model.entities import LiveHost, Network
 from plait.model.faults import Fault
+from plait.model.route_targets import private_target
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
 from plait.model.view.view import View
 from plait.reach.api import FOREIGN_HOST
-from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment, private_target
+from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
 from plait.reach.evpn.segments import Learned, Segments
 
 

@@ -14,13 +14,6 @@ HAS_BORDER = "has a border"
 """The ability of an agent to follow BGP neighbours in the store, and to use private route targets."""
 READS_WILDCARDS = "reads wildcard targets"
 """The ability of an agent to read a network or router with a route target like `*:100`."""
-MAX_TARGETS = 500
-"""More exported targets fit into no BGP message of 4,096 bytes, at 8 bytes each (RFC 4271, section 4)."""
-
-
-def is_wildcard(target: str) -> bool:
-    """Whether a route target is like `*:100`."""
-    return target.startswith("*:")
 
 
 class ForeignVtep(msgspec.Struct, frozen=True, gc=False):

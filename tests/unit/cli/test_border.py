@@ -149,10 +149,15 @@ def test_share_names_the_targets_that_it_removes(plait, refused):
     done = plait("network", "share", "web", "--target", "*:100")
     assert (done.code, "removes" in done.err) == (0, False)
     refused("network", "share", "web", "--target", "*:0100", says="is not valid")
-    refused(
-        "network",
-        "share",
-        "web",
-        *(f"--target={asn}:1" for asn in range(501)),
-        says="fit into no BGP message",
-    )
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["network share web --target", "network set web --export-target", "router set web --export-target"],
+)
+def test_more_targets_than_fit_into_a_message_get_a_warning(plait, line):
+    *command, option = line.split()
+    plait.ok(command[0], "create", "web")
+    for count in (500, 501):
+        done = plait(*command, *(f"{option}={asn}:1" for asn in range(count)))
+        assert (done.code, "fit into no BGP message" in done.err) == (0, count > 500)

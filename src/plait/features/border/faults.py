@@ -6,10 +6,11 @@ from itertools import islice
 from plait.features.border.endings import Ending
 from plait.features.border.model import BgpNeighbour
 from plait.features.border.view import MACS, foreign_holders, overlapped_subnet, own_addresses
-from plait.model.border import ForeignMac, ForeignPrefix, is_wildcard
+from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.entities import Network
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
+from plait.model.route_targets import is_wildcard
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
@@ -20,6 +21,13 @@ DAEMON = FaultKind(
     "if this lasts, kill gobgpd: the agent starts it again",
 )
 PORT = FaultKind("border-port", "the switch has no tunnel port for the border", "free UDP port 4789")
+SWARM_PORT_UNKNOWN = FaultKind(
+    "border-swarm-port-unknown",
+    "the border keeps UDP port 4789, and Docker does not show whether that is the data port of its swarm",
+    "if 'docker info' on a manager says so, name only other hosts with 'plait bgp add --host'",
+    is_warning=True,
+    is_notice=True,
+)
 NEIGHBOUR_DOWN = FaultKind(
     "bgp-neighbor-down",
     "BGP neighbor {address} has no session{details}",
@@ -49,6 +57,12 @@ TOO_MANY_ROUTES = FaultKind(
     "bgp-route-limit",
     "BGP neighbors send more than {limit} routes for shared networks and routers, and the rest is not used",
     "raise option bgp_max_routes, or announce fewer routes",
+)
+TOO_MANY_TARGETS = FaultKind(
+    "bgp-too-many-targets",
+    "a network or router exports more route targets than fit into a BGP message",
+    "export fewer, or name all leaves as '*:VNI'",
+    is_warning=True,
 )
 WILDCARD_IN_PLANE = FaultKind(
     "bgp-wildcard-unused",
@@ -178,5 +192,5 @@ def wildcards_in_plane(view: View) -> Iterator[Fault]:
     """Yield the faults of a host with the reach plane `evpn`, which asks its neighbours for exact targets."""
     owners: tuple[Network | Router, ...] = (*view.all(Network), *view.all(Router))
     for owner in owners:
-        if any(map(is_wildcard, (*owner.import_targets, *owner.export_targets))):
+        if any(map(is_wildcard, owner.import_targets)):
             yield WILDCARD_IN_PLANE(segment=f"{owner.kind} {owner.name!r}")

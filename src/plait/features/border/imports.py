@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from plait.features.border.model import is_routable
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Transport
+from plait.model.route_targets import public_targets
 from plait.model.routers import MAX_NEXT_HOPS
 from plait.model.view.records import Change
 from plait.reach.evpn.routes import (
@@ -30,7 +31,6 @@ from plait.reach.evpn.routes import (
     Route,
     Segment,
     is_of_plait,
-    public_targets,
     routed,
     with_wildcards,
 )

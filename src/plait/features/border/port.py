@@ -29,6 +29,25 @@ _ASK_DOCKER_EVERY_S = 30.0
 _SOURCE = "border port"
 
 
+def swarm_obstacle(swarm_port: int | None, *, has_port: bool) -> str:
+    """Return why the host's swarm rules the border's port out; "" if it does not.
+
+    An unknown `swarm_port` keeps the border from taking the UDP port, and takes none from it.
+    """
+    if swarm_port == _TUNNEL.port:
+        return Message(
+            "UDP port 4789 is the data port of its swarm",
+            "create the swarm with 'docker swarm init --data-path-port 7777', "
+            "or name only other hosts with 'plait bgp add --host'",
+        )
+    if swarm_port is None and not has_port:
+        return Message(
+            "UDP port 4789 may be the data port of its swarm, which Docker has not shown yet",
+            "start Docker, and on a worker without an ingress network run a task in an overlay network",
+        )
+    return ""
+
+
 class BorderPort(DevicePart):
     """Keeps the port. On the userspace datapath it also keeps the next hops of foreign VTEPs resolved."""
 
@@ -37,6 +56,7 @@ class BorderPort(DevicePart):
         self._vtep = vtep
         self._docker = docker
         self._asks_docker_at = 0.0
+        self._swarm_port: int | None = 0
         self._changed = engine.wakes_on(BORDER, VTEP)
 
     async def keep_devices(self, vswitch: Vswitch, *, is_userspace: bool) -> None:
@@ -54,13 +74,14 @@ class BorderPort(DevicePart):
                 await self._changed.wait()
                 continue
             if not vswitch.has_border or monotonic() >= self._asks_docker_at:
-                border = await self._with_swarm_port(border)
-            problem = self._obstacle(vswitch, border, is_userspace=is_userspace)
+                await self._ask_docker(border)
+            problem = swarm_obstacle(self._swarm_port, has_port=vswitch.has_border)
+            problem = problem or self._obstacle(vswitch, is_userspace=is_userspace)
             if problem := problem or await vswitch.make_border(border.vtep):
                 await vswitch.make_border(None)  # ovs-vswitchd would try a broken port without a pause.
                 engine.faults.set(_SOURCE, faults.PORT.quoting(problem, after="it has no tunnels for EVPN, "))
             else:
-                engine.faults.clear(_SOURCE)
+                engine.faults.set(_SOURCE, *[faults.SWARM_PORT_UNKNOWN()] if self._swarm_port is None else ())
                 if is_userspace and resolved_for_s <= 0:
                     vteps = {foreign.vtep for foreign in engine.view.all(ForeignVtep)}
                     await resolve_next_hops(border.vtep, vswitch.underlay(border.vtep).device, vteps)
@@ -68,26 +89,20 @@ class BorderPort(DevicePart):
             await wait_at_most(self._changed, _CHECK_EVERY_S)
             resolved_for_s -= _CHECK_EVERY_S
 
-    async def _with_swarm_port(self, border: Border) -> Border:
-        """The state cache keeps the port, because after a boot the agent runs before Docker."""
+    async def _ask_docker(self, border: Border) -> None:
+        """The state cache keeps the swarm's port, because after a boot the agent runs before Docker."""
         from plait.features.border.swarm import data_port
         from plait.net.docker.engine import DockerEngine
 
         docker = DockerEngine.at(self._docker, timeout_s=_CHECK_EVERY_S)
-        current = replace(border, swarm_port=await data_port(docker, border.swarm_port))
+        self._swarm_port = await data_port(docker, border.swarm_port)
         self._asks_docker_at = monotonic() + _ASK_DOCKER_EVERY_S
+        current = replace(border, swarm_port=self._swarm_port or 0)
         if current != border and border == self._engine.view.get(Border, ""):
             self._engine.change([Change(Border, "", current)])
-        return current
 
-    def _obstacle(self, vswitch: Vswitch, border: Border, *, is_userspace: bool) -> str:
+    def _obstacle(self, vswitch: Vswitch, *, is_userspace: bool) -> str:
         """Return why the port can't work, with the remedy; "" if it can."""
-        if border.swarm_port == _TUNNEL.port:
-            return Message(
-                "UDP port 4789 is the data port of its swarm",
-                "create the swarm with 'docker swarm init --data-path-port 7777', "
-                "or name only other hosts with 'plait bgp add --host'",
-            )
         address = self._vtep.outside
         try:
             vswitch.underlay(address)

@@ -29,12 +29,13 @@ from plait.model.border import ForeignPrefix
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
+from plait.model.route_targets import excess_targets, private_target
 from plait.model.routers import Router
 from plait.net.threads import to_its_end
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.neighbours import is_established
-from plait.reach.evpn.routes import MacRoute, Segment, private_target
+from plait.reach.evpn.routes import MacRoute, Segment
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
 from plait.retry import Retry
@@ -190,7 +191,9 @@ class Speaker:
         members = {address for host in view.all(LiveHost) for address in (*host.vteps, host.border)}
         underlay = Underlay(self._vtep, members, None if config.encryption is Encryption.OFF else config.mesh)
         self._names = {**known, **{router.id: router for router in view.all(Router)}}
-        self._engine.faults.set(_TARGETS, *open_by_derived_target(overlays, segments))
+        excess = (message for owner in self._names.values() for message in excess_targets(owner))
+        unsent = map(faults.TOO_MANY_TARGETS.quoting, islice(excess, 1))
+        self._engine.faults.set(_TARGETS, *open_by_derived_target(overlays, segments), *unsent)
         return Scope(networks, routers, underlay)
 
     def _import_routes(self, session: Session | None) -> None:

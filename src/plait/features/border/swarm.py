@@ -4,30 +4,32 @@ Only a manager's Docker names the port. On a worker, it is read from the VXLAN d
 """
 
 import json
+import shutil
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from plait.model.entities import Transport
 from plait.net import dockerd, namespaces, programs
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.threads import to_its_end
 
-_DEFAULT_PORT = Transport.VXLAN.standard_port
 _STATE = Path("/var/lib/docker/swarm/docker-state.json")
 """A node has this file until it leaves its swarm, unless Docker has another `data-root`."""
 
 
-async def data_port(docker: DockerEngine, known: int) -> int:
-    """Return the port; 0 without a swarm. `known`, the last result, holds while Docker does not say."""
+async def data_port(docker: DockerEngine, known: int) -> int | None:
+    """Return the port: 0 without a swarm, and None for a swarm whose port was never seen.
+
+    `known`, the last port that this has returned, holds while Docker does not say.
+    """
     try:
         node = (await docker.info()).swarm
     except TROUBLE:
-        return known or (_DEFAULT_PORT if _STATE.exists() else 0)
+        return known or (None if _STATE.exists() and shutil.which("dockerd") else 0)
     if node.local_node_state in ("", "inactive"):
         return 0
     named = 0 if node.cluster is None else node.cluster.data_path_port
-    return named or await to_its_end(_port_of_overlays) or known or _DEFAULT_PORT
+    return named or await to_its_end(_port_of_overlays) or known or None
 
 
 def _port_of_overlays() -> int:

@@ -10,6 +10,7 @@ from plait.features.border.records import NEIGHBOURS
 from plait.model.addresses import mac_of
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Network, Port, Subnet
+from plait.model.route_targets import has_private_target
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service
 from plait.model.topology import span
@@ -77,9 +78,13 @@ def entrances(lens: Lens, network: Network) -> list[int]:
 
 
 def fabric_is_gateway(lens: Lens, interface: RouterInterface) -> bool:
-    """Whether BGP announces an interface's address, or a VTEP of its network routes, too."""
+    """Whether BGP announces an interface's address, or a leaf of its network routes, too.
+
+    Another cluster is no leaf: each of the two would leave the gateway to the other.
+    """
     bridging, routing = (
-        {foreign.vtep for foreign in foreign_vteps(lens, id)} for id in (interface.network, interface.router)
+        {foreign.vtep for foreign in foreign_vteps(lens, id) if not has_private_target(foreign.targets)}
+        for id in (interface.network, interface.router)
     )
     return bool(bridging & routing or foreign_holders(lens, interface.network, interface.address))
 

@@ -9,7 +9,9 @@ from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
+from plait.model.border import HAS_BORDER
 from plait.model.entities import Network, Subnet
+from plait.model.route_targets import excess_targets
 from plait.model.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -121,7 +123,10 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @set_flags(NetworkFields, "mtu transport import-target export-target segment vrf internal reach enabled")
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
-    return await NETWORKS.named(context, await context.intent.networks.set(network, **settings))
+    changed = await context.intent.networks.set(network, **settings)
+    for warning in excess_targets(changed):
+        context.warn(warning)
+    return await NETWORKS.named(context, changed)
 
 
 @network.operation("share", "plait network share web --target 65000:100")
@@ -142,6 +147,8 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
     """
     before = await context.intent.networks.get(network)
     shared = await context.intent.networks.share(network, targets)
+    for warning in excess_targets(shared):
+        context.warn(warning)
     former = sorted({*before.import_targets, *before.export_targets} - {*targets})
     if removed := [target for target in former if f"*:{target.rpartition(':')[2]}" not in targets]:
         context.warn(
@@ -162,7 +169,6 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 async def unshare(context: Context, network: str) -> Result[NetworkRow]:
     """Stop sharing a network: remove all its route targets, also a derived one."""
     from plait.intent.lookup.known_hosts import older_agents
-    from plait.model.border import HAS_BORDER
 
     closed = await context.intent.networks.share(network, ())
     if older := await older_agents(context.store, HAS_BORDER):

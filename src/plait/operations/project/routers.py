@@ -26,6 +26,7 @@ from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
 from plait.model import checks, host_uplink, spelling
 from plait.model.external import V6Egress
+from plait.model.route_targets import excess_targets
 from plait.model.routers import Router
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -136,7 +137,10 @@ async def set_(context: Context, router: str, settings: Settings) -> Result[Rout
     """Change a router."""
     if not settings:
         raise UsageError("nothing to change", "give --name or another option")
-    return await ROUTERS.named(context, await context.intent.routers.set(router, **settings))
+    changed = await context.intent.routers.set(router, **settings)
+    for warning in excess_targets(changed):
+        context.warn(warning)
+    return await ROUTERS.named(context, changed)
 
 
 ROUTERS.plain_delete(

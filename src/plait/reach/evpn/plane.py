@@ -20,8 +20,8 @@ from typing import Any
 import msgspec
 import structlog
 
-from plait.model.border import is_wildcard
 from plait.model.entities import Endpoint, LiveHost
+from plait.model.route_targets import is_wildcard
 from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable, require_own
 from plait.reach.evpn import report
 from plait.reach.evpn.codec import Withdrawal, decode, encode, encode_membership, withdrawal_of

@@ -5,12 +5,12 @@ Route targets and distinguishers are text as in router configurations: `65000:50
 
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from hashlib import blake2b
 
 import msgspec
 from msgspec.structs import replace
 
 from plait.model.entities import Transport
+from plait.model.route_targets import has_private_target, public_targets
 from plait.model.topology import span
 
 Targets = frozenset[str]
@@ -138,24 +138,6 @@ class Learner(msgspec.Struct, frozen=True, kw_only=True):
     imports: Targets
 
 
-_PRIVATE_AS, _PRIVATE_NUMBERS = "65535", 1 << 31
-"""No router has this AS (RFC 7300). The numbers are above all VNIs, because FRR imports *:VNI of any AS."""
-
-
-def private_target(id: str) -> str:
-    """Return the route target that only this cluster's network or router with this id has."""
-    digest = int.from_bytes(blake2b(id.encode(), digest_size=4).digest())
-    return f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS | digest}"
-
-
-def public_targets(targets: Targets) -> list[str]:
-    """Return the targets that are not private, sorted."""
-    parts = (target.partition(":") for target in sorted(targets))
-    return [
-        f"{asn}:{number}" for asn, _, number in parts if asn != _PRIVATE_AS or int(number) < _PRIVATE_NUMBERS
-    ]
-
-
 @lru_cache(maxsize=4096)
 def with_wildcards(targets: Targets) -> Targets:
     """Return all targets that import a route with these. No wildcard matches a private target."""
@@ -170,7 +152,7 @@ def _in_as(targets: Targets, asn: int) -> Targets:
 def is_of_plait(route: Route) -> bool:
     """Whether a host of any cluster has announced a route, and not a rack."""
     has_record = isinstance(route, MacRoute) and bool(route.record)
-    return has_record or len(public_targets(route.targets)) < len(route.targets)
+    return has_record or has_private_target(route.targets)
 
 
 class Segment(msgspec.Struct, frozen=True, kw_only=True):
@@ -202,7 +184,8 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     def completed(self, asn: int) -> "Segment":
         """Add the private target, and the one that routers derive: the AS number's lower half, the VNI.
 
-        Import the exported targets, too, because other hosts of the network announce with the same.
+        Import the exported targets, too, because other hosts of the network announce with the same. An
+        exported `*` is the cluster's AS, and so imports from no other.
         """
         derived = frozenset({f"{asn & 0xFFFF}:{self.vni}"})
         exports, imports = self.exports, self.imports
@@ -212,10 +195,10 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
             imports = derived
         if self.private:
             exports |= {self.private}
-        named = self.exports | self.imports
+        named = _in_as(self.exports, asn) | self.imports
         sent = _in_as(exports, asn)
         routed = tuple(replace(subnet, exports=_in_as(subnet.exports, asn)) for subnet in self.routed)
-        return replace(self, exports=sent, imports=sent | exports | imports, named=named, routed=routed)
+        return replace(self, exports=sent, imports=sent | imports, named=named, routed=routed)
 
 
 _LAST_NUMBER = 0xFFFF

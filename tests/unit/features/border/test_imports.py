@@ -12,7 +12,8 @@ from plait.features.border.imports import Imports, Scope, Underlay
 from plait.model.border import ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost
-from plait.reach.evpn.routes import FloodRoute, MacRoute, Route, Segment, private_target
+from plait.model.route_targets import private_target
+from plait.reach.evpn.routes import FloodRoute, MacRoute, Route, Segment
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.refusals import Refusals
@@ -34,6 +35,10 @@ def imported(
     imports = Imports(Scope({"web": segment.completed(65000)}, {}, UNDERLAY), routes, before, limit=limit)
     imports.take_changes(is_complete=is_complete, members=members)
     return imports
+
+
+def shared_by(target: str) -> Segment:
+    return replace(UNSHARED, exports=frozenset({target}), imports=frozenset({target}))
 
 
 def machines(imports: Imports) -> list[ForeignMac]:
@@ -99,7 +104,7 @@ def test_a_withdrawn_mac_keeps_its_place_until_its_vtep_leaves_or_a_member_has_i
 
 @pytest.mark.parametrize(("target", "stays"), [("65000:100", True), ("*:100", True), ("1:1", False)])
 def test_records_outlast_the_daemon_but_not_their_target(target: str, stays: bool) -> None:
-    before, segment = imported(FLOOD, OF_RACK).records, replace(SHARED, exports=frozenset({target}))
+    before, segment = imported(FLOOD, OF_RACK).records, shared_by(target)
     imports = imported(segment=segment, before=before.values(), is_complete=False)
     assert imports.records == (before if stays else {})
     imports.take_changes(is_complete=True)
@@ -109,14 +114,21 @@ def test_records_outlast_the_daemon_but_not_their_target(target: str, stays: boo
 def test_another_leaf_is_refused_beside_a_usable_one_until_the_owner_names_a_wildcard() -> None:
     other = replace(numbered(1), vtep="192.0.2.51", targets=frozenset({"60006:100"}))
     assert [refusal.wildcard for refusal in imported(OF_RACK, other).refusals] == ["*:100"]
-    segment = replace(SHARED, exports=frozenset({"*:100"}))
-    assert len(machines(imported(OF_RACK, other, segment=segment))) == 2
+    assert len(machines(imported(OF_RACK, other, segment=shared_by("*:100")))) == 2
+
+
+@pytest.mark.parametrize("route", [OF_RACK, OF_CLUSTER])
+def test_an_exported_wildcard_stands_only_for_the_cluster_s_own_as(route: Route) -> None:
+    segment = replace(UNSHARED, exports=frozenset({"*:100"}))
     assert segment.completed(0x10007).exports == {"7:100", segment.private}
+    assert imported(route, segment=segment).records
+    of_other_as = replace(route, targets=route.targets - TARGET | {"60006:100"})
+    assert imported(of_other_as, segment=segment).records == {}
 
 
 def test_no_wildcard_matches_a_private_target() -> None:
     private = private_target("guests")
-    segment = replace(SHARED, exports=frozenset({private.replace("65535:", "*:")}))
+    segment = shared_by(private.replace("65535:", "*:"))
     assert imported(replace(OF_RACK, targets=frozenset({private})), segment=segment).records == {}
 
 

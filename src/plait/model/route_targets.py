@@ -1,0 +1,46 @@
+"""BGP route targets, as text like `65000:100`: wildcards, and the private ones of a cluster."""
+
+from collections.abc import Collection, Iterator
+from hashlib import blake2b
+
+from plait.model.entities import Network
+from plait.model.messages import Message
+from plait.model.routers import Router
+
+MAX_TARGETS = 500
+"""More exported targets fit into no BGP message of 4,096 bytes, at 8 bytes each (RFC 4271, section 4)."""
+_PRIVATE_AS, _PRIVATE_NUMBERS = "65535", 1 << 31
+"""No router has this AS (RFC 7300). The numbers are above all VNIs, because FRR imports *:VNI of any AS."""
+
+
+def private_target(id: str) -> str:
+    """Return the route target that only this cluster's network or router with this id has."""
+    digest = int.from_bytes(blake2b(id.encode(), digest_size=4).digest())
+    return f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS | digest}"
+
+
+def public_targets(targets: Collection[str]) -> list[str]:
+    """Return the targets that are not private, sorted."""
+    parts = (target.partition(":") for target in sorted(targets))
+    return [
+        f"{asn}:{number}" for asn, _, number in parts if asn != _PRIVATE_AS or int(number) < _PRIVATE_NUMBERS
+    ]
+
+
+def has_private_target(targets: Collection[str]) -> bool:
+    """Whether these are the targets of a cluster's route, and not of a rack's."""
+    return len(public_targets(targets)) < len(targets)
+
+
+def excess_targets(owner: Network | Router) -> Iterator[Message]:
+    """Yield a warning if no route can carry the targets that a network or router exports."""
+    if (count := len({*owner.export_targets})) > MAX_TARGETS:
+        yield Message(
+            f"{owner.kind} {owner.name!r} exports {count} route targets, which fit into no BGP message",
+            f"export at most {MAX_TARGETS}, or name all leaves as '*:VNI'",
+        )
+
+
+def is_wildcard(target: str) -> bool:
+    """Whether a route target is like `*:100`."""
+    return target.startswith("*:")
