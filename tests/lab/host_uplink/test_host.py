@@ -189,7 +189,7 @@ def test_queries_that_can_t_reach_the_resolver_go_to_docker_s_next_server(
         netns.ip_batch(inside, namespace=Path(bridged).name)
         netns.inside(h1.namespace, partial(table.write, *Ruleset(exits={}, docker_dns=FAR_V4).chains()))
         h1.run("sysctl", "-w", "net.ipv4.ip_forward=1")  # As Docker does.
-        h1.run("nft", "add rule inet dns-test postrouting ip saddr 172.31.9.2 masquerade")
+        h1.run("nft", "add rule inet dns-test snat_leaving ip saddr 172.31.9.2 masquerade")
         with serving(servers.far, "far", 53):
             for client in (bridged, h1.namespace):
                 assert soon(client, LINK_LOCAL_V4, 53, udp=b"?").server == "far"

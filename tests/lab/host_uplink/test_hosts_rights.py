@@ -5,6 +5,7 @@ import socket
 from collections.abc import Iterator
 
 import pytest
+from tests.support.bridged import on_bridge
 
 from plait.lab import netns
 from plait.lab.host import LabHost, plait_command
@@ -14,8 +15,9 @@ from plait.model.host_uplink import GATEWAY, PROXY
 from plait.net.host_networks_guard import TABLE
 
 BRIDGE = {4: "172.17.0.1", 6: "fd00:17::1"}
-MASQUERADE = """table inet engine {
-    chain out { type nat hook postrouting priority srcnat; iifname "docker0" masquerade; }
+MASQUERADE = """table inet others {
+    chain engine { type nat hook postrouting priority srcnat; iifname "docker0" masquerade; }
+    chain early { type nat hook postrouting priority -100; iifname "virbr0" masquerade; }
 }"""
 
 
@@ -32,18 +34,8 @@ def lab() -> Iterator[Lab]:
 @pytest.fixture(scope="module")
 def container(lab: Lab) -> str:
     """The namespace of a container on a bridge like Docker's."""
-    host = lab.host("h1")
-    end = lab.plain_endpoint("c", "h1", mac="02:00:00:00:17:02", addresses=("172.17.0.2/16", "fd00:17::2/64"))
-    script = f"""sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
-        ip link add docker0 type bridge
-        sysctl -qw net.ipv6.conf.docker0.disable_ipv6=0 net.ipv6.conf.docker0.accept_dad=0
-        ip link set {end.device} master docker0; ip link set docker0 up
-        ip address add {BRIDGE[4]}/16 dev docker0; ip address add {BRIDGE[6]}/64 dev docker0"""
-    host.run("sh", "-ec", script)
-    host.run("nft", MASQUERADE)
-    for gateway in BRIDGE.values():
-        end.exec("ip", "route", "add", "default", "via", gateway)
-    return end.namespace
+    lab.host("h1").run("nft", MASQUERADE)
+    return on_bridge(lab, "docker0", 17)
 
 
 def plait(lab: Lab, words: str) -> str:
@@ -103,7 +95,7 @@ def test_the_host_is_out_of_its_networks_while_the_guard_cannot_be_written(lab):
     wait_until(lambda: all(enters(lab, host.namespace)), "the host is back", timeout_s=60)
 
 
-def test_a_bridges_container_is_not_the_host_at_a_published_port(lab, container):
+def test_a_masqueraded_client_is_not_the_host_at_a_published_port(lab, container):
     plait(lab, "network create web --subnet 10.9.0.0/24 --subnet fd00:9::/64")
     plait(lab, "host-uplink enable web")
     web = lab.endpoint("web", network="web", host="h1")
@@ -116,6 +108,8 @@ def test_a_bridges_container_is_not_the_host_at_a_published_port(lab, container)
 
     assert seen(lab.host("h1").namespace, "127.0.0.1") == GATEWAY[4]
     assert {version: seen(container, address) for version, address in BRIDGE.items()} == PROXY
+    guest = on_bridge(lab, "virbr0", 18)
+    assert [seen(guest, address) for address in ("172.18.0.1", "fd00:18::1")] == ["172.18.0.2", "fd00:18::2"]
 
 
 def test_the_guard_is_removed_with_the_last_network(lab):

@@ -10,6 +10,7 @@ import pytest
 from tests.lab.failures.restarting import outlived
 from tests.lab.mesh.conftest import PORT
 from tests.lab.mesh.devices import NETWORK, address_of, at_device, way_of
+from tests.support.bridged import on_bridge
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
@@ -22,6 +23,7 @@ from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
+from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.net import wireguard
 from plait.net.lent_sockets import ROOM_BYTES
@@ -196,6 +198,24 @@ def test_either_guard_alone_drops_packets_to_the_mesh_address_from_other_devices
     assert first == f"172.16.0.77 {host.address}".encode()
     assert "drop" in host.run("nft", f"list table {way_of(mesh, host).filter_table}")
     assert "action block" in host.run("ip", "xfrm", "policy")
+
+
+def test_a_masqueraded_container_sends_no_datagram_into_the_mesh(mesh: Lab) -> None:
+    """Tunnels are datagrams, and the other host would take these for its peer's."""
+    host, other = mesh.host("h1"), mesh.host("h2")
+    container, address = on_bridge(mesh, "docker0", 17), address_of(mesh, other)
+    masquerade = 'type nat hook postrouting priority srcnat; iifname "docker0" masquerade;'
+    host.run("nft", f"table ip engine {{ chain out {{ {masquerade} }}; }}")
+    ping = "ip", "netns", "exec", container, "ping", "-c", "1", "-w", "30", address
+    try:
+        with netns.inside(other.namespace, receiver) as there:
+            for namespace in (container, host.namespace):
+                with netns.inside(namespace, receiver) as sender:
+                    sender.sendto(namespace.encode(), (address, there.getsockname()[1]))
+                run(ping)  # The container has a path, and its datagram would have arrived by now.
+            assert there.recv(100) == host.namespace.encode()
+    finally:
+        host.run("nft", "delete table ip engine")
 
 
 @pytest.mark.parametrize(

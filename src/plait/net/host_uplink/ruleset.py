@@ -2,10 +2,12 @@
 
     to a published port of the host   DNAT to a routed endpoint, or to the switch; the source stays
     from the switch                   masquerade, by whichever route the host has
-    back into the switch              SNAT to the gateway from loopback, to PROXY from the host's endpoints
+    back into the switch              SNAT to the gateway from loopback, to PROXY from the host's endpoints;
+                                      all other forwarded packets keep their source
 
 The kernel takes the first translation that any chain makes. So the first two come behind the priorities of
-iptables, and the operator's NAT wins. The third comes ahead, because security groups rely on its addresses.
+iptables, and the operator's NAT wins. The third comes first of all, because security groups rely on its
+addresses: a masquerade of libvirt or of a VPN would give its clients the host's.
 
 No rule names a routed subnet, so only a container with published ports changes the table.
 
@@ -45,6 +47,8 @@ _IP = {4: "ip", 6: "ip6"}
 _PROTOCOLS = {PROTO_TCP: Protocol.TCP, PROTO_UDP: Protocol.UDP}
 _IN, _OUT = f'iifname "{DEVICE}"', f'oifname "{DEVICE}"'
 _WITH_PORTS = "meta l4proto { tcp, udp }"
+_FIRST_NAT = -199
+"""The kernel accepts no earlier priority for a chain of type nat."""
 OWN_PORTS = range(HAIRPIN_PORTS.stop, FIRST_CHECK_PORT)
 """The source ports of the host as a gateway. The switch takes replies to higher ones for health checks."""
 _HAIRPIN_PORTS, _OWN_PORTS = (f"{ports[0]}-{ports[-1]}" for ports in (HAIRPIN_PORTS, OWN_PORTS))
@@ -122,7 +126,7 @@ class Ruleset:
                 "dnat_arriving", ("ip daddr 127.0.0.0/8 return", *dnat), hook=_hook("nat", "prerouting", -95)
             ),
             chain("dnat_local", ("ip6 daddr ::1 return", *dnat), hook=_hook("nat", "output", -95)),
-            chain("postrouting", self._sources(), hook=_hook("nat", "postrouting", 95)),
+            chain("snat_entering", self._sources(), hook=_hook("nat", "postrouting", _FIRST_NAT)),
             chain("snat_leaving", [f"{_IN} masquerade"], hook=_hook("nat", "postrouting", 105)),
             chain("egress", self._egress(), hook=_hook("filter", "prerouting", -150)),
             chain("forward", self._forward(), hook=_hook("filter", "forward", -5)),
@@ -201,7 +205,7 @@ class Ruleset:
         if self.resolved_bridges is not None:
             yield f"{_OUT} ct original ip daddr {LINK_LOCAL_V4} ip daddr {SUBNETS[4]} snat ip to {DNS_CLIENT}"
         loopback = f"{_OUT} ip saddr 127.0.0.0/8"
-        # An engine would masquerade its containers as the host.
+        # A bridge's subnet may also be that of a network in Plait, so its addresses can't stay.
         names = (f'"{device}"' for device in (DEVICE, *self.engines_bridges))
         hairpin = f"{_OUT} iifname {_set(names)}" if self.engines_bridges else f"{_OUT} {_IN}"
         for to in sorted({each._replace(number=0) for each in self.published.values()}):
@@ -214,7 +218,9 @@ class Ruleset:
                 yield f"{hairpin} {ip} saddr != {SUBNETS[version]} {as_gateway}:{_HAIRPIN_PORTS}"
         yield f"{loopback} snat ip to {GATEWAY[4]}"
         for version in self.exits:
-            yield f"{hairpin} meta nfproto ipv{version} snat {_IP[version]} to {PROXY[version]}"
+            ip = _IP[version]
+            yield f"{hairpin} meta nfproto ipv{version} snat {ip} to {PROXY[version]}"
+            yield f"{_OUT} meta iif != 0 snat {ip} to {ip} saddr"
         yield f"{_OUT} meta iif 0 {_WITH_PORTS} th sport >= {FIRST_CHECK_PORT} snat to :{_OWN_PORTS}"
 
     def _egress(self) -> Iterator[str]:

@@ -9,6 +9,9 @@ Rule 1: the route and the table each stop outgoing packets alone, so the loss of
 Rule 2: the policy and the table each stop incoming packets alone, so `nft flush ruleset` admits nothing.
 Rule 3: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
 
+The chain `forward` passes only ICMP and TCP into the mesh, and no BGP. A container on an engine's bridge is
+masqueraded as its host, and could otherwise send tunnel packets into any network.
+
 Strict `rp_filter` would also stop forged tunnels, but other programs rely on the loose setting. The policy
 backs the table up, because a firewall's reload may flush nftables while no agent runs.
 Source: ip-route(8); nft(8); ip-xfrm(8); Linux, ip-sysctl.rst, `disable_policy`.
@@ -28,6 +31,8 @@ from plait.features.encryption.kernel.mesh_path import (
     blocked_addresses,
     exempt_from_policy,
 )
+from plait.model.border import BGP_PORT
+from plait.model.host_uplink import DEVICE
 from plait.net import links, nftables
 from plait.net.appctl import appctl
 from plait.net.namespaces import NamespaceUnusable, run
@@ -68,9 +73,17 @@ class MeshGuards:
         # The source is part of the rule, because a VPN of the host may have other addresses of the prefix.
         leave = f"ip saddr {path.address} ip daddr {path.network} oifname != {own} drop"
         come = f"ip daddr {path.address} iifname != {own} drop"
+        forward = (
+            f"oifname != {own} accept",
+            f'iifname "{DEVICE}" accept',  # The host uplink's table passes only replies.
+            "ip protocol icmp accept",
+            f"tcp dport != {BGP_PORT} accept",
+            "drop",
+        )
         try:
             self._table.ensure(
                 nftables.chain("come", [come, *of_confined], hook="filter hook prerouting priority raw"),
+                nftables.chain("forward", forward, hook="filter hook forward priority filter"),
                 nftables.chain("leave", [leave], hook="filter hook postrouting priority filter"),
             )
         except NamespaceUnusable as error:
