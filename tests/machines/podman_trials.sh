@@ -19,6 +19,7 @@ END
 the_site_answers() {
     within 120 "the quadlet's port answers" fetches "http://$(address_of h1):8080/large"
     on h1 <<<'systemctl is-active site; plait status --wait 90 -q; plait port list --network web'
+    eventually h1 '[ "$(plait port list --network web | grep -c site)" = 1 ]'
 }
 
 the_guide_is_followed() {
@@ -34,8 +35,8 @@ the_quadlet_returns_after_a_reboot() {
 
 the_quadlet_restarts_while_the_agent_is_stopped() {
     say "the quadlet restarts before the agent"
-    on h1 <<<'systemctl stop plait-agent; systemctl restart --no-block site'
-    eventually h1 'pgrep -x plait -a | grep teardown'
+    on h1 <<<'systemctl stop plait-agent; systemctl stop site; systemctl start --no-block site'
+    eventually h1 'pgrep -x plait -a | grep setup'
     on h1 <<<'systemctl start plait-agent; systemctl start site'
     the_site_answers
 }

@@ -94,20 +94,37 @@ def test_the_folders_of_cri_o_count_too(plait: Cli, tmp_path: Path, monkeypatch:
     assert cni.configuration_folder() == tmp_path / "nets"
 
 
+RESTARTING, AT_BOOT = (f"7 plait-agent.service {job} waiting" for job in ("restart", "start"))
+
+
 @pytest.mark.ci
+@pytest.mark.parametrize("has_stale_socket", [False, True])
 @pytest.mark.parametrize(
-    ("arguments", "state", "has_stale_socket"),
-    [((), "starting", False), (("setup",), "running", True), (("teardown",), "stopping", False)],
+    ("command", "systemd", "waits"),
+    [
+        ("ADD", {"is-system-running": "starting"}, True),
+        ("setup", {"is-system-running": "running", "is-active": "inactive"}, True),
+        ("setup", {"is-system-running": "stopping"}, False),
+        ("create", {"list-jobs": AT_BOOT, "is-active": "inactive"}, True),
+        ("DEL", {"list-jobs": RESTARTING, "is-active": "deactivating"}, True),
+        ("DEL", {"is-active": "activating"}, True),
+        ("DEL", {"is-system-running": "running", "is-active": "inactive"}, False),
+        ("teardown", {"list-jobs": "7 plait-agent.service stop running", "is-active": "deactivating"}, False),
+        ("info", {}, False),
+    ],
 )
-def test_the_plugin_waits_for_a_starting_agent_unless_the_host_shuts_down(
-    plait: Cli, tmp_path: Path, arguments: tuple[str, ...], state: str, has_stale_socket: bool
+def test_the_plugin_waits_for_a_starting_agent_and_only_a_start_waits_for_a_stopped_one(
+    plait: Cli, tmp_path: Path, command: str, systemd: dict[str, str], waits: bool, has_stale_socket: bool
 ) -> None:
     plugin = plait.ok("cni", "install", str(tmp_path)).out.strip()
-    # The plugin asks systemd after its first attempt, and gets the answer only when the agent listens.
-    os.mkfifo(tmp_path / "state")
-    (tmp_path / "systemctl").write_text(f"#!/bin/sh\nexec /bin/cat {tmp_path}/state\n")
+    # The plugin asks systemd after its first attempt, and gets the first answer only when the agent listens.
+    os.mkfifo(gate := tmp_path / "gate")
+    answers = "".join(f"{verb}) echo {answer};; " for verb, answer in systemd.items())
+    script = f"#!/bin/sh\n[ ! -p {gate} ] || /bin/cat {gate}\ncase $1 in {answers}esac\n"
+    (tmp_path / "systemctl").write_text(script)
     (tmp_path / "systemctl").chmod(0o755)
-    environment = {"PATH": str(tmp_path), "CNI_COMMAND": "ADD", "PLAIT_SOCKET": str(tmp_path / "s")}
+    environment = {"PATH": str(tmp_path), "CNI_COMMAND": command, "PLAIT_SOCKET": str(tmp_path / "s")}
+    arguments = [] if command.isupper() else [command]
     with socket.socket(socket.AF_UNIX) as agent:
         agent.settimeout(60)
         if has_stale_socket:
@@ -115,13 +132,13 @@ def test_the_plugin_waits_for_a_starting_agent_unless_the_host_shuts_down(
         process = subprocess.Popen(
             [plugin, *arguments], env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True
         )
-        with (tmp_path / "state").open("w") as answer:
+        with gate.open("w"):
+            gate.unlink()
             if not has_stale_socket:
                 agent.bind(environment["PLAIT_SOCKET"])
             agent.listen()
-            answer.write(state)
-        if state == "stopping":
-            assert "No such file" in process.communicate()[0]
+        if not waits:
+            assert ("refused" if has_stale_socket else "No such file") in process.communicate()[0]
             return
         with agent.accept()[0] as call:
             call.recv(65536)
