@@ -13,6 +13,7 @@ from plait.model.addresses import PODS_NETWORK
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Ipv6Mode, Network, Problem, ProblemReport
+from plait.model.topology import span
 from plait.store import keys
 from plait.store.api import Delete, Put
 from plait_kubernetes import names
@@ -55,6 +56,21 @@ async def create(intent: Intent, pods: Sequence[str], services: Sequence[str]) -
     await connect(intent, network)
     await expect_controller(intent)
     return network
+
+
+async def range_warning(intent: Intent) -> str | None:
+    """Return a warning if the Services' range is still unknown, and the pods overlap kubeadm's default."""
+    subnets = await intent.subnets.list(NETWORK)
+    clash = next(
+        (each.prefix for each in subnets if span(each.prefix).overlaps(span(DEFAULT_SERVICES))), None
+    )
+    if clash is None or any(each.ipam == IPAM for each in subnets):
+        return None
+    return (
+        f"the pods' {clash} overlaps {DEFAULT_SERVICES}, which is kubeadm's default range of Services: "
+        "unless your API server has another range, run 'plait-kubernetes node --undo' and "
+        "'plait-kubernetes remove', and choose other --pods"
+    )
 
 
 async def expect_controller(intent: Intent) -> None:

@@ -39,6 +39,8 @@ def set_up_host(session: Session, pods: tuple[str, ...], services: tuple[str, ..
     file = _own_file()
     _status(session)
     session.run(lambda intent: network.create(intent, pods, services))
+    if warning := session.run(network.range_warning):
+        remark(f"warning: {warning}")
     name, joined = f"{session.project}/{network.NETWORK}", load().host_networks
     if name not in map(qualified, joined):
         set_agent_option("host_networks", [*joined, name])

@@ -76,6 +76,21 @@ async def test_a_range_that_overlaps_the_pods_is_reported():
     assert "overlaps" in (await world.sync())["ServiceCIDR kubernetes"]
 
 
+@pytest.mark.parametrize(
+    ("pods", "services", "warns"),
+    [
+        (["10.100.0.0/16"], [], True),
+        (["10.100.0.0/16"], [K3S], False),
+        ([], [], False),
+        ([], [KUBEADM], False),
+    ],
+)
+async def test_pods_in_kubeadms_range_get_a_warning_until_the_services_range_is_known(pods, services, warns):
+    intent = World().intent
+    await network.create(intent, pods, services)
+    assert (f"10.100.0.0/16 overlaps {KUBEADM}" in (await network.range_warning(intent) or "")) == warns
+
+
 def test_only_kubernetes_takes_its_ranges_out_of_a_wider_route_by_a_gateway():
     def route(prefix, *, has_gateway=True):
         return [Reached(prefix, "eth1", is_on_link=not has_gateway, has_gateway=has_gateway)]
