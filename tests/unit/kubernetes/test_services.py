@@ -1,10 +1,25 @@
 """Services and EndpointSlices in the store."""
 
+import pytest
 from tests.lab.kubernetes.objects import namespace, pod, policy, service
 from tests.unit.manifest.stores import apply, revision
 
+from plait.compile import compile_all
+from plait.flows.flow import Flow
+from plait.flows.pipeline import Table
+from plait.intent import egress
+from plait.intent.external.snat_addresses import claim_exit
+from plait.intent.lookup.reading import read_of_host
+from plait.model.codec import encode
+from plait.model.entities import Endpoint, LiveHost
+from plait.model.host_uplink import PHYSICAL
 from plait.model.services import Affinity
+from plait.store import keys
+from plait.store.api import Put
 from plait_kubernetes.services import MAX_FORMER_ADDRESSES
+
+CHOICES = {Table.BACKEND, Table.ENTER_BACKEND}
+"""The tables that choose a backend at a ClusterIP and at a NodePort."""
 
 
 def web(name="shop/web", address="10.96.0.80", **spec):
@@ -177,3 +192,26 @@ async def test_the_addresses_of_load_balancers_are_published_or_refused(world):
     settled = await revision(world.intent)
     await world.sync()
     assert await revision(world.intent) == settled
+
+
+@pytest.mark.parametrize(("affinity", "tables"), [("None", CHOICES), ("ClientIP", set())])
+async def test_the_kernels_datapath_chooses_a_pod_by_a_select_group_unless_by_affinity(
+    world, affinity, tables
+):
+    pods = {name: await world.start(pod(f"shop/{name}", "h1")) for name in "ab"}
+    ports = [{"name": "http", "port": 80, "nodePort": 30080}]
+    found = (endpoint(port.ips[0], name) for name, port in pods.items())
+    world.apply(web(ports=ports, type="NodePort", sessionAffinity=affinity), endpoints("all", 8080, *found))
+    assert await world.sync() == {}
+    here = LiveHost(name="h1", vtep="192.0.2.1", datapath="system", uplinks=(PHYSICAL,))
+    await world.store.commit((), [Put(keys.host("h1"), encode(here))])
+    await claim_exit(world.store, "h1", (await egress.enable_host_uplink(world.store)).id)
+    stored = await read_of_host(world.store, "h1")
+    stored.announce(
+        Endpoint(
+            network=port.network, port=port.id, mac=port.mac, ips=port.ips, host="h1", sequence=port.sequence
+        )
+        for port in pods.values()
+    )
+    flows = (Flow(key, entry.instructions) for key, entry in compile_all(stored.view("h1")).flows.items())
+    assert {flow.table for flow in flows if "group:" in str(flow)} & CHOICES == tables
