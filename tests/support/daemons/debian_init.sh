@@ -29,4 +29,4 @@ ExecStart=/bin/busybox nc -ll -p 22 -e /bin/sh
 END
 mount -t proc proc /proc
 systemd-sysusers
-exec /usr/lib/systemd/systemd --unit=shell.service
+exec /usr/lib/systemd/systemd --unit=shell.service --show-status=yes
