@@ -342,6 +342,11 @@ SWARM_LABELS_UNSTORED = FaultKind(
     "the changed labels of the swarm's {services} are not in force, not even for new tasks",
     "let the agent of one of the swarm's managers reach the store",
 )
+SWARM_OUTSIDE_POOL = _notice(
+    "swarm-subnet-outside-pool",
+    "the subnet {prefix} was not taken from the swarm's address pools, because {reason}",
+    "if that subnet is in use elsewhere, create its network again with --subnet",
+)
 SWARM_REFUSED = FaultKind(
     "swarm-object-refused",
     "the swarm's {object} is not in force, because {reason}",

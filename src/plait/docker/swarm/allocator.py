@@ -9,11 +9,12 @@ Rule 3: addresses are given in turn, because clients may remember a released one
 Rule 4: the copy follows the swarm, because another leader allocates, too, and Docker never repeats a release.
 Rule 5: subnets come from the end of the operator's pools, because Docker gives overlays theirs from the
 beginning, and does not know those of other drivers.
+Rule 6: if those pools are full or unknown, a network gets another private subnet, and a notice says so.
 """
 
 import asyncio
 import random
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Network, ip_address, ip_network
 from itertools import chain
@@ -25,19 +26,20 @@ from plait.docker.driver.protocol import AddressRequest, NetworkRequest, PoolReq
 from plait.frontends.engines import options
 from plait.frontends.engines.provisioning import beside_swarm, propose_prefix
 from plait.intent import Full, IntentError, NotFound
-from plait.model import addresses, checks
+from plait.model import addresses, checks, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import LiveHost
 from plait.model.mesh import Encryption
 from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.docker.swarm import AddressPools
 from plait.store import keys
 from plait.store.api import StoreError
 
 LISTED_WITHIN_S = 120.0
 """The swarm lists an address so long after its request at the latest: it gives up a commit much earlier."""
-_ANSWERS_WITHIN_S = 10.0
-_NOTES = "swarm pool"
+_ANSWERS_WITHIN_S = 5.0
+_NOTES, _OUTSIDE = "swarm pool", "outside the swarm's pools"
 _ENCRYPTED = "encrypted"
 """An option of Docker's overlay, whose value does not count."""
 
@@ -56,12 +58,11 @@ class SwarmAllocator:
         self._given = {prefix: dict.fromkeys(given, monotonic()) for prefix, given in noted.items()}
         """By prefix, the time at which each address was last requested or listed."""
         self._last: dict[str, int] = {}
+        self._outside = self._records.notes(_OUTSIDE, str)
+        """By prefix, why it is not from the operator's pools."""
 
     async def pool(self, wanted: PoolRequest) -> GivenPool:
-        """Return the requested prefix, or one that no other network has.
-
-        Raises IntentError, Invalid, OSError.
-        """
+        """Return the requested prefix, or one that no other network has. Raises Invalid, OSError."""
         taken = {*self._given, *(pool.prefix for docker in self._dockers() for pool in docker.pools)}
         prefix = (
             str(checks.prefix(wanted.prefix)) if wanted.prefix else await self._free_prefix(wanted, taken)
@@ -124,34 +125,46 @@ class SwarmAllocator:
             given = self._given.get(prefix, {})
             recent = {address: at for address, at in given.items() if listed_at - at < LISTED_WITHIN_S}
             self._save(prefix, recent | dict.fromkeys(listed.get(prefix, ()), listed_at))
+        self._site.engine.faults.set(
+            _OUTSIDE,
+            *(
+                fault_kinds.SWARM_OUTSIDE_POOL(prefix=prefix, reason=reason)
+                for prefix, reason in self._outside.items()
+                if prefix in self._given
+            ),
+        )
 
     async def _free_prefix(self, wanted: PoolRequest, taken: set[str]) -> str:
-        links, view = self._site.links, self._site.engine.view
+        reason = None
         try:
             async with asyncio.timeout(_ANSWERS_WITHIN_S):
-                pools = await self._engine.swarm_pools()
+                pools = AddressPools() if wanted.v6 else await self._engine.swarm_pools()
         except TROUBLE as error:
-            problem = f"Docker does not show the swarm's address pools ({str(error) or 'no answer'})"
-            raise IntentError(problem, "check that 'docker info' works") from None
-        if wanted.v6 or not pools.chosen:
-            return await propose_prefix(
-                6 if wanted.v6 else 4, taken, self._chance, links, view, length=wanted.length
-            )
-        # A wider route, such as a VPN's, does not overrule the operator's choice.
-        length = wanted.length or pools.subnet_size
-        routes = [
-            r.prefix
-            for r in await links.reached()
-            if r.is_on_link or ip_network(r.prefix).prefixlen >= length
-        ]
-        of_hosts = [address for host in view.all(LiveHost) for address in (host.vtep, *host.addresses)]
-        for pool in reversed(pools.chosen):
-            if prefix := _last_subnet(pool, length, (*taken, *routes, *of_hosts)):
+            pools, reason = AddressPools(), f"Docker did not show them ({str(error) or 'no answer'})"
+        if pools.chosen:
+            length = wanted.length or pools.subnet_size
+            if prefix := await self._prefix_in(pools.chosen, length, taken):
                 return prefix
-        raise Full(
-            f"the swarm's address pool {', '.join(pools.chosen)} has no free subnet of length {length}",
-            "remove a network, or create this one with --subnet",
+            reason = f"{', '.join(pools.chosen)} had no free /{length}"
+        site, version = self._site, 6 if wanted.v6 else 4
+        prefix = await propose_prefix(
+            version, taken, self._chance, site.links, site.engine.view, length=wanted.length
         )
+        if reason is not None:
+            self._outside[prefix] = reason
+            self._records.note(_OUTSIDE, prefix, reason)
+        return prefix
+
+    async def _prefix_in(self, pools: Sequence[str], length: int, taken: set[str]) -> str | None:
+        # A wider route, such as a VPN's, does not overrule the operator's choice.
+        routes = [
+            route.prefix
+            for route in await self._site.links.reached()
+            if route.is_on_link or ip_network(route.prefix).prefixlen >= length
+        ]
+        hosts = self._site.engine.view.all(LiveHost)
+        used = *taken, *routes, *(address for host in hosts for address in (host.vtep, *host.addresses))
+        return next(filter(None, (_last_subnet(pool, length, used) for pool in reversed(pools))), None)
 
     async def _free_address(self, prefix: str) -> str:
         subnets = {
@@ -188,6 +201,8 @@ class SwarmAllocator:
         if not given:
             del self._given[prefix]
             self._last.pop(prefix, None)
+            if self._outside.pop(prefix, None):
+                self._records.note(_OUTSIDE, prefix, None)
         self._records.note(_NOTES, prefix, sorted(given) or None)
 
 

@@ -46,9 +46,14 @@ async def test_subnets_come_from_the_free_end_of_the_operators_pools(
     ipam = {"Config": [{"Subnet": "10.99.24.0/24", "Gateway": "10.99.24.1"}]}
     swarm.networks.append({"Id": "o" * 25, "Name": "o", "Scope": "swarm", "Driver": "overlay", "IPAM": ipam})
     await leader.follow()
-    *given, refusal = [await new_subnet(leader) for _ in range(6)]
+    *given, outside = [await new_subnet(leader) for _ in range(6)]
     assert given == ["10.99.28.0/22", "10.99.16.0/22", "10.99.4.0/22", "10.99.0.0/22", "10.98.0.0/22"]
-    assert "10.98.0.0/22, 10.99.0.0/19 has no free subnet of length 22" in refusal
+    assert outside.endswith("/24")
+    await leader.follow()
+    assert f"{outside} was not taken" in leader.problems
+    assert "10.98.0.0/22, 10.99.0.0/19 had no free /22" in leader.problems
+    await leader.follow(monotonic() + LISTED_WITHIN_S)
+    assert "was not taken" not in leader.problems
 
 
 async def test_dockers_default_pool_is_not_taken_for_a_choice(leader: Node, swarm: Swarm) -> None:
@@ -56,8 +61,10 @@ async def test_dockers_default_pool_is_not_taken_for_a_choice(leader: Node, swar
     assert (await new_subnet(leader)).startswith(("172.", "192.168."))
 
 
-async def test_no_subnet_is_guessed_while_docker_does_not_show_the_pools(worker: Node) -> None:
-    assert "does not show the swarm's address pools" in await new_subnet(worker)
+async def test_a_network_gets_a_subnet_while_docker_does_not_show_the_pools(worker: Node) -> None:
+    subnet = await new_subnet(worker)
+    await worker.follow()
+    assert f"{subnet} was not taken from the swarm's address pools, because Docker did not" in worker.problems
 
 
 async def test_addresses_are_given_in_turn_and_once_also_by_a_restarted_agent(leader: Node) -> None:
