@@ -152,6 +152,16 @@ async def test_a_withheld_address_is_not_chosen(host, docker):
 
 
 @on_host
+async def test_the_store_gives_a_withheld_address_only_as_the_last_one(host, docker):
+    await run(docker, "first")
+    addresses = host.agent.own.addresses
+    addresses.choose = lambda *_: None  # The host holds none.
+    addresses.withheld = {f"10.1.0.{number}" for number in range(256)} - {"10.1.0.150"}
+    assert (await run(docker, "web")).endpoints["back"]["IPAddress"] == "10.1.0.150"
+    assert (await run(docker, "last")).endpoints["back"]["IPAddress"] in addresses.withheld
+
+
+@on_host
 async def test_a_start_is_not_repeated_if_another_container_has_its_port(host, docker):
     holder, web = await run(docker, "holder", published=80), await run(docker, "web", published=80)
     await docker.stop(holder)

@@ -152,7 +152,7 @@ class HeldAddresses:
         await in_flight(low, self._refill_subnet, at_once=len(low))  # So their requests are joined.
 
     def _unused_in(self, subnet: Subnet) -> int:
-        return len(self.free(subnet.id) - self._usage.get(subnet.id, _Usage()).used.keys())
+        return len(self.free(subnet.id).difference(self._usage.get(subnet.id, _Usage()).used, self.withheld))
 
     def _is_low(self, subnet: Subnet) -> bool:
         ports = self._ports_in(subnet.id)

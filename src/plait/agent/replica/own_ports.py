@@ -21,7 +21,7 @@ from plait.agent.replica.pending import followed_key
 from plait.agent.replica.replica import Replica
 from plait.agent.replica.writer import Writer
 from plait.agent.state_cache_journal import DiskView
-from plait.intent import Intent, IntentError, PortSpec
+from plait.intent import Full, Intent, IntentError, PortSpec
 from plait.intent.commit import spares
 from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import candidate_subnets, subnet_around
@@ -148,8 +148,9 @@ class OwnPorts(Part):
 
         async def add(intent: Intent, held: PortSpec) -> Port:
             address, subnet = next(iter(held.addresses or ()), None), next(iter(held.subnets), None)
-            more = intent.secondary_addresses
-            return await more.add(port.id, address=address, subnet=subnet, preferred=held.preferred)
+            return await intent.secondary_addresses.add(
+                port.id, address=address, subnet=subnet, preferred=held.preferred, avoided=held.avoided
+            )
 
         return await self._with_addresses(port.project, spec, add)
 
@@ -171,6 +172,12 @@ class OwnPorts(Part):
                 held = self._with_held_addresses(spec, await load(self.records, project, spec.network))
                 return None if held is None else await make(intent, held)
 
+        async def from_store(intent: Intent) -> Port:
+            if withheld := tuple(self.addresses.withheld):
+                with suppress(Full):  # Their containers may be gone, or in other networks.
+                    return await make(intent, replace(spec, avoided=withheld))
+            return await make(intent, spec)
+
         if (port := await self._locally(project, from_held)) is None:
             try:
                 while port is None and await self._claim_addresses(project, spec):
@@ -178,7 +185,7 @@ class OwnPorts(Part):
                 if port is None:
                     await self.write()
                     port = await from_held(self.intent(project))
-                port = port or await make(Intent(self.replica, project=project), spec)
+                port = port or await from_store(Intent(self.replica, project=project))
                 await self.replica.complete()
             except StoreUnavailable as error:
                 lacking = f"address {spec.addresses[0]}" if spec.addresses else "a free address"

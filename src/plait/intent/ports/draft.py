@@ -80,7 +80,7 @@ class PortDraft:
         fixed = explicit_addresses(self.spec.addresses or (), view, mac)
         if self.spec.addresses is not None and not self.spec.subnets:
             return fixed
-        free = tuple(_Range.of(prefix) for prefix in (*kept_free, *view.foreign))
+        free = tuple(_Range.of(prefix) for prefix in (*kept_free, *view.foreign, *self.spec.avoided))
         for index, candidates in enumerate(candidate_subnets(self.spec, view)):
             own = next((each for each in candidates[:1] if each.is_autonomous), None)
             if own is not None:

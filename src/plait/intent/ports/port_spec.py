@@ -67,8 +67,8 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     `namespace` is in. With `parent` (name or id) it is a subport, by the VLAN tag `vlan`, where its parent
     is.
     `metadata`: the `Metadata` (`plait.features.metadata.model`) that its host serves to the guest, if any.
-    `preferred`: addresses that are chosen before others, if they are free and in a pool. `workload`,
-    `labelled` and `pod`: see `Port`.
+    `preferred`: addresses that are chosen before others, if they are free and in a pool. `avoided`: addresses
+    that are not chosen. `workload`, `labelled` and `pod`: see `Port`.
     """
 
     network: str
@@ -106,6 +106,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     tap_owner: int | None = None
     migration: tuple[str, ...] = ()
     tenant: str | None = None
+    avoided: tuple[str, ...] = ()
 
     @property
     def annexes(self) -> list[PortAnnex]:

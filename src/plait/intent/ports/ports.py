@@ -266,16 +266,18 @@ class SecondaryAddresses(InProject):
         address: str | None = None,
         subnet: str | None = None,
         preferred: tuple[str, ...] = (),
+        avoided: tuple[str, ...] = (),
     ) -> Port:
         """One more address of a port: this one, or one that is free in `subnet` (name, id or prefix).
 
-        `preferred`: as in `PortSpec`. Raises NotFound, Taken, Full, Invalid.
+        `preferred`, `avoided`: as in `PortSpec`. Raises NotFound, Taken, Full, Invalid.
         """
         if (address is None) == (subnet is None):
             raise Invalid("one more address is needed", "name it, or a subnet that it is to come from")
         wanted = () if address is None else (address,)
         subnets = () if subnet is None else (subnet,)
-        draft = PortDraft(PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred), 0)
+        spec = PortSpec(network="", addresses=wanted, subnets=subnets, preferred=preferred, avoided=avoided)
+        draft = PortDraft(spec, 0)
         searches = AddressSearches(self.store)
         last: Port | None = None
 
