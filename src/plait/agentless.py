@@ -5,6 +5,7 @@ import os
 from plait.model.messages import Message
 
 DEFAULT_STORE, DEFAULT_SOCKET = "/var/lib/plait/plait.db", "/run/plait/agent.sock"
+CONTROLLER_KEY = "/etc/plait/pool/ca.key"
 _PROBLEM = "this server has no agent and no store, because controllers drive it"
 NO_STORE = Message(_PROBLEM, "run this command on a manager")
 NO_MOVE = Message(
@@ -13,6 +14,10 @@ NO_MOVE = Message(
 NO_AGENT = Message(
     "this server has no agent, because controllers drive it",
     "see docs/how-to/controllers.md for what works without one",
+)
+UNREAD_STORE = Message(
+    f"this server has no agent, and its controllers don't read the store {DEFAULT_STORE}",
+    "run this command on a manager, and remove that file",
 )
 
 
@@ -24,6 +29,13 @@ def has_joined() -> bool:
 def lacks_store(url: str) -> bool:
     """Whether this is such a server, and `url` is the default store, which it does not have."""
     return url == f"sqlite://{DEFAULT_STORE}" and has_joined() and not os.path.exists(DEFAULT_STORE)
+
+
+def has_unread_store(url: str) -> bool:
+    """Whether `url` is the default store of such a server, where a change has created it by mistake."""
+    if url != f"sqlite://{DEFAULT_STORE}" or not has_joined() or not os.path.exists(DEFAULT_STORE):
+        return False
+    return not os.path.exists(CONTROLLER_KEY)  # A controller may drive the switch of its own machine.
 
 
 def lacks_agent(socket: os.PathLike[str]) -> bool:

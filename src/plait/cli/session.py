@@ -198,6 +198,16 @@ class Session(Context):
             del self.intent
             file.close()
 
+    async def checked(self, work: Awaitable[R]) -> R:
+        try:
+            return await super().checked(work)
+        finally:
+            if self.has_opened_store and self.store_url.startswith("sqlite:"):
+                from plait import agentless
+
+                if agentless.has_unread_store(self.store_url):
+                    self.warn(agentless.UNREAD_STORE)
+
     async def _closing_store(self, work: Awaitable[R]) -> R:
         """Return the result of `work`, and close the store if `work` has opened it."""
         try:

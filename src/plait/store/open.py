@@ -3,7 +3,6 @@
 Each driver is imported where its URL is met: gRPC takes a tenth of a second, an event loop half of that.
 """
 
-import os
 import re
 from collections.abc import Sequence
 from importlib import import_module
@@ -47,7 +46,6 @@ def open_store(url: str) -> Driver:
     etcd also takes ?password-file=file; a password that is in neither comes from PLAIT_STORE_PASSWORD. Raises
     StoreError, without the password, if `url` is none of these or names a file that can't be read.
     """
-    _refuse_without_agent(url)
     parts = _split(url)
     match parts.scheme:
         case "memory" if not (parts.netloc or parts.path or parts.query):
@@ -67,7 +65,6 @@ def open_store(url: str) -> Driver:
 
 def open_file(url: str) -> "SqliteReader | None":
     """The store at `url` for reading without an event loop; None if it is no file. Raises StoreError."""
-    _refuse_without_agent(url)
     parts = _split(url)
     if parts.scheme != "sqlite" or parts.netloc or not parts.path:
         return None
@@ -78,25 +75,18 @@ def open_file(url: str) -> "SqliteReader | None":
 
 def refuse_missing(url: str) -> None:
     """Raise StoreUnavailable if `url` is that of a file that does not exist."""
-    _refuse_without_agent(url)
     parts = _split(url)
     path = Path(unquote(parts.path))
     if parts.scheme == "sqlite" and not path.exists():
+        from plait import agentless
+
+        if agentless.lacks_store(url):
+            raise StoreUnavailable(agentless.NO_STORE)
         raise StoreUnavailable(
             f"there is no store at {path}",
             "correct --store, PLAIT_STORE or option store, or create an "
             "object there, which creates the store",
         )
-
-
-def _refuse_without_agent(url: str) -> None:
-    """A change would create a store there that no controller reads."""
-    if not url.startswith("sqlite://") or os.path.exists(url.removeprefix("sqlite://")):
-        return
-    from plait import agentless
-
-    if agentless.lacks_store(url):
-        raise StoreUnavailable(agentless.NO_STORE)
 
 
 def without_password(url: str) -> str:

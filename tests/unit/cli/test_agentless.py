@@ -17,6 +17,7 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("OVS_SYSCONFDIR", str(tmp_path))
     monkeypatch.setattr(agentless, "DEFAULT_STORE", str(tmp_path / "plait.db"))
     monkeypatch.setattr(agentless, "DEFAULT_SOCKET", str(tmp_path / "agent.sock"))
+    monkeypatch.setattr(agentless, "CONTROLLER_KEY", str(tmp_path / "ca.key"))
     monkeypatch.setenv("PLAIT_STORE", f"sqlite://{agentless.DEFAULT_STORE}")
     monkeypatch.setenv("PLAIT_SOCKET", agentless.DEFAULT_SOCKET)
     monkeypatch.chdir(tmp_path)
@@ -28,14 +29,12 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     [
         ("status", "on a manager"),
         ("status --wait 600", "on a manager"),
-        ("doctor", "on a manager"),
         ("network list", "on a manager"),
-        ("group create closed", "on a manager"),
         ("why web db", "on a manager"),
         ("observe", "on a manager"),
         ("docker move", "driver in its file"),
         ("docker adopt --all", "controllers.md"),
-        ("flows", "on a manager"),
+        ("flows", "controllers.md"),
         ("gossip members", "controllers.md"),
     ],
 )
@@ -47,9 +46,19 @@ def test_a_command_says_that_the_server_has_no_agent(command: str, remedy: str, 
     assert not Path(agentless.DEFAULT_STORE).exists()
 
 
-def test_a_store_that_is_named_or_exists_is_used(certificate: Path, tmp_path: Path) -> None:
+def test_a_change_warns_that_no_controller_reads_it_and_so_do_later_commands(capsys) -> None:
+    for command in ("group create closed", "group list"):
+        assert run(command.split()) == 0
+        assert capsys.readouterr().err.count("its controllers don't read the store") == 1
+
+
+def test_the_doctor_runs_its_checks_and_names_the_manager(capsys) -> None:
+    assert run(["doctor"]) == 3
+    assert agentless.NO_STORE.problem in capsys.readouterr().out
+
+
+def test_a_store_that_is_named_or_a_controllers_gets_no_warning(tmp_path: Path, capsys) -> None:
     assert run(["group", "create", "named", f"--store=sqlite://{tmp_path}/other.db"]) == 0
-    certificate.unlink()
-    assert run(["group", "create", "before"]) == 0
-    certificate.touch()
-    assert run(["group", "show", "before"]) == 0
+    Path(agentless.CONTROLLER_KEY).touch()
+    assert run(["group", "create", "own"]) == 0
+    assert "no agent" not in capsys.readouterr().err

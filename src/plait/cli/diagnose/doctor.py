@@ -5,7 +5,6 @@ from pathlib import Path
 
 import click
 
-from plait import agentless
 from plait.agent.options.config import load
 from plait.agent.options.option import ConfigError
 from plait.cli.commands import local_command
@@ -45,8 +44,6 @@ def doctor(
     except ConfigError as refusal:
         report = refused_options(refusal)
     else:
-        if not checks and agentless.lacks_store(config.store):
-            raise click.ClickException(agentless.NO_STORE)
         report = session.wait((repair if fix else examine)(config, checks, hosts=hosts))
     if session.printer.form == "name":
         session.printer.lines(each["check"] for each in report["checks"] if each["state"] != "ok")
