@@ -39,9 +39,11 @@ the_servers_join() {
 
 commands_name_the_missing_agent() {
     local command
-    for command in status doctor 'group create stray' flows 'docker adopt --all' 'docker swarm'; do
+    for command in status flows 'docker adopt --all' 'docker swarm'; do
         refused h2 "plait $command" 'this server has no agent'
     done
+    on h2 <<<'plait doctor || [ $? = 3 ]' | tee /dev/stderr | grep -q 'this server has no agent'
+    on h2 <<<"plait group create stray 2>&1 | grep 'on a manager'; rm /var/lib/plait/plait.db*"
     within 30 "the project's services meet by name" fetches 'http://192.0.2.12:8090/cgi-bin/fetch?api/large'
 }
 
@@ -147,6 +149,9 @@ the_crowd_answers() {
 a_server_leaves() {
     refused h4 'sh /etc/openvswitch/plait/leave.sh' "'docker network rm blue red shop_default'"
     walk $guide '^## Remove'
+    bystanders_are_unchanged h4
+    on h4 <<<'systemctl restart docker'
+    eventually h4 '! { nft list tables; systemctl list-units --all "plait-docker-dns*"; } | grep plait'
     bystanders_are_unchanged h4
     reboot_host h4
     bystanders_are_unchanged h4

@@ -25,9 +25,16 @@ from plait.intent.errors import counted
 from plait.model import formats
 from plait.model.docker import DRIVER
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
-from plait.net import dns_redirect, dockerd, host_dns
+from plait.net import dns_redirect, dockerd, host_dns, nftables
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.net.host_uplink.docker_dns import DAEMON_JSON, read_record, record_file, stand_in, with_resolver
+from plait.net.host_uplink.docker_dns import (
+    DAEMON_JSON,
+    RELAYS_TABLE,
+    read_record,
+    record_file,
+    stand_in,
+    with_resolver,
+)
 
 FILE = DAEMON_JSON
 _UNIT = "docker.service"
@@ -151,11 +158,6 @@ def set_up(file: Path = FILE) -> str | None:
     configuration = Configuration(file)
     if file == FILE and (daemon := dockerd.running()):
         _refuse_flags(daemon)
-    if agentless.has_joined() and not (stand_in(file) or LINK_LOCAL_V4 in host_dns.of_containers()):
-        return (
-            f"start the containers in Plait's networks with '--dns {LINK_LOCAL_V4}' (Compose's dns), because "
-            "other containers can reach none of this host's DNS servers by IPv4"
-        )
     is_new = configuration.add_resolver()
     if configuration.servers() == [*RESOLVERS]:
         return (
@@ -174,15 +176,59 @@ def set_up(file: Path = FILE) -> str | None:
         raise
 
 
+def harm_of_set_up(file: Path = FILE) -> str | None:
+    """Return why `set_up` would slow or break the DNS of this host's containers, if it has no agent."""
+    if not agentless.has_joined() or LINK_LOCAL_V4 in host_dns.of_containers():
+        return None
+    if stand_in(file) is None and any(Configuration(file).data_root().glob("containers/*")):
+        return "Docker's DNS servers are all on loopback or IPv6, where Plait can't lead other containers"
+    if dockerd.running() is not None and (name := asyncio.run(_network_beside_host())):
+        return f"the queries of network {name!r} don't pass this host, which can't lead them to their server"
+    return None
+
+
+async def _network_beside_host() -> str | None:
+    with suppress(*TROUBLE):
+        networks = await DockerEngine.at(_SOCKET, timeout_s=_TIMEOUT_S).networks()
+        return next((network.name for network in networks if network.driver in ("macvlan", "ipvlan")), None)
+    return None
+
+
 def undo(file: Path = FILE) -> str | None:
     """Undo `set_up`; return what the operator has to do, or None. Raises MachineError."""
     configuration = Configuration(file)
     with suppress(OSError):  # Without the note, the next set-up only asks for a needless restart.
         if file == FILE and configuration.is_in_force():
+            _UNDONE.parent.mkdir(exist_ok=True)
             _UNDONE.touch()
-    if not configuration.remove_resolver():
-        return None
-    return _restart_if_idle() if file == FILE else _BY_HAND
+    is_changed = configuration.remove_resolver()
+    if file != FILE:
+        return _BY_HAND if is_changed else None
+    try:
+        return _restart_if_idle() if is_changed else None
+    finally:
+        _end_translation()
+
+
+def _end_translation() -> None:
+    """Remove a relay's table: now, or when the dockerd and the containers that still need it have ended."""
+    table = nftables.Table(f"ip {RELAYS_TABLE}")
+    if not agentless.has_joined() or services.missing({"nftables": "nft"}) or not table.listing():
+        return
+    if (daemon := dockerd.running()) is None or not keeps_resolver():
+        table.remove()
+    else:
+        processes = int(daemon.process.name), *asyncio.run(_container_processes())
+        services.run_after(processes, f"nft delete table ip {RELAYS_TABLE}", unit=RELAYS_TABLE)
+
+
+async def _container_processes() -> list[int]:
+    """With `live-restore`, they outlast dockerd, and keep their DNS servers."""
+    engine = DockerEngine.at(_SOCKET, timeout_s=_TIMEOUT_S)
+    with suppress(*TROUBLE):
+        containers = await engine.inspect([listed.id for listed in await engine.containers()])
+        return [container.state.pid for container in containers if container.state.pid]
+    return []
 
 
 def keeps_resolver() -> bool:

@@ -6,7 +6,7 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -64,6 +64,16 @@ def stop(unit: str) -> None:
 def begin(unit: str) -> None:
     """Start a service, and don't wait for it."""
     _systemctl("start", "--no-block", unit)
+
+
+def run_after(processes: Iterable[int], command: str, *, unit: str) -> None:
+    """Run a shell command once these processes have ended, unless that transient unit waits already."""
+    if missing({"systemd": "systemd-run"}) or is_active(unit):
+        return
+    waits = "".join(f"tail --pid={pid} -f /dev/null; " for pid in processes)
+    options = "--quiet", "--collect", f"--unit={unit}", f"--description=Waits to run: {command}"
+    if (done := programs.run("systemd-run", *options, "sh", "-c", waits + command)).returncode:
+        raise MachineError(f"{unit} does not start ({done.last_error}): run '{command}' later")
 
 
 def restart(*units: str) -> None:

@@ -10,7 +10,6 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
-from plait.controller.docker import other_containers
 from plait.controller.docker.gateway_rules import TABLES
 from plait.model.pool import HOST_FOLDER, AgentlessHost, Controller
 
@@ -81,10 +80,11 @@ save() {
 echo "$issued_ms" | save issued
 """
 
+# An earlier version of the package would refuse the option, but ignores its variable.
 _START_RELAY = """\
 umask 022
 systemctl enable --quiet --now plait-docker-relay
-plait docker setup </dev/null
+PLAIT_IF_HARMLESS=yes plait docker setup </dev/null
 """
 
 _AWAIT_CONTROLLER = """\
@@ -110,8 +110,6 @@ if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
     plait docker setup --undo
     systemctl disable --quiet --now plait-docker-relay
     for table in {shlex.join(reversed(TABLES))}; do nft "delete table $table" 2>/dev/null || true; done
-    # Running containers ask Plait's resolver until Docker restarts. Then this table ends with the next boot.
-    [ -n "$(docker ps -q)" ] || nft "delete table {other_containers.TABLE}" 2>/dev/null || true
 fi
 vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"
 for port in $(vsctl --bare --columns=name find interface type=patch external_ids:plait=owned); do

@@ -1,15 +1,19 @@
 """The DNS server of containers outside Plait's networks, on a host without an agent."""
 
 import json
+import os
+import time
 from pathlib import Path
 
 import pytest
 
 from plait import agentless
-from plait.cluster import docker
+from plait.cli.main import run
+from plait.cluster import docker, services
 from plait.controller.docker.other_containers import DnsTranslation, chains
 from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import host_dns, nftables
+from plait.net import dockerd, host_dns, nftables
+from plait.net.host_uplink.docker_dns import record_file
 
 
 @pytest.fixture
@@ -39,10 +43,12 @@ def test_the_translation_begins_with_the_setup_and_follows_the_host(tmp_path, se
         lambda: set_servers("192.0.2.3"),
         lambda: docker.undo(file),
         lambda: set_servers("192.0.2.4"),
+        lambda: set_servers("192.0.2.3"),
+        lambda: docker.set_up(file),
     ):
         change()
         translation.reconcile()
-    assert written == [chains("192.0.2.1"), chains("192.0.2.3"), chains("192.0.2.4")]
+    assert written == [chains("192.0.2.1"), chains("192.0.2.3"), chains("192.0.2.3")]
 
 
 def test_dockers_own_server_comes_before_the_hosts(tmp_path, set_servers, written) -> None:
@@ -60,11 +66,58 @@ def test_a_host_whose_own_server_has_plaits_address_keeps_it(tmp_path, set_serve
     assert written == []
 
 
-@pytest.mark.parametrize("server", ["127.0.0.1", "2001:db8::53"])
-def test_docker_stays_unchanged_if_no_server_could_stand_in(
-    tmp_path, set_servers, monkeypatch, server
-) -> None:
+@pytest.fixture
+def joined(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return Docker's configuration on a server that has joined, and has a container."""
     monkeypatch.setattr(agentless, "has_joined", lambda: True)
+    monkeypatch.setattr(dockerd, "running", lambda: None)
+    (tmp_path / "containers/one").mkdir(parents=True)
+    (file := tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
+    return file
+
+
+def has_resolver_after(file: Path, *options: str) -> bool:
+    assert run(["docker", "setup", f"--file={file}", *options]) == 0
+    return LINK_LOCAL_V4 in file.read_text()
+
+
+@pytest.mark.parametrize("server", ["127.0.0.1", "2001:db8::53"])
+def test_only_an_explicit_setup_takes_the_server_of_other_containers(
+    joined, set_servers, capsys, server
+) -> None:
     set_servers(server)
-    assert f"--dns {LINK_LOCAL_V4}" in docker.set_up(file := tmp_path / "daemon.json")
-    assert not file.exists()
+    assert not has_resolver_after(joined, "--if-harmless")
+    assert f"--dns {LINK_LOCAL_V4}" in capsys.readouterr().out
+    assert has_resolver_after(joined)
+    assert "other containers lose their first DNS server" in capsys.readouterr().err
+
+
+def test_a_join_adds_the_resolver_if_no_container_suffers(joined, set_servers, capsys) -> None:
+    set_servers("2001:db8::53", "192.0.2.1")
+    assert has_resolver_after(joined, "--if-harmless")
+    docker.undo(joined)
+    set_servers("2001:db8::53")
+    (joined.parent / "containers/one").rmdir()
+    assert has_resolver_after(joined, "--if-harmless")
+    assert not capsys.readouterr().err
+
+
+@pytest.mark.parametrize("has_restarted", [True, False])
+def test_the_undo_removes_the_table_when_docker_no_longer_needs_it(
+    joined, set_servers, monkeypatch, has_restarted
+) -> None:
+    ended = []
+    set_servers("192.0.2.1")
+    docker.Configuration(joined).add_resolver()
+    monkeypatch.setattr(docker, "FILE", joined)
+    monkeypatch.setattr(docker, "_SOCKET", joined.with_name("docker.sock"))
+    monkeypatch.setattr(docker, "_UNDONE", joined.parent / "run/undone")
+    started_at = time.time() + 60 if has_restarted else time.time() - 60
+    os.utime(record_file(joined), (0, 0))
+    monkeypatch.setattr(dockerd, "running", lambda: dockerd.Dockerd([], started_at, Path("/proc/77")))
+    monkeypatch.setattr(services, "missing", lambda _: [])
+    monkeypatch.setattr(services, "run_after", lambda processes, *_, **__: ended.append(processes))
+    monkeypatch.setattr(nftables.Table, "listing", lambda _: "table")
+    monkeypatch.setattr(nftables.Table, "remove", lambda _: ended.append("now"))
+    docker.undo(joined)
+    assert ended == ["now" if has_restarted else (77,)]

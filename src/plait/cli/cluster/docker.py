@@ -27,6 +27,7 @@ _env_files = click.option(
     multiple=True,
     help="A file with variables (repeatable) [default: .env].",
 )
+_OWN_DNS = "'--dns 169.254.169.253' (Compose's dns)"
 
 
 @click.group()
@@ -50,7 +51,13 @@ docker.add_command(adopt)
     help="Docker's configuration file.",
 )
 @click.option("--undo", is_flag=True, help="Restore Docker's configuration instead.")
-def setup(session: Session, file: Path, undo: bool) -> None:
+@click.option(
+    "--if-harmless",
+    is_flag=True,
+    envvar="PLAIT_IF_HARMLESS",
+    help="On a host without an agent, change nothing if other containers' DNS would suffer.",
+)
+def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
     """Configure a Docker that was installed after 'plait cluster init' or 'join'.
 
     This sets the agent's option 'docker', which enables the network driver, and adds Plait's DNS resolver to
@@ -63,11 +70,19 @@ def setup(session: Session, file: Path, undo: bool) -> None:
     from plait.agent.options.option import ConfigError
     from plait.cluster import docker as engine
     from plait.cluster.services import MachineError
+    from plait.net.host_uplink.docker_dns import has_resolver
 
     try:
         if file == engine.FILE and not undo:
             _offer_networks()
-        left = engine.undo(file) if undo else engine.set_up(file)
+        harm = None if undo else engine.harm_of_set_up(file)
+        if harm and if_harmless and not has_resolver(file):
+            left: str | None = f"start the containers in Plait's networks with {_OWN_DNS}, because {harm}"
+        else:
+            left = engine.undo(file) if undo else engine.set_up(file)
+            if harm:
+                remedy = f"run 'plait docker setup --undo', and start Plait's containers with {_OWN_DNS}"
+                session.warn(f"other containers lose their first DNS server, because {harm}: {remedy}")
         servers = engine.Configuration(file).servers()
     except (ConfigError, MachineError) as error:
         raise click.ClickException(str(error)) from None

@@ -3,8 +3,7 @@
 `net/host_uplink/docker_dns.py` explains the translation, which an agent writes with its host uplink.
 
 Rule 1: it needs no controller, and outlasts the relay.
-Rule 2: it also outlasts the resolver's entry in Docker's configuration, because dockerd and its containers
-keep their servers until they restart.
+Rule 2: `plait docker setup --undo` removes it, as soon as no container asks Plait's resolver.
 """
 
 import asyncio
@@ -19,8 +18,7 @@ from plait.net.namespaces import NamespaceUnusable
 
 log = structlog.get_logger("plait.docker")
 
-_NAME = "plait-docker-dns"
-TABLE = f"ip {_NAME}"
+TABLE = f"ip {docker_dns.RELAYS_TABLE}"
 _READS_EVERY_S = 1.0
 
 
@@ -44,17 +42,17 @@ class DnsTranslation:
     def __init__(self, file: Path = docker_dns.DAEMON_JSON) -> None:
         self._file = file
         self._table = nftables.Table(TABLE)
-        self._server: str | None = None
         self._has_failed = False
 
     def reconcile(self, *, is_suspect: bool = False) -> None:
         """Write the table if it differs. Blocks. `is_suspect`: another program has changed it."""
-        if self._server or docker_dns.has_resolver(self._file):
-            self._server = docker_dns.stand_in(self._file) or self._server
-        if self._server is None:
+        if not docker_dns.has_resolver(self._file):
+            self._table = nftables.Table(TABLE)  # The next setup writes it again.
+            return
+        if (server := docker_dns.stand_in(self._file)) is None:
             return
         try:
-            self._table.ensure(*chains(self._server), is_suspect=is_suspect)
+            self._table.ensure(*chains(server), is_suspect=is_suspect)
         except NamespaceUnusable as error:
             if not self._has_failed:
                 log.warning(
@@ -71,4 +69,4 @@ class DnsTranslation:
             while True:
                 await asyncio.to_thread(self.reconcile, is_suspect=is_suspect)
                 await asyncio.sleep(_READS_EVERY_S)
-                is_suspect = foreign.concern(_NAME, notices)
+                is_suspect = foreign.concern(docker_dns.RELAYS_TABLE, notices)

@@ -32,6 +32,8 @@ from plait.net.dockerd import Dockerd
 DAEMON_JSON = Path("/etc/docker/daemon.json")
 QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
 """The match of these queries in nftables."""
+RELAYS_TABLE = "plait-docker-dns"
+"""The IPv4 table that translates them on a host without an agent."""
 
 
 class SetupRecord(msgspec.Struct, frozen=True):
@@ -97,8 +99,8 @@ def stand_in(file: Path = DAEMON_JSON) -> str | None:
         return None
     # Without a record, the operator may have written the whole list.
     unrecorded = None if _known_record(file).dns else next_server(file)
-    servers = filter(None, (*chosen_servers(file), unrecorded, *of_host))
-    return next((at for at in servers if ":" not in at and host_dns.answers_containers(at)), None)
+    chosen = list(filter(host_dns.answers_containers, filter(None, (*chosen_servers(file), unrecorded))))
+    return next((server for server in chosen or of_host if ":" not in server), None)
 
 
 def needs_resolver(file: Path = DAEMON_JSON, root: Path = Path("/")) -> bool:
