@@ -13,4 +13,10 @@ offer_installer() {
     for host in $hosts; do cp packaging/install.sh "$place/$host/root"; done
 }
 
+offer_compose() { # $1: servers, whose own repository lacks it
+    local host
+    scripts/setup compose
+    for host in $1; do install -D -t "$place/$host/usr/local/lib/docker/cli-plugins" .venv/bin/docker-compose; done
+}
+
 copy_script() { cp "$place/h1/root/$1/join.sh" "$place/$1/root"; } # $1: host

@@ -23,6 +23,7 @@ the_hosts_are_prepared() {
     offer_installer
     walk $guide '^## Install'
     [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
+    offer_compose 'h2 h4'
     pull_images 'h2 h4'
     start_bystanders 'h2 h4'
 }
