@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from tests.unit.controller.test_relay import LOST
 
 import plait
 from plait.controller.docker.gateway_guard import GatewayGuard
@@ -18,6 +19,7 @@ from plait.controller.docker.relay import HostSide
 from plait.model.docker import NetworkDefinition
 from plait.net import programs
 from plait.net.docker import api_version
+from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.selection import users_engine
 from plait.net.http_server import HttpResponse
@@ -66,6 +68,7 @@ async def dockerd(tmp_path, monkeypatch):
 async def test_every_request_names_a_version(dockerd, connect):
     engine = connect()
     values = {NetworkDefinition: NetworkDefinition(name="a", driver="bridge"), bytes: b"{}"}
+    values[Container] = msgspec.json.decode(LOST, type=Container)
     for name, method in inspect.getmembers(engine, inspect.ismethod):
         if name.startswith("_") or name == "at":
             continue
@@ -76,7 +79,7 @@ async def test_every_request_names_a_version(dockerd, connect):
         call = method(**{each.name: values.get(each.annotation, "a") for each in needed})
         with suppress(msgspec.DecodeError):
             [portion async for portion in call] if inspect.isasyncgen(call) else await call
-        named = "/v1.54/" if name == "connect" else "/v1.51/"
+        named = "/v1.54/" if name in ("connect", "reconnect") else "/v1.51/"
         assert {target[:7] for target in dockerd.targets if target != "/version"} == {named}, name
 
 
