@@ -11,7 +11,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from plait.agent.api.calls import CallFailed, call
+from plait import agentless
+from plait.agent.api.calls import CallFailed, NoAgent, call
 from plait.agent.options.config import Config
 from plait.agent.state_cache_journal import CorruptView, replay
 from plait.agent.switch.underlay import underlay_address
@@ -110,6 +111,11 @@ class Facts:
     paths: list[ProbedPath] | None = None
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
     listings: Listings = field(default_factory=dict)
+
+    @property
+    def is_agentless(self) -> bool:
+        """Whether controllers drive this host."""
+        return isinstance(self.agent, NoAgent) and agentless.lacks_agent(self.config.socket)
 
     @property
     def is_switch_local(self) -> bool:

@@ -54,7 +54,9 @@ def test_a_change_warns_that_no_controller_reads_it_and_so_do_later_commands(cap
 
 def test_the_doctor_runs_its_checks_and_names_the_manager(capsys) -> None:
     assert run(["doctor"]) == 3
-    assert agentless.NO_STORE.problem in capsys.readouterr().out
+    said = capsys.readouterr().out
+    assert f"skipped: store ({agentless.NO_STORE})" in said
+    assert f"skipped: agent ({agentless.NO_AGENT})" in said
 
 
 def test_a_store_that_is_named_or_a_controllers_gets_no_warning(tmp_path: Path, capsys) -> None:

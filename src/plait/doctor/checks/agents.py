@@ -5,11 +5,12 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from plait import agentless
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
 from plait.agent.restarts import last_error
 from plait.doctor import faults
-from plait.doctor.facts import Facts, Finding, Results
+from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.intent.cluster.silent_hosts import since_text
 from plait.intent.errors import counted, some
 from plait.model import components, fault_kinds
@@ -27,6 +28,8 @@ _SHOWN = 20
 async def agent(facts: Facts) -> Results:
     """The agent runs with these options, and all its parts are well."""
     config, status = facts.config, facts.agent
+    if facts.is_agentless:
+        raise Skipped(agentless.NO_AGENT)
     if isinstance(status, NoAgent):
         as_root = "" if os.geteuid() == 0 else "; run plait doctor as root"
         ended = f"; it has ended after {error}" if (error := last_error(config)) else ""

@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl
 
 from cryptography import x509
 
+from plait import agentless
 from plait.agent.api.calls import call
 from plait.agent.options.config import Config
 from plait.cluster import services
@@ -23,7 +24,7 @@ from plait.cluster.machine import local_faults
 from plait.cluster.membership import OWN_PORT
 from plait.cluster.pki.certificates import DAY_S, is_signed_by, split_bundle
 from plait.doctor import faults, firewall
-from plait.doctor.facts import Facts, Finding, Results, opened_store
+from plait.doctor.facts import Facts, Finding, Results, Skipped, opened_store
 from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
 from plait.intent.commit.allocation import address_usage
@@ -184,6 +185,8 @@ async def _closed(addresses: dict[str, str], port: int) -> list[str]:
 async def store(facts: Facts) -> Results:
     """The store answers, and reports no problem of its own."""
     url = without_password(facts.config.store).partition("?")[0]
+    if agentless.lacks_store(facts.config.store):
+        raise Skipped(agentless.NO_STORE)
     if isinstance(facts.cluster, StoreDenied) and member_files(facts.config):  # Every member may read.
         yield Finding(faults.HOST_REMOVED())
         return

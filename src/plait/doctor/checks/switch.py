@@ -49,7 +49,8 @@ async def switch(facts: Facts) -> Results:
     yield f"Open vSwitch {version or 'on another machine'}"
     if too_old := version_problem(version):
         yield Finding(faults.SWITCH_TOO_OLD.quoting(too_old))
-    for finding in (*_settings(facts.database, version), *_bridges(facts, facts.database)):
+    bridges = () if facts.is_agentless else _bridges(facts, facts.database)  # Its controllers check them.
+    for finding in (*_settings(facts.database, version), *bridges):
         yield finding
     levels = await appctl(config.ovs_rundir, "vlog/list") if facts.is_switch_local else ""
     if "DBG" in levels and re.search(r"^\w+ .*\bDBG\b", levels, re.M):

@@ -9,6 +9,7 @@ from typing import NoReturn, TypedDict
 import click
 from msgspec.structs import replace
 
+from plait import agentless
 from plait.diagnose.agent_view import AgentView
 from plait.diagnose.problems import AcceptedRow, PairOfHosts, ProblemRow, accepted_row, line_of, row_of
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
@@ -139,7 +140,7 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
         raise click.UsageError("--wait and --watch exclude each other")
     if context.agent_view is not None:
         return await _from_agent(context, context.agent_view)
-    if wait_s is None:
+    if wait_s is None or agentless.lacks_store(context.store_url):
         context.refuse_missing_store()
     if watch:
         await _follow(context, context.store)
