@@ -5,6 +5,7 @@
 
 . tests/machines/containers.sh
 hosts="h1 h2"
+released= # No trial upgrades.
 needs+=" /usr/lib/cni/tuning:containernetworking-plugins"
 # A kubelet needs the controllers, so the nodes have this machine's old hierarchies.
 unified=0
