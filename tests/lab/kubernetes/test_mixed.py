@@ -89,11 +89,11 @@ def test_a_container_a_machine_and_a_pod_follow_the_guide(lab, cluster, engine, 
             full = name if "." in name else f"{name}.plait.internal"
             assert cluster.kubectl("exec", "-n", shop, "web", "--", "wget", "-qO-", full).strip() == page
     assert browser.soon(SITE, host.address) == "a guest\n"
-    members = lab.frontend.run(lambda intent: intent.lookup.all_ports(["vm-1", "libvirt/bills"]))
+    members = lab.frontend.run(lambda intent: intent.lookup.all_ports(["vm-1", "app/bills"]))
     for address in (*(port.ips[0] for port in members), cluster_ips(cluster, shop)[0]):
         assert fetch(web.netns, address, 80)
         assert is_closed(stranger.netns, address, 80)
-    h1.follow("plait why bills vm-1 --port 80\nplait status --wait 90")
+    h1.follow("plait why app/bills vm-1 --port 80\nplait status --wait 90")
     engine.compose("-f", str(file), "down")
     cluster.kubectl("delete", objects=[policy])
     h1.virsh("destroy", "vm-1")
