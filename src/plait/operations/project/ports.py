@@ -120,7 +120,9 @@ async def create(
     if alike.addresses == () and alike.subnets:
         raise click.UsageError(NO_ADDRESS_CONFLICT)
     if wait and alike.host is None and alike.parent is None:
-        raise UsageError("--wait needs --host", "a port on no host never comes up")
+        raise UsageError(
+            "--wait needs --host", "leave --wait out for a machine's port, which gets its host later"
+        )
     names = [name] if count is None else [f"{name}-{n + 1}" for n in range(count)]
     specs = [
         structs.replace(alike, name=each, device=alike.device and alike.device.replace(NUMBER, str(number)))
