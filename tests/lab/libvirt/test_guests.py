@@ -217,7 +217,6 @@ def test_a_guest_with_systemd_resolves_short_names_and_has_egress_beside_an_inte
     install = re.sub(r"--network \S+ --autostart", nics, START.replace("vm-1", "debian"))
     site.h2.follow(install, initrd=DEBIAN_INITRD, memory_mib=512)
     with site.shell(site.port("debian-machines").ips[0]) as guest:
-        print(guest.run("journalctl --output=short-monotonic --no-pager _TRANSPORT=journal"))
         assert guest.run("systemctl is-active systemd-networkd-wait-online") == "active"
         assert "nameserver 127.0.0.53" in guest.run("cat /etc/resolv.conf")
         assert re.findall(r"default via (\S+)", guest.run("ip route")) == ["10.7.0.1"]

@@ -27,6 +27,9 @@ After=systemd-resolved.service systemd-networkd-wait-online.service
 [Service]
 ExecStart=/bin/busybox nc -ll -p 22 -e /bin/sh
 END
+# On a busy machine, an emulated guest misses every timeout.
+printf '[Manager]\nDefaultTimeoutStartSec=infinity\n' >/etc/systemd/system.conf
+sed -i 's/^ExecStart=.*/& --timeout=0/' /usr/lib/systemd/system/systemd-networkd-wait-online.service
 mount -t proc proc /proc
 systemd-sysusers
-exec /usr/lib/systemd/systemd --unit=shell.service --show-status=yes
+exec /usr/lib/systemd/systemd --unit=shell.service --show-status=yes --service-watchdogs=no

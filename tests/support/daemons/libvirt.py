@@ -22,7 +22,7 @@ from plait.lab.errors import LabError
 from plait.lab.host import LabHost, plait_command
 from plait.lab.processes import spawn
 from plait.lab.switch import run
-from plait.lab.waiting import wait_until
+from plait.lab.waiting import queued_s_by_thread, wait_until
 
 ROOT = Path(os.environ.get("PLAIT_LIBVIRT", "/nonexistent"))
 KERNEL, INITRD = ROOT / "kernel", ROOT / "initrd"
@@ -148,12 +148,26 @@ def accepts(namespace: str, address: str, port: int) -> bool:
         return client.connect_ex((address, port)) == 0
 
 
+def _starved_minutes() -> int:
+    """Return the longest time that a guest has waited for a processor. libvirt detaches QEMU from the lab."""
+    queued_s = [0.0]
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # The process may end at any time.
+            if f"-kernel\0{KERNEL}\0".encode() in (process / "cmdline").read_bytes():
+                queued_s += queued_s_by_thread(int(process.name)).values()
+    return int(max(queued_s) / 60)
+
+
 class Shell:
     """One TCP connection from a namespace to a guest's shell, once the guest has booted."""
 
     def __init__(self, namespace: str, address: str, port: int = 22) -> None:
         wait_until(
-            lambda: accepts(namespace, address, port), "the guest answers", timeout_s=BOOT_S, every_s=1
+            lambda: accepts(namespace, address, port),
+            "the guest answers",
+            timeout_s=BOOT_S,
+            every_s=1,
+            state=_starved_minutes,
         )
         self._socket = netns.inside(namespace, lambda: socket.create_connection((address, port), 120))
 
