@@ -72,7 +72,7 @@ def select_group(
     be installed before the flows of its slots, so `slots` needs a flow for all other slots.
     """
     weights = Counter(backend for backend in by_slot if backend is not None)
-    if len(weights) < 2 or service.is_sticky(port) or not _has_kernel_datapath(lens):
+    if len(weights) < 2 or service.is_sticky(port) or not has_kernel_datapath(lens):
         return None
     if (shares := hash_shares(tuple(weights.values()))) is None:
         return None
@@ -104,9 +104,9 @@ def hash_shares(weights: tuple[int, ...]) -> tuple[int, ...] | None:
 def migration_mark(lens: Lens, id: str) -> bytes:
     """Return the action that keeps a local port's packets from the groups, if rule 1 demands it."""
     port = lens.port(id)
-    return MAY_MIGRATE.set(1) if port is not None and port.may_migrate and _has_kernel_datapath(lens) else b""
+    return MAY_MIGRATE.set(1) if port is not None and port.may_migrate and has_kernel_datapath(lens) else b""
 
 
-def _has_kernel_datapath(lens: Lens) -> bool:
+def has_kernel_datapath(lens: Lens) -> bool:
     here = lens.here()
     return here is not None and here.datapath == "system"

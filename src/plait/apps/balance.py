@@ -43,15 +43,13 @@ from plait.apps.service_connections import (
     KNOWN_PRIORITY,
     NEW_PRIORITY,
     TURNED,
-    at_balanced_port,
     networks_of_clients,
-    priority_of,
 )
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, version_of
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_balanced_port, priority_of, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, MAY_MIGRATE, NETWORK, ROUTER, SERVICE

@@ -14,13 +14,9 @@ RESTORE    from a backend's address and port   --> the client's connections (TCP
 Packets that belong to no translated connection stay as they are, so the flows need not check the sender.
 Backends that take no new connections keep their flows.
 
-A connection directly to a backend's port is tracked, too. Its answers would look like those of a connection
-to the service from the same source port; the tracker gives the later of the two another port.
-
-SERVICE    to a backend's address and port     --> the client's connections --> HAIRPIN --> EGRESS
-
-Towards an address outside of the service's subnets, the same zone holds the connection of SNAT, which has the
-same addresses and ports. There a direct SYN only replaces a closed connection to the service:
+A connection directly to a backend's port is tracked, too (`direct_connections.py`). But towards an address
+outside of the service's subnets, the same zone holds the connection of SNAT, which has the same addresses and
+ports. There a direct SYN only replaces a closed connection to the service:
 
 SERVICE    a SYN to such a backend             --> a copy, to the service --> the client's connections
 
@@ -39,9 +35,9 @@ reset of an open connection, which must not depend on the agent.
 
 from collections.abc import Iterator
 from itertools import product
-from typing import Literal
 
 from plait.apps.address_backends import network_for
+from plait.apps.direct_connections import UNTRACKED_TO_EGRESS, after_the_tracker, to_backend
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import packed, prefix_match
@@ -53,17 +49,19 @@ from plait.flows.matches import (
     ICMP_ERRORS,
     IP_TYPES,
     NEW,
+    SYN,
     WHOLE,
-    Fields,
+    at_balanced_port,
     at_port,
     in_state,
+    priority_of,
     version_of,
 )
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import NETWORK, OUT_PORT, SERVICE
+from plait.flows.registers import NETWORK, OUT_PORT
 from plait.model.policy import Protocol
-from plait.model.services import ANY_PORT, Service
+from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
 from plait.wire.openflow.actions import (
@@ -112,10 +110,6 @@ _ACCEPTED = 1 << 18
 """In the mark of a connection to a service: its backend has answered the SYN with a SYN-ACK."""
 MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 
-_DIRECT = 1 << 25
-"""In the register SERVICE: the packet is for a backend's own address."""
-_UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
-
 _MAX_COPIES = 32
 """Bounds the size of a flow, because any number of services may have one address as a backend."""
 
@@ -124,18 +118,8 @@ SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_
 _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
 
 
-def at_balanced_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
-    """As `at_port`, but `ANY_PORT` matches all ports."""
-    return {"ip_proto": protocol.number} if number == ANY_PORT else at_port(protocol, end, number)
-
-
-def priority_of(number: int, of_listed: int) -> int:
-    """Return the priority of a port's flow. A port that a service lists comes before `ANY_PORT`."""
-    return of_listed - 2 if number == ANY_PORT else of_listed
-
-
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that are the same on every host."""
+    """Yield the flows that depend on no service."""
     itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
@@ -145,7 +129,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
         for state in _KNOWN:
             yield flow(Table.BACKEND, KNOWN_PRIORITY, match(**ip, **in_state(state)), goto(Table.HAIRPIN))
         yield flow(Table.BACKEND, _NEW_TO_NOBODY_PRIORITY, match(**ip, **NEW), goto(Table.LOCAL))
-    yield flow(Table.HAIRPIN, KNOWN_PRIORITY, match(**SERVICE.is_(_DIRECT)), _UNTRACKED_TO_EGRESS)
+    yield from after_the_tracker(lens)
     for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
         yield flow(Table.RESTORE, 100, match(**error), RESTORED)
 
@@ -187,13 +171,13 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
         yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
         if is_address:
             yield flow(
-                Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), _UNTRACKED_TO_EGRESS
+                Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), UNTRACKED_TO_EGRESS
             )
             for error in ICMP_ERRORS[version_of(address)]:
                 yield flow(Table.RESTORE, 100 + above, match(**error), restored)
             yield from _direct_to_address(lens, address)
         elif ports:
-            yield from _direct_connections(address, ports, vnis)
+            yield from to_backend(lens, address, ports, vnis)
 
 
 def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
@@ -204,7 +188,7 @@ def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
             continue
         vnis, served = set(networks_of_clients(lens, service)), backend.served(service)
         if network_for(lens, service, address) is not None:
-            yield from _direct_connections(address, {(each.protocol, each.target) for each in served}, vnis)
+            yield from to_backend(lens, address, {(each.protocol, each.target) for each in served}, vnis)
             continue
         to_service = set_field(f"ipv{version}_dst", int.from_bytes(packed(own[0])))
         for vni, port in product(vnis, (each for each in served if each.protocol is Protocol.TCP)):
@@ -212,33 +196,13 @@ def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
             copy = clone(to_service, set_field("tcp_dst", port.number), ct(zone=ZONE_OF_TRANSLATED))
             copies.setdefault((vni, port.target), set()).add(copy)
     for (vni, target), actions in copies.items():
-        to_backend = {
+        to_port = {
             **NETWORK.is_(vni),
             **prefix_match(address, "dst"),
             **at_port(Protocol.TCP, "dst", target),
         }
         onward = instructions(apply(*sorted(actions)[:_MAX_COPIES]), goto(Table.EGRESS))
-        yield flow(Table.SERVICE, 85, match(**to_backend, **WHOLE, tcp_flags=(TCP_SYN, _FLAGS)), onward)
-
-
-def _direct_connections(address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:
-    def tracked(translation: bytes, *, commit: bool) -> bytes:
-        return apply(
-            SERVICE.set(_DIRECT), ct(translation, commit=commit, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN)
-        )
-
-    # Without an address, only a source port that collides is changed (ovs-actions(7), "nat").
-    remember = tracked(nat("src"), commit=True)
-    for vni in vnis:
-        to_backend = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
-        yield flow(Table.SERVICE, 80, match(**to_backend, **FRAGMENT), tracked(nat(), commit=False))
-        for protocol, target in ports:
-            to_port = {**to_backend, **WHOLE, **at_balanced_port(protocol, "dst", target)}
-            if (protocol, target) == (Protocol.TCP, ANY_PORT):
-                # This also matches the answers to the backend's own connections, which need no entry.
-                yield flow(Table.SERVICE, 87, match(**to_port), tracked(nat(), commit=False))
-                to_port["tcp_flags"] = TCP_SYN, _FLAGS
-            yield flow(Table.SERVICE, priority_of(target, 90), match(**to_port), remember)
+        yield flow(Table.SERVICE, 85, match(**to_port, **WHOLE, **SYN), onward)
 
 
 def refusals(lens: Lens, id: str) -> Iterator[Flow]:

@@ -5,7 +5,8 @@ from functools import lru_cache
 from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
-from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6, OVERSIZE, SCRATCH_MAC
+from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6, OVERSIZE, SCRATCH, SCRATCH_MAC
+from plait.model.policy import Protocol
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     WHOLE_PACKET,
@@ -62,3 +63,15 @@ def answer_with(mac: int, *actions: bytes) -> bytes:
 def to_agent(reason: Punt, size_bytes: int = WHOLE_PACKET) -> bytes:
     """Return the instructions that only hand the packet, or its beginning, to the agent."""
     return apply(punt(reason, size_bytes))
+
+
+def swap_ends(version: int, protocol: Protocol) -> bytes:
+    """Return the actions that swap a packet's addresses and ports."""
+    ip = f"ipv{version}"
+    words = ((ip, 32, offset) for offset in range(0, 32 if version == 4 else 128, 32))
+    return b"".join(
+        move(f"{field}_src", SCRATCH.field, bits, src_ofs=offset)
+        + move(f"{field}_dst", f"{field}_src", bits, src_ofs=offset, dst_ofs=offset)
+        + move(SCRATCH.field, f"{field}_dst", bits, dst_ofs=offset)
+        for field, bits, offset in (*words, (protocol, 16, 0))
+    )

@@ -6,6 +6,7 @@ from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.connection import State
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6
 from plait.model.policy import Protocol
+from plait.model.services import ANY_PORT
 from plait.wire import internet
 from plait.wire.openflow.oxm import Value
 
@@ -22,6 +23,8 @@ MULTICAST: Fields = {"eth_dst": (1 << 40, 1 << 40)}
 WHOLE: Fields = {"ip_frag": 0}
 FRAGMENT: Fields = {"ip_frag": (1, 1)}
 LATER_FRAGMENT: Fields = {"ip_frag": (2, 2)}
+
+SYN: Fields = {"tcp_flags": (internet.TCP_SYN, internet.TCP_SYN | internet.TCP_RST | internet.TCP_ACK)}
 
 ICMPV4: Fields = {"eth_type": internet.ETH_IPV4, "ip_proto": internet.PROTO_ICMP}
 ICMPV6: Fields = {"eth_type": internet.ETH_IPV6, "ip_proto": internet.PROTO_ICMPV6}
@@ -73,6 +76,16 @@ def version_of(address: str) -> int:
 def at_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
     """Match the packets from or to a port of TCP, UDP or SCTP."""
     return {"ip_proto": protocol.number, f"{protocol}_{end}": number}
+
+
+def at_balanced_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
+    """As `at_port`, but `ANY_PORT` matches all ports."""
+    return {"ip_proto": protocol.number} if number == ANY_PORT else at_port(protocol, end, number)
+
+
+def priority_of(number: int, of_listed: int) -> int:
+    """Return the priority of a port's flow. A port that a service lists comes before `ANY_PORT`."""
+    return of_listed - 2 if number == ANY_PORT else of_listed
 
 
 def request_for(address: str) -> Fields:

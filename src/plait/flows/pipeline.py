@@ -64,6 +64,7 @@ A packet goes down only, so no loop is possible. Fragments alone come back, once
 they waited for their datagram, and to CLASSIFY or ENTER once their port is known. Packets between a
 published port and a backend by address go from a tracker back to LEAVE, with a lower TTL. The reply to a
 ping that came back in goes from LOCAL to OUTSIDE. Gaps between the numbers are reserved for future tables.
+A new connection directly to a backend may meet HAIRPIN three times (`apps/direct_connections.py`).
 A guest's DNS query that the resolver returns goes from HOST to CLASSIFY, once (`apps/guest_dns.py`).
 The tables from OBSERVE to MIRROR see only copies, and are empty unless the host is observed
 (`apps/observing.py`) or takes part in a mirror (`features/mirrors/flows.py`).
@@ -394,7 +395,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.HAIRPIN,
         "is the client its own backend? Then back to it",
         f"ct_state in_port reg10 {_ADDRESSES} {_IP_FIELDS}",
-        (Table.EGRESS, Table.DELIVER),
+        (Table.HAIRPIN, Table.EGRESS, Table.DELIVER),
         "on to EGRESS: the backend is another endpoint",
     ),
     _declare(

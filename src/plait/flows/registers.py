@@ -22,7 +22,8 @@ reg6, reg7     SCRATCH_MAC  free inside one table, 48 bits of xreg3
 reg8           DOMAIN       VNI that names the networks within which an address means one endpoint
 reg9           ROUTER       VNI of the router that routes it, or answers; 0: none does
 reg10          SERVICE      before routing: number of the service's port that it is for; with bit 24 that of
-                            the first of its ports, because it is not known yet for which it is
+                            the first of its ports, because it is not known yet for which it is; bit 25:
+                            for a backend's own address (`apps/direct_connections.py`)
 reg10          NEXT_HOP     from routing on: IPv4 address that it goes to next
 reg10          STEP         in a service chain: which one, and where in it (`features/chains/`)
 reg11          FIRST_CHOICE and SECOND_CHOICE, 8 bits each: which member of a chain's function

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from plait.apps.backend_choice import first_choice, select_group
 from plait.apps.balance import Target, target_of
-from plait.apps.service_connections import at_balanced_port, priority_of
 from plait.apps.tracking import OVERDUE
 from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel, too_big
 from plait.features.border.model import Border
@@ -21,7 +20,7 @@ from plait.flows.actions import TO_DESTINATION, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Group, flow
-from plait.flows.matches import ETH_TYPES, NEW, in_state, version_of
+from plait.flows.matches import ETH_TYPES, NEW, at_balanced_port, in_state, priority_of, version_of
 from plait.flows.pipeline import FIRST, Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network

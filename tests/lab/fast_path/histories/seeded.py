@@ -19,6 +19,8 @@ _SIDES = ("client", "server")
 _SIZES = (1, 100, 100, 1100, 5000, 200_000)
 _HALF_A_LEASE_S, _LONG_S = 12, 600
 """A long rest outlasts the trackers' timeouts for unanswered and unacknowledged packets."""
+_DIRECT_PORTS = 250
+"""Connections to a backend and to its service share no source port; see docs/design/open-vswitch.md."""
 
 
 class _Path(NamedTuple):
@@ -63,8 +65,6 @@ class _Author:
         self._names = (f"c{number}" for number in count())
         self._open: dict[str, _Open] = {}
         self._first_port = 0
-        self._direct_ports = count(300)
-        """Connections directly to a backend share no source port; see docs/design/open-vswitch.md."""
         self._hosts = dict(HOMES)
         self._mtu_bytes = FULL_MTU_BYTES
 
@@ -100,7 +100,7 @@ class _Author:
 
     def _connect(self, path: _Path) -> Iterator[str]:
         taken = {each.source_port for each in self._open.values() if each.path == path}
-        ports = self._direct_ports if path == self._paths[1] else count(self._first_port)
+        ports = count(self._first_port + (_DIRECT_PORTS if path == self._paths[1] else 0))
         name, source_port = next(self._names), next(each for each in ports if each not in taken)
         options = self._version + self._chance.choice(("", "", " wrap"))
         yield f"open {name} {path.client} {source_port} {path.target} {path.port}{options}"

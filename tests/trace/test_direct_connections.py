@@ -1,0 +1,42 @@
+"""Connections directly to a backend's port, which the userspace datapath translates only if they collide."""
+
+import pytest
+from tests.trace.scenes.routed_scene import A2, A
+from tests.trace.scenes.scene import switch
+from tests.trace.scenes.service_scene import Kept, in_kernel
+
+from plait.flows import packet as packets
+from plait.flows.address_numbers import mac_number
+from plait.flows.tracker import Tracker, ends_of
+
+from .test_services import SWITCH, address, asking, both
+
+ports = pytest.mark.parametrize(("port", "target"), [(80, 8080), (53, 5353)])
+
+
+def send_directly(through, tracker, version, target):
+    """Return whether the switch translates the packet, after checking that its ends are as they were."""
+    build = packets.udp if target == 5353 else packets.tcp
+    packet = build(mac_number(A.mac), mac_number(A2.mac), address(A, version), address(A2, version), target)
+    trace = through.trace(packet, A.ofport, tracker=tracker)
+    (end,) = trace.arrivals
+    assert ends_of(end.packet.fields) == ends_of(packet.fields)
+    assert any(each.is_committed for each in trace.tracked)
+    return any("nat(src)" in str(step.flow) for step in trace.steps)
+
+
+@both
+@ports
+def test_the_userspace_datapath_translates_only_a_connection_that_collides(version, port, target):
+    assert not send_directly(SWITCH, Tracker(), version, target)
+    tracker = Tracker()
+    SWITCH.trace(asking(A, version, port), A.ofport, tracker=tracker)
+    assert send_directly(SWITCH, tracker, version, target)
+
+
+@both
+@ports
+def test_the_kernel_s_tracker_finds_a_collision_itself(version, port, target):
+    kept = Kept()
+    kept.hear(*in_kernel(kept.view))
+    assert send_directly(switch(kept.compiler), Tracker(), version, target)
