@@ -6,14 +6,15 @@ Routes: a new host shares one network. Two neighbours each send all MACs of anot
 and then one of the shared network. The figures are the growth of resident memory, and the CPU time, until the
 host has both wanted MACs.
 
-Container: Compose replaces a container on the lab's fabric, while a machine at a leaf pings its address every
-20 ms. The time runs from Docker's `StartedAt` to the first answer. It is negative if the link answers before
-Docker has started the process.
+Container: Compose replaces a container on the lab's fabric, while two machines at a leaf ping its address
+every 20 ms: one in its subnet, and one that the leaf routes. The time runs from Docker's `StartedAt` to the
+first answer. It is negative if the link answers before Docker has started the process.
 """
 
 import argparse
 import time
 from datetime import datetime
+from functools import partial
 
 from tests.contract.bgp_speaker import speaker_on
 from tests.lab.observe.conftest import do
@@ -90,26 +91,30 @@ def measure_replacement(record: Record, runs: int) -> None:
             f"bgp add {' '.join(fabric.addresses)} --as 65000 --local-as 65100",
             "network create web --vni 100 --subnet 10.1.0.0/24 --subnet fd00:1::/64",
             "network share web --target *:100",
-            "router create edge",
+            "router create edge --vni 5000",
+            "router set edge --import-target *:5000 --export-target *:5000",
+            "router interface add edge --network web",
         )
         (file := lab.directory / "compose.yaml").write_text(PROJECT)
-        project, judge, delays = ("-p", "shop", "-f", str(file)), lab.find_endpoint("judge"), []
+        project = ("-p", "shop", "-f", str(file))
+        machines = {"bridged": lab.find_endpoint("judge"), "routed": lab.find_endpoint("office")}
+        delays: dict[str, list[float]] = {path: [] for path in machines}
         engine.compose(*project, "up", "-d", "web")
         for _ in range(runs):
-            wait_until(lambda: judge.reaches(WEB), "the container answers", timeout_s=60)
+            for machine in machines.values():
+                wait_until(partial(machine.reaches, WEB), "the container answers", timeout_s=60)
             engine.compose(*project, "rm", "--stop", "--force", "web")
-            pings = Pinger(judge.namespace, [WEB], interval_s=0.02).start()
+            pingers = [Pinger(at.namespace, [WEB], interval_s=0.02).start() for at in machines.values()]
             engine.compose(*project, "up", "-d", "web")
-            pings.wait_answered(timeout_s=60)
-            pings.stop()
-            assert pings.first_answered_at is not None
-            started = datetime.fromisoformat(
-                engine.docker("inspect", "--format={{.State.StartedAt}}", "shop-web-1")
-            )
-            delays.append(
-                1000 * (pings.first_answered_at + time.time() - time.monotonic() - started.timestamp())
-            )
-    record.add("replaced container, from its start to its first answer", delays)
+            started = engine.docker("inspect", "--format={{.State.StartedAt}}", "shop-web-1")
+            started_at = datetime.fromisoformat(started).timestamp() - time.time() + time.monotonic()
+            for path, pings in zip(machines, pingers, strict=True):
+                pings.wait_answered(timeout_s=60)
+                pings.stop(wait_s=0)
+                assert pings.first_answered_at is not None
+                delays[path].append(1000 * (pings.first_answered_at - started_at))
+    for path, values in delays.items():
+        record.add("replaced container, from its start to its first answer", values, at=path)
 
 
 def main() -> None:

@@ -58,8 +58,11 @@ GATE = {
     "load": ("load", "outside/test_upcalls.py"),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.
     "mesh": ("mesh", "mesh/test_offloads.py::test_kernel_wireguard_gets_whole_segments"),
-    # The kernel has plain VXLAN beside WireGuard, on the host's own NIC.
-    "border": ("border", "leaves"),
+    # The kernel has plain VXLAN beside WireGuard, on the host's own NIC. A UDP port has only one owner there.
+    "border": (
+        *("border", "leaves"),
+        "border/test_swarm_port.py::test_the_border_has_its_port_only_beside_a_swarm_with_another_one",
+    ),
     # The kernel keeps cached flows and connections while the agent or the switch is down.
     "failures": (
         *("failures/test_agent_restart.py", "failures/test_store_loss.py", "failures/test_switch_restart.py"),

@@ -4,13 +4,14 @@ import json
 import signal
 
 import pytest
-from tests.lab.border.conftest import eventually
+from tests.lab.border.conftest import eventually, wait_prints
 from tests.lab.conftest import lab_name
 from tests.lab.observe.conftest import do, plait
 
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
+from plait.lab.switch import run
 
 pytestmark = pytest.mark.slow
 
@@ -36,10 +37,21 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
         lab.start_agents()
         manager, worker = start_engines(lab.members.values(), AS_INSTALLED).values()
 
-        def form(*options: str) -> None:
+        def form(*options: str, has_ingress: bool = True) -> None:
+            """Form a new swarm while the agents are stopped, because a starting agent asks Docker at once."""
+            for engine in (worker, manager):
+                engine.host.kill_agent(signal.SIGTERM)
+                if engine.docker("info", "--format={{.Swarm.LocalNodeState}}") != "inactive":
+                    engine.docker("swarm", "leave", "--force")
             manager.docker("swarm", "init", "--advertise-addr", manager.host.address, *options)
+            if not has_ingress:
+                run(("sh", "-c", "echo y | docker network rm ingress"), env=manager.env)
             token = manager.docker("swarm", "join-token", "--quiet", "worker")
             worker.docker("swarm", "join", "--token", token, manager.host.address)
+            lab.start_agents()
+
+        def wait_both_have_it() -> None:
+            eventually(lambda: all(map(has_port, lab.members.values())), "both hosts have the border's port")
 
         form()
         do(lab, f"bgp add {lab.host('h3').address} --as 65000")
@@ -51,10 +63,15 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
         wait_yields(lab, worker.host)
 
         worker.start_dockerd(AS_INSTALLED)
-        for host in lab.members.values():
-            host.kill_agent(signal.SIGTERM)
+        form("--data-path-port", "7777")
+        wait_both_have_it()
+
         for engine in (worker, manager):
             engine.docker("swarm", "leave", "--force")
-        form("--data-path-port", "7777")
-        lab.start_agents()
-        eventually(lambda: all(map(has_port, lab.members.values())), "both hosts have the border's port")
+        do(lab, f"bgp remove {lab.host('h3').address}")
+        eventually(lambda: not any(map(has_port, lab.members.values())), "the border is closed")
+        do(lab, f"bgp add {lab.host('h3').address} --as 65000")
+        wait_both_have_it()
+        form("--data-path-port", "7777", has_ingress=False)
+        wait_prints(lab, "status -o json", "border-swarm-port-unknown")
+        assert has_port(worker.host)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from plait.reach.evpn.codec import EVPN, Withdrawal, decode, encode, withdrawal_of
 from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
-from plait.reach.evpn.neighbours import Neighbours
+from plait.reach.evpn.neighbours import Neighbours, is_established
 from plait.reach.evpn.own_routes import Ledger
 from plait.reach.evpn.routes import Distinguishers, Key, MacRoute, Route
 from plait.reach.evpn.table import Table, route_name
@@ -33,6 +33,8 @@ class Session:
         self._refusals = refusals
         self._ledger = Ledger()
         self._neighbours = Neighbours()
+        self._established: set[str] = set()
+        self._sessions_changed = True
         refusals.forget_all("")
         for address in neighbours:  # A new daemon answers before it has read them.
             self._neighbours.update(address, is_enabled=True, session=0, now=monotonic())
@@ -52,6 +54,22 @@ class Session:
                 if self.changed or not had_table:
                     on_change()
 
+    async def established(self) -> set[str]:
+        """Return the neighbours that have a session.
+
+        GoBGP walks all routes of a neighbour to list it, also unrelated ones. So unless a session has
+        changed, this only checks that the daemon answers.
+        """
+        if self._sessions_changed:
+            self._sessions_changed = False
+            peers = await self.gobgp.neighbours()
+            self._established = {
+                peer.conf.neighbor_address for peer in peers if is_established(peer.state.session_state)
+            }
+        else:
+            await self.gobgp.ping()
+        return self._established
+
     async def received(self, most: int) -> Table:
         """Return `table` with the routes that GoBGP does not import, out of `most` of each neighbour."""
         table = Table(Refusals())
@@ -66,6 +84,7 @@ class Session:
 
     def _receive(self, event: pb.WatchEventResponse) -> None:
         if event.HasField("peer"):
+            self._sessions_changed = True
             # Once the table is complete, it stays so: a lost neighbour's routes end with its session.
             if event.peer.type != END_OF_INIT and not self.is_complete:
                 peer = event.peer.peer.state

@@ -34,7 +34,6 @@ from plait.model.routers import Router
 from plait.net.threads import to_its_end
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
-from plait.reach.evpn.neighbours import is_established
 from plait.reach.evpn.routes import MacRoute, Segment
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.hosts import HostUp
@@ -120,8 +119,7 @@ class Speaker:
     async def _check_sessions(self, session: Session) -> None:
         was_complete, was_up = False, set[str]()
         while True:
-            peers = await session.gobgp.neighbours()
-            up = {peer.conf.neighbor_address for peer in peers if is_established(peer.state.session_state)}
+            up = await session.established()
             for address in up - was_up:
                 self._daemon.endings.pop(address, None)
             was_up = up

@@ -94,6 +94,13 @@ class Gobgp:
             f"the server at {self._address} is not GoBGP version 3 or 4", "is the address right?"
         )
 
+    async def ping(self) -> None:
+        """Wait for the daemon's main loop to answer."""
+        try:
+            await self._call("GetBgp", pb.GetBgpResponse)(pb.GetBgpRequest(), timeout=self._timeout_s)
+        except grpc.aio.AioRpcError as error:
+            raise self._error(error) from None
+
     async def close(self) -> None:
         await self._channel.close()
 
