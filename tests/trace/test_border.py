@@ -39,7 +39,8 @@ from plait.flows.pipeline import USUALLY_EMPTY, Table
 from plait.flows.punt import Punt, meter_of_asker
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
-from plait.model.entities import FixedAddress, LiveHost, Network, ReachMode, Subnet
+from plait.model.entities import FixedAddress, LiveHost, Network, Port, ReachMode, Subnet
+from plait.model.external import RouterGateway
 from plait.model.policy import Protocol
 from plait.model.route_targets import private_target
 from plait.model.routers import Router, router_mac
@@ -65,7 +66,7 @@ SHOP = Service(
 
 
 def put(
-    *records: Foreign | ForeignNeighbour | Network | Router | Subnet | Service | Backend,
+    *records: Foreign | ForeignNeighbour | Network | Port | Router | Subnet | Service | Backend,
 ) -> tuple[Change, ...]:
     return tuple(Change(type(record), record.id, record) for record in records)
 
@@ -253,6 +254,17 @@ def test_only_an_unshared_router_hides_the_fabric_s_gateway() -> None:
     assert not [*faults.hidden_gateways(view_with(*ALL, *ANYCAST))]
     (fault,) = faults.hidden_gateways(view_with(*ALL, *ANYCAST, *UNSHARED_ROUTER))
     assert "the unshared router 'r1' answers" in fault.text
+
+
+def test_a_default_route_in_another_network_gets_a_notice() -> None:
+    view = view_with(*ALL)
+    view.apply(put(*(replace(view.get(Port, id), namespace="/run/netns/shop") for id in ("a", "x"))))
+    assert not [*faults.other_default_routes(view)]
+    view.apply(put(Router(id="r3", name="r3", vni=VNI["r3"], gateway=RouterGateway(network="wan"))))
+    (notice,) = faults.other_default_routes(view)
+    assert (notice.subject, "make 'twin' internal" in notice.text) == ("a/web", True)
+    view.apply(UNSHARED_ROUTER)
+    assert not [*faults.other_default_routes(view)]
 
 
 def test_an_imported_wildcard_is_a_fault_in_the_reach_plane() -> None:

@@ -4,8 +4,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
 from plait.model.border import BorderReport
+from plait.model.containers import container_key
 from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Port
 from plait.model.topology import span
 from plait.model.view.records import RemotePrefix, RemoteRouter
@@ -70,3 +72,21 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
             beyond.learned.append(RemotePrefix(report.segment, foreign.prefix, via))
             beyond.senders[foreign.prefix] = tuple(router.vtep for router in via)
     return beyond
+
+
+async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, address: str) -> str:
+    """Return why a container answers a foreign address by another network than a port's; "" if it doesn't."""
+    own = (subnet for subnet in stored.subnets.values() if subnet.network == port.network)
+    if port.namespace is None or any(span(subnet.prefix).covers(span(address)) for subnet in own):
+        return ""
+    routed = (at for at in stored.interfaces if span(at.prefix).covers(span(address)))
+    if next(routed, None) is not None:  # The container has routes to its routers' subnets.
+        return ""
+    egress = await lookup.egress(port)
+    for other in await lookup.all():
+        if container_key(other) == container_key(port) and await lookup.egress(other) < egress:
+            return (
+                "the container answers by its default route, which is in another of its networks: "
+                "make that one internal, or give this one egress"
+            )
+    return ""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from plait.diagnose import confined, remedy
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
-from plait.diagnose.foreign import read_beyond
+from plait.diagnose.foreign import misrouted_answer, read_beyond
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.missing_address import missing_address
@@ -153,9 +153,11 @@ async def why(
     except (NotFound, Invalid):
         with suppress(NotFound, Invalid):
             address = str(spelling.address(source))
-            for port in await PortLookup(store, project).ports(target):
+            lookup = PortLookup(store, project)
+            for port in await lookup.ports(target):
                 if verdict := await _from_foreign(QuestionRecords(store), address, port, question):
-                    return verdict
+                    reason = verdict.reason or await misrouted_answer(lookup, verdict.stored, port, address)
+                    return replace(verdict, reason=reason)
         raise
     answers = [await _judge_pair(await ends.records(pair.sender), pair, target, question) for pair in pairs]
     shown = min(answers, key=lambda verdict: not verdict.passes)

@@ -127,6 +127,7 @@ class Fabric:
         join = f"plait bgp add {' '.join(self.addresses)} --as {ASN} --local-as {CLUSTER_ASN}"
         return [
             f"the spines await '{join}', and the leaves route in VNI {ROUTER_VNI}",
+            f"'vtysh --vty_socket {self._lab.directory}/HOST/frr' asks a spine or a leaf",
             *(
                 f"{name!r} at {leaf.host.name} has {' and '.join(addresses_in(vni, number))} in VNI {vni}"
                 for leaf in self.leaves

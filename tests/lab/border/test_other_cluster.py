@@ -31,6 +31,10 @@ def other(site: Site) -> Iterator[Lab]:
     eventually(lambda: str(lab.host("h1").ask("bgp_neighbours")).count("established") == 2, "h1 has sessions")
     yield other
     do(lab, f"bgp remove {h3}")
+    for host in ("h1", "h2"):  # A later test counts changed flows.
+        eventually(
+            lambda host=host: h3 not in str(lab.host(host).switch.flows()), f"{host} has no flow to h3"
+        )
     other.host("h3").kill_agent()
     other.close()
 

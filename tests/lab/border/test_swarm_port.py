@@ -73,5 +73,5 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
         do(lab, f"bgp add {lab.host('h3').address} --as 65000")
         wait_both_have_it()
         form("--data-path-port", "7777", has_ingress=False)
-        wait_prints(lab, "status -o json", "border-swarm-port-unknown")
+        wait_prints(lab, "status", "notice: h2: the border keeps UDP port 4789")
         assert has_port(worker.host)

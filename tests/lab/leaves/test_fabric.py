@@ -217,3 +217,45 @@ def test_a_packet_that_is_too_large_gets_its_error(routed: Site, address: str) -
     judge, mtu = routed.machine("judge"), routed.exec("web", "cat /sys/class/net/eth0/mtu")
     ping = f"ping -c 1 -W 1 -s 1400 {address} && ip route get {address}; true"
     eventually(lambda: f"mtu {mtu}" in judge.exec("sh", "-c", ping), "a large ping is answered")
+
+
+_TWO_NETWORKS = """\
+services:
+  app:
+    image: lab
+    command: httpd -f
+    stop_signal: SIGKILL
+    networks: {back: {}, front: {ipv4_address: 10.3.0.10}}
+networks:
+  back: {driver: plait, ipam: {driver: plait}, internal: IS_INTERNAL}
+  front:
+    driver: plait
+    driver_opts: {plait.network: front, plait.vni: 300, OPTION}
+    ipam: {driver: plait, config: [{subnet: 10.3.0.0/24}]}
+"""
+
+
+@pytest.mark.slow
+def test_the_remedies_join_a_project_that_compose_has_created_to_the_fabric(routed: Site) -> None:
+    lab, file = routed.lab, routed.lab.directory / "two.yaml"
+    compose = partial(routed.engines["h1"].compose, "-p", "two", "-f", str(file), timeout_s=300)
+
+    def deploy(option: str, *, is_internal: str) -> None:
+        if file.exists():
+            compose("down")
+        file.write_text(_TWO_NETWORKS.replace("OPTION", option).replace("IS_INTERNAL", is_internal))
+        compose("up", "-d")
+
+    # From here on, only the fabric routes for the subnet of `judge`.
+    do(lab, "network unshare web", "router interface remove edge 10.1.0.0/24")
+    deploy("", is_internal="false")
+    do(lab, "network share front --target *:300")
+    wait_prints(lab, "status", "the option 'plait.router'")
+    deploy("plait.router: edge", is_internal="false")
+    wait_prints(lab, "status", "so the fabric's other subnets don't reach it in 'front'")
+    routed.wait_reaches("office", ("10.3.0.10",))
+    wait_prints(lab, "why 10.1.0.202 two-app-1", "the container answers by its default route")
+    assert not routed.machine("judge").reaches("10.3.0.10")
+    deploy("plait.router: edge", is_internal="true")
+    routed.wait_reaches("judge", ("10.3.0.10",))
+    do(lab, "why 10.1.0.202 two-app-1")

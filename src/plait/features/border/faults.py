@@ -6,8 +6,10 @@ from itertools import islice
 from plait.features.border.endings import Ending
 from plait.features.border.model import BgpNeighbour
 from plait.features.border.view import MACS, foreign_holders, overlapped_subnet, own_addresses
+from plait.intent.lookup.additions import own_router
 from plait.model.border import ForeignMac, ForeignPrefix
-from plait.model.entities import Network
+from plait.model.containers import Egress, by_container, egress_of
+from plait.model.entities import Network, Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
 from plait.model.route_targets import is_wildcard
@@ -82,6 +84,15 @@ HIDDEN_GATEWAY = FaultKind(
     "{remedy}",
     subject="{network}/{address}",
 )
+OTHER_DEFAULT_ROUTE = FaultKind(
+    "border-default-route",
+    "container {container!r} has its default route in {other!r}, so the fabric's other subnets "
+    "don't reach it in {network!r}",
+    "make {other!r} internal, or give {network!r} egress and put it first by its name or 'gw_priority'",
+    is_warning=True,
+    is_notice=True,
+    subject="{container}/{network}",
+)
 OVERLAP = FaultKind(
     "border-overlap",
     "VTEP {vtep} announces {prefix}, which lies in this cluster's subnet {subnet} and is ignored",
@@ -154,13 +165,45 @@ def hidden_gateways(view: View) -> Iterator[Fault]:
         for interface in lens.interfaces_on(network.id):
             owners.pop(interface.address, None)
             if (router := lens.router(interface.router)) is not None and not router.speaks_bgp:
-                remedy = "use a router with the fabric's VNI and route target, or none"
+                remedy = _replace_router(network, router)
                 owners[interface.address] = f"the unshared router {router.name!r}", remedy
         for address, (owner, remedy) in owners.items():
             for gateway in foreign_holders(lens, network.id, address)[:1]:
                 yield HIDDEN_GATEWAY(
                     network=network.name, address=address, vtep=gateway.vtep, owner=owner, remedy=remedy
                 )
+
+
+def _replace_router(network: Network, router: Router) -> str:
+    if router.name == own_router(network):
+        return "give Docker's network the option 'plait.router' with a shared router, and create it again"
+    return "use a router with the fabric's VNI and route target, or none"
+
+
+def other_default_routes(view: View) -> Iterator[Fault]:
+    """Yield a notice for each container that would answer a routed foreign machine by another network."""
+    lens = Lens(view)
+    for ports in by_container(port for port in view.all(Port) if port.host == view.host and port.namespace):
+        networks = [*filter(None, (lens.network(port.network) for port in ports))]
+        other = next((network for network in networks if _egress(lens, network) is Egress.BY_GATEWAY), None)
+        for network in networks:
+            if other and _egress(lens, network) is Egress.UNKNOWN and _is_routed_by_fabric(lens, network):
+                name = ports[0].container_name or ports[0].name
+                yield OTHER_DEFAULT_ROUTE(container=name, network=network.name, other=other.name)
+
+
+def _routers_on(lens: Lens, network: Network) -> Iterator[Router]:
+    return filter(None, (lens.router(interface.router) for interface in lens.interfaces_on(network.id)))
+
+
+def _egress(lens: Lens, network: Network) -> Egress:
+    return egress_of(network, lens.subnets(network.id), _routers_on(lens, network))
+
+
+def _is_routed_by_fabric(lens: Lens, network: Network) -> bool:
+    gateways = filter(None, (subnet.gateway for subnet in lens.subnets(network.id)))
+    has_foreign_gateway = any(foreign_holders(lens, network.id, address) for address in gateways)
+    return has_foreign_gateway or any(router.speaks_bgp for router in _routers_on(lens, network))
 
 
 class Overlaps:

@@ -146,7 +146,8 @@ async def list_(listed: Listing) -> Result[list[BgpPeerRow]]:
 async def neighbors(listed: Listing) -> Result[list[NeighborRow]]:
     """List the BGP neighbors of this host's GoBGP, and how many routes they exchange.
 
-    REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why.
+    REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why. A route that several
+    neighbors send counts for one of them.
     """
     return await listed.ask(lambda: listed.context.ask("bgp_neighbours"))
 
