@@ -5,7 +5,7 @@ import os
 from plait.model.messages import Message
 
 DEFAULT_STORE, DEFAULT_SOCKET = "/var/lib/plait/plait.db", "/run/plait/agent.sock"
-CONTROLLER_KEY = "/etc/plait/pool/ca.key"
+OF_CONTROLLER = ("/etc/plait/pool/ca.key", "/run/plait-controller")
 _PROBLEM = "this server has no agent and no store, because controllers drive it"
 NO_STORE = Message(_PROBLEM, "run this command on a manager")
 NO_MOVE = Message(
@@ -27,15 +27,16 @@ def has_joined() -> bool:
 
 
 def lacks_store(url: str) -> bool:
-    """Whether this is such a server, and `url` is the default store, which it does not have."""
-    return url == f"sqlite://{DEFAULT_STORE}" and has_joined() and not os.path.exists(DEFAULT_STORE)
+    """Whether this is such a server, and `url` is the default store, which no controller reads."""
+    if url != f"sqlite://{DEFAULT_STORE}" or not has_joined():
+        return False
+    # A controller may drive the switch of its own machine.
+    return not (os.path.exists(DEFAULT_STORE) and any(map(os.path.exists, OF_CONTROLLER)))
 
 
 def has_unread_store(url: str) -> bool:
-    """Whether `url` is the default store of such a server, where a change has created it by mistake."""
-    if url != f"sqlite://{DEFAULT_STORE}" or not has_joined() or not os.path.exists(DEFAULT_STORE):
-        return False
-    return not os.path.exists(CONTROLLER_KEY)  # A controller may drive the switch of its own machine.
+    """Whether a change has created that store by mistake."""
+    return lacks_store(url) and os.path.exists(DEFAULT_STORE)
 
 
 def lacks_agent(socket: os.PathLike[str]) -> bool:

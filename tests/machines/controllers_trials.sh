@@ -44,7 +44,9 @@ commands_name_the_missing_agent() {
         refused h2 "plait $command" 'this server has no agent'
     done
     on h2 <<<'! plait doctor >said; cat said; grep -q "this server has no agent" said; ! grep remedy: said'
-    on h2 <<<"plait group create stray 2>&1 | grep 'on a manager'; rm /var/lib/plait/plait.db*"
+    on h2 <<<"plait group create stray 2>&1 | grep 'on a manager'"
+    refused h2 'plait docker move' 'this server has no agent'
+    on h2 <<<'rm /var/lib/plait/plait.db*'
     within 30 "the project's services meet by name" fetches 'http://192.0.2.12:8090/cgi-bin/fetch?api/large'
 }
 

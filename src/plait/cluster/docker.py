@@ -61,6 +61,10 @@ class Configuration:
         """Return the folder of Docker's images and volumes."""
         return Path(str(self._parse_settings(self._read_text()).get("data-root") or "/var/lib/docker"))
 
+    def has_containers(self) -> bool:
+        """Whether Docker has any container, also while it is stopped."""
+        return any(self.data_root().glob("containers/*"))
+
     def add_resolver(self) -> bool:
         """Put Plait's resolver before the former servers, or this host's; return whether the file changed."""
         text, before = self._read_text(), self.servers()
@@ -177,10 +181,10 @@ def set_up(file: Path = FILE) -> str | None:
 
 
 def harm_of_set_up(file: Path = FILE) -> str | None:
-    """Return why `set_up` would slow or break the DNS of this host's containers, if it has no agent."""
+    """Return why `set_up` would slow or break the DNS of containers outside Plait on this host."""
     if not agentless.has_joined() or LINK_LOCAL_V4 in host_dns.of_containers():
         return None
-    if stand_in(file) is None and any(Configuration(file).data_root().glob("containers/*")):
+    if stand_in(file) is None:
         return "Docker's DNS servers are all on loopback or IPv6, where Plait can't lead other containers"
     if dockerd.running() is not None and (name := asyncio.run(_network_beside_host())):
         return f"the queries of network {name!r} don't pass this host, which can't lead them to their server"

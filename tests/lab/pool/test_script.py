@@ -74,6 +74,9 @@ def test_a_second_run_changes_no_flow_and_the_undo_leaves_nothing(lab: Lab) -> N
     watch = FlowWatch.start(host)
     undo = host.run("sh", file).split("'")[-2]
     assert watch.stop() == []
+    host.switch.vsctl("del-br", "br-int")
+    assert "has taken h1" in host.run("sh", file)
+    lab.pool.wait_settled("h1")
     former = shutil.copy(file, f"{file}.former")
     assert "has taken h1" in host.run("sh", script(lab))  # With a new key.
     with pytest.raises(CommandError, match="has a newer key"):

@@ -17,7 +17,7 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("OVS_SYSCONFDIR", str(tmp_path))
     monkeypatch.setattr(agentless, "DEFAULT_STORE", str(tmp_path / "plait.db"))
     monkeypatch.setattr(agentless, "DEFAULT_SOCKET", str(tmp_path / "agent.sock"))
-    monkeypatch.setattr(agentless, "CONTROLLER_KEY", str(tmp_path / "ca.key"))
+    monkeypatch.setattr(agentless, "OF_CONTROLLER", [str(tmp_path / "ca.key")])
     monkeypatch.setenv("PLAIT_STORE", f"sqlite://{agentless.DEFAULT_STORE}")
     monkeypatch.setenv("PLAIT_SOCKET", agentless.DEFAULT_SOCKET)
     monkeypatch.chdir(tmp_path)
@@ -47,9 +47,11 @@ def test_a_command_says_that_the_server_has_no_agent(command: str, remedy: str, 
 
 
 def test_a_change_warns_that_no_controller_reads_it_and_so_do_later_commands(capsys) -> None:
-    for command in ("group create closed", "group list"):
-        assert run(command.split()) == 0
+    for command, code in {"group create closed": 0, "group list": 0, "status --wait 600": 3}.items():
+        assert run(command.split()) == code
         assert capsys.readouterr().err.count("its controllers don't read the store") == 1
+    assert run(["docker", "move"]) == 1
+    assert agentless.NO_MOVE in capsys.readouterr().err
 
 
 def test_the_doctor_runs_its_checks_and_names_the_manager(capsys) -> None:
@@ -61,6 +63,6 @@ def test_the_doctor_runs_its_checks_and_names_the_manager(capsys) -> None:
 
 def test_a_store_that_is_named_or_a_controllers_gets_no_warning(tmp_path: Path, capsys) -> None:
     assert run(["group", "create", "named", f"--store=sqlite://{tmp_path}/other.db"]) == 0
-    Path(agentless.CONTROLLER_KEY).touch()
+    Path(agentless.OF_CONTROLLER[0]).touch()
     assert run(["group", "create", "own"]) == 0
     assert "no agent" not in capsys.readouterr().err

@@ -10,6 +10,7 @@ import pytest
 from plait import agentless
 from plait.cli.main import run
 from plait.cluster import docker, services
+from plait.controller.docker import other_containers
 from plait.controller.docker.other_containers import DnsTranslation, chains
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import dockerd, host_dns, nftables
@@ -95,11 +96,21 @@ def test_only_an_explicit_setup_takes_the_server_of_other_containers(
 def test_a_join_adds_the_resolver_if_no_container_suffers(joined, set_servers, capsys) -> None:
     set_servers("2001:db8::53", "192.0.2.1")
     assert has_resolver_after(joined, "--if-harmless")
+    assert not capsys.readouterr().err
     docker.undo(joined)
     set_servers("2001:db8::53")
     (joined.parent / "containers/one").rmdir()
     assert has_resolver_after(joined, "--if-harmless")
-    assert not capsys.readouterr().err
+    assert "other containers lose their first DNS server" in capsys.readouterr().err
+
+
+def test_the_translation_lasts_while_docker_keeps_the_resolver(
+    joined, set_servers, written, monkeypatch
+) -> None:
+    monkeypatch.setattr(other_containers, "keeps_resolver", lambda: True)
+    set_servers("192.0.2.1")
+    DnsTranslation(joined).reconcile()
+    assert written == [chains("192.0.2.1")]
 
 
 @pytest.mark.parametrize("has_restarted", [True, False])

@@ -55,7 +55,7 @@ docker.add_command(adopt)
     "--if-harmless",
     is_flag=True,
     envvar="PLAIT_IF_HARMLESS",
-    help="On a host without an agent, change nothing if other containers' DNS would suffer.",
+    help="On a host without an agent, change nothing if its containers' DNS would suffer.",
 )
 def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
     """Configure a Docker that was installed after 'plait cluster init' or 'join'.
@@ -76,7 +76,7 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
         if file == engine.FILE and not undo:
             _offer_networks()
         harm = None if undo else engine.harm_of_set_up(file)
-        if harm and if_harmless and not has_resolver(file):
+        if harm and if_harmless and not has_resolver(file) and engine.Configuration(file).has_containers():
             left: str | None = f"start the containers in Plait's networks with {_OWN_DNS}, because {harm}"
         else:
             left = engine.undo(file) if undo else engine.set_up(file)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import structlog
 
+from plait.cluster.docker import keeps_resolver
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import nftables
 from plait.net.host_uplink import docker_dns
@@ -46,7 +47,7 @@ class DnsTranslation:
 
     def reconcile(self, *, is_suspect: bool = False) -> None:
         """Write the table if it differs. Blocks. `is_suspect`: another program has changed it."""
-        if not docker_dns.has_resolver(self._file):
+        if not (docker_dns.has_resolver(self._file) or keeps_resolver()):
             self._table = nftables.Table(TABLE)  # The next setup writes it again.
             return
         if (server := docker_dns.stand_in(self._file)) is None:

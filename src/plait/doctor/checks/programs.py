@@ -8,7 +8,7 @@ from plait.cluster import docker
 from plait.cluster.files import of_store
 from plait.cluster.services import MachineError
 from plait.doctor import faults
-from plait.doctor.facts import Facts, Finding, Results
+from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import dockerd, links
 from plait.net.firewall import closures, listing
@@ -30,6 +30,8 @@ async def forwarding(facts: Facts) -> Results:
 
 async def docker_dns(facts: Facts) -> Results:
     """The queries of Docker's containers reach Plait's resolver."""
+    if facts.is_agentless:
+        raise Skipped("'plait docker setup' checks that on a server without an agent")
     config = facts.config
     is_used = config.docker and of_store(config.store) is not None
     is_used = is_used and any(each.port_id for each in facts.need_database().on_bridge(config.bridge))

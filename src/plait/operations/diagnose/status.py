@@ -140,7 +140,9 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
         raise click.UsageError("--wait and --watch exclude each other")
     if context.agent_view is not None:
         return await _from_agent(context, context.agent_view)
-    if wait_s is None or agentless.lacks_store(context.store_url):
+    if agentless.lacks_store(context.store_url):
+        wait_s = None  # No host will ever report there.
+    if wait_s is None:
         context.refuse_missing_store()
     if watch:
         await _follow(context, context.store)
