@@ -117,7 +117,7 @@ def refuse_range(sub_pool: str) -> None:
     """Raise Invalid if `--ip-range` was given."""
     if sub_pool:
         raise Invalid(
-            f"--ip-range {sub_pool} is for hosts that don't know of each other",
+            f"--ip-range {sub_pool} is not supported, because Plait assigns the addresses of all hosts",
             "leave it out, or restrict the addresses with 'plait subnet set --pool'",
         )
 

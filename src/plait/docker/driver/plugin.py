@@ -221,7 +221,7 @@ class DockerPlugin(Part):
     def _refuse(self, path: str, request: EndpointRequest | None, error: Exception) -> str:
         """Return the reason of a refusal, and note it if it ends a container's start."""
         if _is_of_leader(path, request):
-            self.swarm.allocator.refusal = str(error)
+            self.swarm.allocator.note_refusal(str(error))
             return str(error)
         if path not in OF_STARTS:
             return str(error)

@@ -39,16 +39,18 @@ from plait.store.api import StoreError
 LISTED_WITHIN_S = 120.0
 """The swarm lists an address so long after its request at the latest: it gives up a commit much earlier."""
 _ANSWERS_WITHIN_S = 5.0
+_SHOWN_REFUSALS = 3
 _NOTES, _OUTSIDE = "swarm pool", "outside the swarm's pools"
 _ENCRYPTED = "encrypted"
 """An option of Docker's overlay, whose value does not count."""
 
 
 class SwarmAllocator:
-    """`refusal`: the reason of the last refused request. `requests` counts them all."""
+    """`refusals`: the reasons for refused requests in the last round. `requests` counts them all."""
 
     def __init__(self, site: Site, engine: DockerEngine) -> None:
-        self.refusal = ""
+        self.refusals: list[str] = []
+        self._is_new_round = False
         self.requests = 0
         self._site = site
         self._engine = engine
@@ -60,6 +62,15 @@ class SwarmAllocator:
         self._last: dict[str, int] = {}
         self._outside = self._records.notes(_OUTSIDE, str)
         """By prefix, why it is not from the operator's pools."""
+
+    def begin_round(self) -> None:
+        """Note that the swarm repeats all that waits, so the next refusal replaces the former ones."""
+        self._is_new_round = True
+
+    def note_refusal(self, reason: str) -> None:
+        former = () if self._is_new_round else self.refusals
+        self.refusals = sorted({*former, reason})[:_SHOWN_REFUSALS]
+        self._is_new_round = False
 
     async def pool(self, wanted: PoolRequest) -> GivenPool:
         """Return the requested prefix, or one that no other network has. Raises Invalid, OSError."""

@@ -86,7 +86,7 @@ class SwarmManager:
             self._retry.succeeded()
             self._retry_at, self._requests_at_retry, self._has_restarted_plugins = 0.0, None, False
             if requests == self._allocator.requests:  # Otherwise the refusal may be newer than the survey.
-                self._allocator.refusal = ""
+                self._allocator.refusals = []
         elif stuck and now >= self._retry_at and survey.is_leader(node):
             self._retry_at = now + self._retry.next_delay_s()
             await self._repeat_allocation(survey)
@@ -116,7 +116,7 @@ class SwarmManager:
     def _report(self, stuck: Collection[str], without_plugin: Collection[str]) -> None:
         faults = []
         if stuck:
-            reason = self._allocator.refusal or "this host's agent has refused nothing"
+            reason = "; ".join(self._allocator.refusals) or "this host's agent has refused nothing"
             faults.append(fault_kinds.SWARM_WAITS(waiting=_listed(stuck), reason=reason))
         if without_plugin:
             faults.append(fault_kinds.SWARM_LACKS_PLUGIN(waiting=_listed(without_plugin)))
@@ -133,6 +133,7 @@ class SwarmManager:
                 await self._engine.enable_plugin(name)
         log.info("swarm repeats its allocations", waiting=len(self._waiting_since))
         self._requests_at_retry = self._allocator.requests
+        self._allocator.begin_round()
         await self._engine.create_idle_service(RETRY_SERVICE)
         await self._engine.remove_service(RETRY_SERVICE)
 

@@ -122,6 +122,20 @@ async def test_a_waiting_task_is_named_and_the_swarm_tries_again(
     assert leader.problems == ""
 
 
+async def test_each_reason_of_the_last_round_is_reported(leader: Node, swarm: Swarm) -> None:
+    swarm.serve("api", "10.0.0.2")
+    swarm.add_task("api", "new")
+    await leader.follow(0)
+    for address in ("first", "second"):
+        await leader.request(address)
+    await leader.follow(5)
+    assert "'first'" in leader.problems
+    assert "'second'" in leader.problems
+    await leader.request("second")
+    await leader.follow(6)
+    assert "'first'" not in leader.problems
+
+
 async def test_a_task_without_a_prepared_node_is_named(leader: Node, swarm: Swarm) -> None:
     swarm.serve("api", "10.0.0.2")
     swarm.add_task("api", "pending", error="no suitable node (missing plugin on 1 node)")
