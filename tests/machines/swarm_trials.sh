@@ -6,6 +6,7 @@ guide=docs/how-to/swarm.md
 all_trials() {
     a_swarm_gets_plait
     the_stack_moves
+    a_range_is_kept
     the_database_is_closed
     the_stack_moves_back
 }
@@ -66,6 +67,13 @@ the_stack_moves() {
     eventually h1 "$(request blog db:5432)"
     eventually h2 "$(request blog db:5432)"
     on h1 <<<'plait status --wait 60'
+}
+
+a_range_is_kept() {
+    on h1 <<<'docker network create -d plait:swarm --ipam-driver plait:swarm --attachable \
+        --subnet 10.30.0.0/24 --ip-range 10.30.0.128/28 --gateway 10.30.0.254 ranged'
+    on h2 <<<'docker run --rm --network ranged alpine ip route | grep "src 10.30.0.1[2-4][0-9]"'
+    eventually h1 'docker network rm ranged'
 }
 
 the_database_is_closed() {

@@ -113,15 +113,6 @@ def prefix_of(id: str) -> str:
     return str(checks.prefix(id.removeprefix(OF_SWARM).removeprefix(OF_TASKS).partition("#")[0]))
 
 
-def refuse_range(sub_pool: str) -> None:
-    """Raise Invalid if `--ip-range` was given."""
-    if sub_pool:
-        raise Invalid(
-            f"--ip-range {sub_pool} is not supported, because Plait assigns the addresses of all hosts",
-            "leave it out, or restrict the addresses with 'plait subnet set --pool'",
-        )
-
-
 class GivenPool(msgspec.Struct, frozen=True):
     """A pool with the id that Docker will know it by; `gateway` with prefix length, or ""."""
 
@@ -206,7 +197,11 @@ class DockerNetworks:
 
         `--ipam-opt plait.network=NAME` asks for what that network has. Raises Invalid, StoreError, OSError.
         """
-        refuse_range(wanted.sub_pool)
+        if wanted.sub_pool:
+            raise Invalid(
+                f"--ip-range {wanted.sub_pool} is for hosts that don't know of each other",
+                "leave it out, or restrict the addresses with 'plait subnet set --pool'",
+            )
         taken = await self._pool_ids()
         subnet = await self._named_subnet(options.read(wanted.options or {}), version=6 if wanted.v6 else 4)
         if wanted.prefix:
@@ -236,7 +231,7 @@ class DockerNetworks:
         held = (docker for docker in await self.all() if docker.id in self.held)
         if any(pool.prefix == wanted.prefix for docker in held for pool in docker.pools):
             return GivenPool(OF_TASKS + wanted.prefix, wanted.prefix, "")
-        return await self.pool(wanted)
+        return await self.pool(msgspec.structs.replace(wanted, sub_pool=""))  # The leader keeps to it.
 
     def _is_refused(self, subnet: Subnet) -> bool:
         """Whether Docker has refused a subnet's prefix, only because Plait itself routes it on this host."""

@@ -21,7 +21,7 @@ from itertools import chain
 from time import monotonic
 
 from plait.agent.frontend import Site
-from plait.docker.driver.networks import OF_SWARM, GivenPool, prefix_of, refuse_range
+from plait.docker.driver.networks import OF_SWARM, GivenPool, prefix_of
 from plait.docker.driver.protocol import AddressRequest, NetworkRequest, PoolRequest
 from plait.frontends.engines import options
 from plait.frontends.engines.provisioning import beside_swarm, propose_prefix
@@ -80,9 +80,10 @@ class SwarmAllocator:
         )
         # A new leader requests the pools of existing networks again, and those must keep working.
         if prefix not in taken:
-            refuse_range(wanted.sub_pool)
             options.read(wanted.options or {})
-        return GivenPool(OF_SWARM + prefix, prefix, "")
+        # Each request names the pool's id, so that carries `--ip-range`.
+        within = f"#{checks.prefix(wanted.sub_pool)}" if wanted.sub_pool else ""
+        return GivenPool(OF_SWARM + prefix + within, prefix, "")
 
     async def network(self, request: NetworkRequest) -> dict[str, str]:
         """Return a network's options for its nodes. Raises IntentError, Invalid if they would refuse it."""
@@ -119,7 +120,7 @@ class SwarmAllocator:
         elif request.is_for_gateway:
             address = addresses.default_gateway(subnet) or str(subnet.network_address)
         else:
-            address = await self._free_address(prefix)
+            address = await self._free_address(prefix, request.pool_id.partition("#")[2] or prefix)
         self._save(prefix, {**self._given.get(prefix, {}), address: monotonic()})
         return f"{address}/{subnet.prefixlen}"
 
@@ -177,7 +178,7 @@ class SwarmAllocator:
         used = *taken, *routes, *(address for host in hosts for address in (host.vtep, *host.addresses))
         return next(filter(None, (_last_subnet(pool, length, used) for pool in reversed(pools))), None)
 
-    async def _free_address(self, prefix: str) -> str:
+    async def _free_address(self, prefix: str, within: str) -> str:
         subnets = {
             pool.subnet: docker.network
             for docker in self._dockers()
@@ -185,7 +186,7 @@ class SwarmAllocator:
             if pool.prefix == prefix
         }
         view = self._site.engine.view
-        for address in self._candidates(prefix):
+        for address in self._candidates(prefix, within):
             if address in self._given.get(prefix, ()) or any(
                 view.endpoint_at(id, address) for id in subnets.values()
             ):
@@ -194,12 +195,15 @@ class SwarmAllocator:
             if not is_claimed and address not in self._given.get(prefix, ()):
                 self._last[prefix] = addresses.number(address)
                 return address
-        raise Full(f"pool {prefix} is full", "create the network with a larger --subnet")
+        option = "--subnet" if within == prefix else "--ip-range"
+        raise Full(f"pool {within} is full", f"create the network with a larger {option}")
 
-    def _candidates(self, prefix: str) -> Iterator[str]:
-        """Yield the reserve from the last given address on, and then Plait's part."""
-        subnet, of_plait = checks.prefix(prefix), beside_swarm(prefix)
-        reserve = range(int(subnet.network_address) + 2, of_plait.start)  # The usual gateway comes first.
+    def _candidates(self, prefix: str, within: str) -> Iterator[str]:
+        """Yield the reserve from the last given address on, and then Plait's part, both `within` a range."""
+        first = int(checks.prefix(prefix).network_address) + 2  # The usual gateway comes first.
+        own, allowed = beside_swarm(prefix), checks.prefix(within)
+        low, end = max(first, int(allowed.network_address)), int(allowed.broadcast_address) + 1
+        reserve, of_plait = range(low, min(end, own.start)), range(max(low, own.start), min(end, own.stop))
         highest = max(map(addresses.number, self._given.get(prefix, ())), default=0)
         turn = max(0, self._last.get(prefix, highest) + 1 - reserve.start)
         return (str(ip_address(number)) for number in chain(reserve[turn:], reserve[:turn], of_plait))

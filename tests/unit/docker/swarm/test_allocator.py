@@ -102,9 +102,18 @@ async def test_plait_chooses_its_own_addresses_outside_the_reserve(leader: Node,
     assert (await Intent(swarm.store).ports.create(PortSpec(network="back"))).ips == ("10.0.0.224",)
 
 
-@pytest.mark.parametrize("unread", [{"SubPool": "10.0.0.0/26"}, {"Options": {"plait.netwrk": "web"}}])
-async def test_an_option_without_effect_is_refused_unless_the_pool_is_in_use(leader: Node, unread) -> None:
-    request = {"AddressSpace": SWARM_SPACE, "Pool": PREFIX, **unread}
+@pytest.mark.parametrize(
+    ("within", "given"), [("10.0.0.128/30", range(128, 132)), ("10.0.0.252/30", range(252, 255))]
+)
+async def test_tasks_get_only_the_addresses_of_a_range(leader: Node, within: str, given: range) -> None:
+    pool = await leader.call("IpamDriver.RequestPool", AddressSpace=SWARM_SPACE, Pool=PREFIX, SubPool=within)
+    assert await leader.request("10.0.0.200", pool["PoolID"]) == "10.0.0.200"
+    assert [await leader.request(pool=pool["PoolID"]) for _ in given] == [f"10.0.0.{n}" for n in given]
+    assert f"pool {within} is full" in await leader.request(pool=pool["PoolID"])
+
+
+async def test_an_option_without_effect_is_refused_unless_the_pool_is_in_use(leader: Node) -> None:
+    request = {"AddressSpace": SWARM_SPACE, "Pool": PREFIX, "Options": {"plait.netwrk": "web"}}
     assert "Error" in await leader.call("IpamDriver.RequestPool", **request)
     await leader.request()
     assert "Error" not in await leader.call("IpamDriver.RequestPool", **request)
