@@ -40,7 +40,6 @@ from plait.flows.punt import Punt, meter_of_asker
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import FixedAddress, LiveHost, Network, Port, ReachMode, Subnet
-from plait.model.external import RouterGateway
 from plait.model.policy import Protocol
 from plait.model.route_targets import private_target
 from plait.model.routers import Router, router_mac
@@ -256,13 +255,31 @@ def test_only_an_unshared_router_hides_the_fabric_s_gateway() -> None:
     assert "the unshared router 'r1' answers" in fault.text
 
 
+def test_a_gateway_that_nobody_or_two_clusters_may_answer_for_is_reported() -> None:
+    def reported(*changes: Change) -> list[tuple[str, str]]:
+        found = faults.doubtful_gateways(view_with(*ALL, *changes))
+        return [(fault.kind.code, fault.subject) for fault in found if ":" not in fault.subject]
+
+    assert reported() == [("border-gateway-unseen", "web/10.1.0.1")]
+    assert reported(*ANYCAST) == reported(*ONLY_BRIDGING) == reported(*UNSHARED_ROUTER) == []
+    rival = put(ForeignPrefix("r1", "10.1.0.1/32", (("192.0.2.15", MACHINE.mac),), (private_target("r"),)))
+    assert reported(*ONLY_BRIDGING, *rival) == [("border-duplicate", "web/10.1.0.1")]
+    only_clusters = put(*(ForeignVtep("web", at, targets=(private_target("w"),)) for at in (RACK, LEAF)))
+    assert reported(*ONLY_BRIDGING, *rival, *only_clusters) == reported(*ANYCAST, *rival) == []
+
+
+def test_a_foreign_ping_of_the_gateway_passes_no_route() -> None:
+    packet = ping(MACHINE.mac, gateway_mac("web", 4), MACHINE.ip, "10.1.0.1")
+    trace = switch().trace(packet, PORT, tun_id=100, tun_src=int(ip_address(RACK)))
+    assert [step.table for step in trace.steps[-2:]] == [Table.BORDER_TO, Table.LOCAL]
+    assert len(trace.arrivals) == 1
+
+
 def test_a_default_route_in_another_network_gets_a_notice() -> None:
     view = view_with(*ALL)
-    view.apply(put(*(replace(view.get(Port, id), namespace="/run/netns/shop") for id in ("a", "x"))))
     assert not [*faults.other_default_routes(view)]
-    view.apply(put(Router(id="r3", name="r3", vni=VNI["r3"], gateway=RouterGateway(network="wan"))))
-    (notice,) = faults.other_default_routes(view)
-    assert (notice.subject, "make 'twin' internal" in notice.text) == ("a/web", True)
+    view.apply(put(*(replace(view.get(Port, id), is_secondary=True) for id in ("a", "x"))))
+    assert [notice.subject for notice in faults.other_default_routes(view)] == ["a/web"]
     view.apply(UNSHARED_ROUTER)
     assert not [*faults.other_default_routes(view)]
 

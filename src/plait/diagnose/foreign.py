@@ -76,17 +76,14 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
 
 async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, address: str) -> str:
     """Return why a container answers a foreign address by another network than a port's; "" if it doesn't."""
-    own = (subnet for subnet in stored.subnets.values() if subnet.network == port.network)
-    if port.namespace is None or any(span(subnet.prefix).covers(span(address)) for subnet in own):
+    prefixes = [subnet.prefix for subnet in stored.subnets.values() if subnet.network == port.network]
+    prefixes += (interface.prefix for interface in stored.interfaces)  # It has routes to these.
+    if not port.is_secondary or any(span(prefix).covers(span(address)) for prefix in prefixes):
         return ""
-    routed = (at for at in stored.interfaces if span(at.prefix).covers(span(address)))
-    if next(routed, None) is not None:  # The container has routes to its routers' subnets.
-        return ""
-    egress = await lookup.egress(port)
     for other in await lookup.all():
-        if container_key(other) == container_key(port) and await lookup.egress(other) < egress:
+        is_preferred = container_key(other) == container_key(port) and not other.is_secondary
+        if is_preferred and any((":" in ip) == (":" in address) for ip in other.ips):
             return (
-                "the container answers by its default route, which is in another of its networks: "
-                "make that one internal, or give this one egress"
+                "the container answers by its default route, which is in another network: make that internal"
             )
     return ""

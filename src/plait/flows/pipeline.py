@@ -359,7 +359,7 @@ PIPELINE: tuple[Declaration, ...] = (
         Table.BORDER_TO,
         "from beyond the border: to which endpoint, service or subnet?",
         f"reg0 reg2 eth_dst arp_op icmpv6_type {_ADDRESSES} {_IP_FIELDS}",
-        (Table.BORDER_BACKEND, Table.ROUTE, Table.L2, Table.DELIVER),
+        (Table.BORDER_BACKEND, Table.ROUTE, Table.LOCAL, Table.L2, Table.DELIVER),
         "drop: its receiver is not shared, or not on this host",
     ),
     _declare(

@@ -247,12 +247,12 @@ def test_the_remedies_join_a_project_that_compose_has_created_to_the_fabric(rout
         compose("up", "-d")
 
     # From here on, only the fabric routes for the subnet of `judge`.
-    do(lab, "network unshare web", "router interface remove edge 10.1.0.0/24")
+    do(lab, "network unshare web", "router interface remove edge 10.1.0.0/24 fd00:1::/64")
     deploy("", is_internal="false")
     do(lab, "network share front --target *:300")
     wait_prints(lab, "status", "the option 'plait.router'")
     deploy("plait.router: edge", is_internal="false")
-    wait_prints(lab, "status", "so the fabric's other subnets don't reach it in 'front'")
+    wait_prints(lab, "status", "than 'front', so the fabric's other subnets don't reach it")
     routed.wait_reaches("office", ("10.3.0.10",))
     wait_prints(lab, "why 10.1.0.202 two-app-1", "the container answers by its default route")
     assert not routed.machine("judge").reaches("10.3.0.10")

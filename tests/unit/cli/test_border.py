@@ -6,6 +6,7 @@ from plait.agent.evpn_segments import open_by_derived_target
 from plait.agent.options import config
 from plait.features.border.faults import wrong_as
 from plait.features.border.model import BgpNeighbour
+from plait.intent import Intent
 from plait.model.border import HAS_BORDER, BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost, Network
@@ -16,7 +17,7 @@ from plait.store import keys
 from plait.store.api import Put
 
 from .living import say_up
-from .test_containers import start
+from .test_containers import on_store, start
 
 RACK = "192.0.2.50"
 HOST = LiveHost(name="h1", vtep="192.0.2.11", abilities=(HAS_BORDER,), border="192.0.2.11")
@@ -98,21 +99,18 @@ def test_who_and_why_judge_foreign_senders(plait, web):
 
 
 @pytest.mark.ci
-def test_why_knows_that_a_container_answers_other_subnets_by_its_network_with_egress(plait, web):
+def test_why_knows_that_a_container_answers_other_subnets_by_its_default_route(plait, web):
     share(plait, web)
     plait.ok("network", "create", "back", "--subnet", "10.7.0.0/24")
-    plait.ok("network", "create", "wan", "--physical", "wan", "--subnet", "198.51.100.0/24")
     edge = plait.ok("router", "create", "edge", "-o", "json").json["id"]
     plait.ok("router", "set", "edge", "--import-target", "65000:5000")
-    plait.ok("router", "create", "out")
-    for router, network in (("edge", "web"), ("out", "back")):
-        plait.ok("router", "interface", "add", router, "--network", network)
+    plait.ok("router", "interface", "add", "edge", "--network", "web")
     office = ForeignPrefix(edge, "10.3.0.0/24", ((RACK, "02:aa:00:00:00:02"),))
     report = BorderReport(segment=edge, host="h1", vteps=(RACK,), prefixes=(office,))
     plait.put(Put(keys.foreign(edge, "h1"), encode(report)))
     start(plait, "app", "shop/app", "web", "back")
     plait.ok("why", "10.3.0.5", "app")
-    plait("router", "set-gateway", "out", "wan")
+    on_store(plait, lambda store: Intent(store).ports.set("app", is_secondary=True))
     assert "answers by its default route" in " ".join(plait("why", "10.3.0.5", "app").out.split())
     plait.ok("why", "10.0.0.2", "app")
 

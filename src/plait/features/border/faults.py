@@ -1,18 +1,28 @@
 """The border's faults. None of them keeps a host from being ready, or concerns traffic inside the cluster."""
 
 from collections.abc import Iterable, Iterator
+from ipaddress import ip_network
 from itertools import islice
 
 from plait.features.border.endings import Ending
 from plait.features.border.model import BgpNeighbour
-from plait.features.border.view import MACS, foreign_holders, overlapped_subnet, own_addresses
+from plait.features.border.view import (
+    MACS,
+    VTEPS,
+    foreign_holders,
+    foreign_vteps,
+    overlapped_subnet,
+    own_addresses,
+    routing_leaves,
+    shared_router,
+    stretching_routers,
+)
 from plait.intent.lookup.additions import own_router
 from plait.model.border import ForeignMac, ForeignPrefix
-from plait.model.containers import Egress, by_container, egress_of
 from plait.model.entities import Network, Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
-from plait.model.route_targets import is_wildcard
+from plait.model.route_targets import has_private_target, is_wildcard
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
@@ -84,11 +94,20 @@ HIDDEN_GATEWAY = FaultKind(
     "{remedy}",
     subject="{network}/{address}",
 )
+GATEWAY_UNSEEN = FaultKind(
+    "border-gateway-unseen",
+    "Plait leaves gateway {address} in {network!r} to the fabric, because VTEP {vtep} routes in VNI {vni}, "
+    "but BGP does not announce that address",
+    "if the leaves lack it, give it to them; if they have it, let them announce it",
+    is_warning=True,
+    is_notice=True,
+    subject="{network}/{address}",
+)
 OTHER_DEFAULT_ROUTE = FaultKind(
     "border-default-route",
-    "container {container!r} has its default route in {other!r}, so the fabric's other subnets "
-    "don't reach it in {network!r}",
-    "make {other!r} internal, or give {network!r} egress and put it first by its name or 'gw_priority'",
+    "container {container!r} has its default route in another network than {network!r}, "
+    "so the fabric's other subnets don't reach it",
+    "if they have to, make its other networks internal",
     is_warning=True,
     is_notice=True,
     subject="{container}/{network}",
@@ -96,7 +115,7 @@ OTHER_DEFAULT_ROUTE = FaultKind(
 OVERLAP = FaultKind(
     "border-overlap",
     "VTEP {vtep} announces {prefix}, which lies in this cluster's subnet {subnet} and is ignored",
-    "route only between different subnets",
+    "route only between different subnets, or share the network that has it",
     subject="{subnet}",
 )
 
@@ -180,30 +199,39 @@ def _replace_router(network: Network, router: Router) -> str:
     return "use a router with the fabric's VNI and route target, or none"
 
 
+def doubtful_gateways(view: View) -> Iterator[Fault]:
+    """Yield the gateways of stretched subnets that nobody may answer for, or that two clusters answer for."""
+    lens = Lens(view)
+    for network in filter(None, map(lens.network, view.sets(VTEPS))):
+        routers = {router.id: router for router in stretching_routers(lens, network.id)}
+        has_rack = any(not has_private_target(vtep.targets) for vtep in foreign_vteps(lens, network.id))
+        for interface in lens.interfaces_on(network.id):
+            address, router = interface.address, routers.get(interface.router)
+            if router is None or not has_rack or foreign_holders(lens, network.id, address):
+                continue
+            # Each cluster announces the gateways of its endpoints.
+            rival = lens.get(ForeignPrefix, f"{router.id}/{ip_network(address)}")
+            if leaves := routing_leaves(lens, interface):
+                yield GATEWAY_UNSEEN(address=address, network=network.name, vtep=min(leaves), vni=router.vni)
+            elif rival is not None and has_private_target(rival.targets):
+                owner, vtep = f"router {router.name!r}", rival.via[0][0]
+                fault = DUPLICATE(address=address, owner=owner, network=network.name, vtep=vtep)
+                yield fault.with_remedy("give each cluster's router its own address there")
+
+
 def other_default_routes(view: View) -> Iterator[Fault]:
     """Yield a notice for each container that would answer a routed foreign machine by another network."""
     lens = Lens(view)
-    for ports in by_container(port for port in view.all(Port) if port.host == view.host and port.namespace):
-        networks = [*filter(None, (lens.network(port.network) for port in ports))]
-        other = next((network for network in networks if _egress(lens, network) is Egress.BY_GATEWAY), None)
-        for network in networks:
-            if other and _egress(lens, network) is Egress.UNKNOWN and _is_routed_by_fabric(lens, network):
-                name = ports[0].container_name or ports[0].name
-                yield OTHER_DEFAULT_ROUTE(container=name, network=network.name, other=other.name)
-
-
-def _routers_on(lens: Lens, network: Network) -> Iterator[Router]:
-    return filter(None, (lens.router(interface.router) for interface in lens.interfaces_on(network.id)))
-
-
-def _egress(lens: Lens, network: Network) -> Egress:
-    return egress_of(network, lens.subnets(network.id), _routers_on(lens, network))
+    for port in view.all(Port):
+        network = lens.network(port.network) if port.is_secondary and port.host == view.host else None
+        if network is not None and _is_routed_by_fabric(lens, network):
+            yield OTHER_DEFAULT_ROUTE(container=port.container_name or port.name, network=network.name)
 
 
 def _is_routed_by_fabric(lens: Lens, network: Network) -> bool:
     gateways = filter(None, (subnet.gateway for subnet in lens.subnets(network.id)))
     has_foreign_gateway = any(foreign_holders(lens, network.id, address) for address in gateways)
-    return has_foreign_gateway or any(router.speaks_bgp for router in _routers_on(lens, network))
+    return has_foreign_gateway or any(shared_router(lens, at.router) for at in lens.interfaces_on(network.id))
 
 
 class Overlaps:

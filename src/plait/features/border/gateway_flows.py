@@ -69,7 +69,8 @@ def _gateway(
         yield answer(vni, interface.address, interface.mac, ROUTER.set(router))
     sent = {**NETWORK.is_(vni), "eth_dst": mac_number(interface.mac), **prefix_match(interface.prefix, "src")}
     yield too_big(sent)
-    answered = instructions(apply(ROUTER.set(router)), goto(Table.ROUTE))
+    # Not by ROUTE, which gives the host the packets for the gateway of a subnet that it routes.
+    answered = instructions(apply(ROUTER.set(router)), goto(Table.LOCAL))
     for own in lens.answers_for(interface.router):
         if (own.router, own.version) == (interface.router, interface.version):
             yield flow(

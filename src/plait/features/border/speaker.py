@@ -219,6 +219,7 @@ class Speaker:
             self._unused_routes(),
             faults.duplicates(view),
             faults.hidden_gateways(view),
+            faults.doubtful_gateways(view),
             faults.other_default_routes(view),
             iter(self._overlaps),
         )

@@ -78,7 +78,13 @@ def entrances(lens: Lens, network: Network) -> list[int]:
 
 
 def fabric_is_gateway(lens: Lens, interface: RouterInterface) -> bool:
-    """Whether BGP announces an interface's address, or a leaf of its network routes, too.
+    """Whether BGP announces an interface's address, or a leaf of its network routes, too."""
+    leaves = routing_leaves(lens, interface)
+    return bool(leaves or foreign_holders(lens, interface.network, interface.address))
+
+
+def routing_leaves(lens: Lens, interface: RouterInterface) -> set[str]:
+    """Return the VTEPs that take part in an interface's network and in its router.
 
     Another cluster is no leaf: each of the two would leave the gateway to the other.
     """
@@ -86,7 +92,7 @@ def fabric_is_gateway(lens: Lens, interface: RouterInterface) -> bool:
         {foreign.vtep for foreign in foreign_vteps(lens, id) if not has_private_target(foreign.targets)}
         for id in (interface.network, interface.router)
     )
-    return bool(bridging & routing or foreign_holders(lens, interface.network, interface.address))
+    return bridging & routing
 
 
 def probe_mac(host: str, network: str) -> str:
