@@ -131,6 +131,8 @@ def test_new_connections_across_the_border_stay_in_the_kernel(site: Site) -> Non
 @pytest.mark.slow
 def test_a_restarted_agent_sends_no_flow_and_loses_no_packet_at_the_border(site: Site) -> None:
     host, daemons = site.one.host, [*site.lab.journal.speakers()]
+    # Once a new port is up, the agent has also applied the changes of earlier tests.
+    wait_reaches(site.machine, site.lab.endpoint("latest", network="web", host="h1"))
     wait_reaches(site.machine, site.one)
     pings = Pinger(site.machine.namespace, site.one.addresses, interval_s=0.02).start()
     host.kill_agent(signal.SIGTERM)
