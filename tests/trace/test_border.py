@@ -278,7 +278,10 @@ def test_a_foreign_ping_of_the_gateway_passes_no_route() -> None:
 def test_a_default_route_in_another_network_gets_a_notice() -> None:
     view = view_with(*ALL)
     assert not [*faults.other_default_routes(view)]
-    view.apply(put(*(replace(view.get(Port, id), is_secondary=True) for id in ("a", "x"))))
+    ports = (replace(view.get(Port, id), namespace="/run/netns/a", is_secondary=id == "a") for id in "ax")
+    view.apply(put(*ports, replace(NETWORKS[3], is_internal=True)))
+    assert not [*faults.other_default_routes(view)]
+    view.apply(put(NETWORKS[3]))
     assert [notice.subject for notice in faults.other_default_routes(view)] == ["a/web"]
     view.apply(UNSHARED_ROUTER)
     assert not [*faults.other_default_routes(view)]

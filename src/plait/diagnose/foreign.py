@@ -7,7 +7,7 @@ import msgspec
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
 from plait.model.border import BorderReport
-from plait.model.containers import container_key
+from plait.model.containers import Egress, container_key
 from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Port
 from plait.model.topology import span
 from plait.model.view.records import RemotePrefix, RemoteRouter
@@ -82,7 +82,8 @@ async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, addre
         return ""
     for other in await lookup.all():
         is_preferred = container_key(other) == container_key(port) and not other.is_secondary
-        if is_preferred and any((":" in ip) == (":" in address) for ip in other.ips):
+        has_version = any((":" in ip) == (":" in address) for ip in other.ips)
+        if is_preferred and has_version and await lookup.egress(other) is not Egress.INTERNAL:
             return (
                 "the container answers by its default route, which is in another network: make that internal"
             )

@@ -113,6 +113,8 @@ def test_why_knows_that_a_container_answers_other_subnets_by_its_default_route(p
     on_store(plait, lambda store: Intent(store).ports.set("app", is_secondary=True))
     assert "answers by its default route" in " ".join(plait("why", "10.3.0.5", "app").out.split())
     plait.ok("why", "10.0.0.2", "app")
+    plait("network", "set", "back", "--internal")
+    plait.ok("why", "10.3.0.5", "app")
 
 
 @pytest.mark.parametrize(("protocol", "port"), [(Protocol.UDP, 4789), (Protocol.TCP, 179)])

@@ -224,7 +224,13 @@ def other_default_routes(view: View) -> Iterator[Fault]:
     lens = Lens(view)
     for port in view.all(Port):
         network = lens.network(port.network) if port.is_secondary and port.host == view.host else None
-        if network is not None and _is_routed_by_fabric(lens, network):
+        if network is None or not _is_routed_by_fabric(lens, network):
+            continue
+        # An internal network has no default route, even if it comes first.
+        first = (
+            lens.network(other.network) for other in lens.ports_beside(port.id) if not other.is_secondary
+        )
+        if any(other is not None and not other.is_internal for other in first):
             yield OTHER_DEFAULT_ROUTE(container=port.container_name or port.name, network=network.name)
 
 
