@@ -40,13 +40,13 @@ the_servers_join() {
 
 commands_name_the_missing_agent() {
     local command
-    for command in status flows 'docker adopt --all' 'docker swarm'; do
+    for command in status 'group create stray' flows 'docker adopt --all' 'docker swarm'; do
         refused h2 "plait $command" 'this server has no agent'
     done
     on h2 <<<'! plait doctor >said; cat said; grep -q "this server has no agent" said; ! grep remedy: said'
-    on h2 <<<"plait group create stray 2>&1 | grep 'on a manager'"
+    on h2 <<<"mkdir /var/lib/plait; plait group create stray 2>&1 | grep 'on a manager'"
     refused h2 'plait docker move' 'this server has no agent'
-    on h2 <<<'rm /var/lib/plait/plait.db*'
+    on h2 <<<'rm -r /var/lib/plait'
     within 30 "the project's services meet by name" fetches 'http://192.0.2.12:8090/cgi-bin/fetch?api/large'
 }
 

@@ -53,8 +53,12 @@ def open_store(url: str) -> Driver:
 
             return MemoryStore()
         case "sqlite" if parts.path and not parts.netloc:
+            from plait import agentless
             from plait.store.sqlite.driver import SqliteStore
 
+            # The driver would advise to create the folder.
+            if agentless.lacks_store(url) and not Path(unquote(parts.path)).parent.exists():
+                raise StoreUnavailable(agentless.NO_STORE)
             return SqliteStore(unquote(parts.path), synchronous=_synchronous(parts))
         case "etcd" | "etcds" if parts.netloc and parts.path in ("", "/"):
             return cast(Driver, import_module("plait.store.etcd.driver").open_store(url))

@@ -54,6 +54,12 @@ def test_a_change_warns_that_no_controller_reads_it_and_so_do_later_commands(cap
     assert agentless.NO_MOVE in capsys.readouterr().err
 
 
+def test_a_change_does_not_advise_to_create_the_stores_folder(tmp_path: Path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(agentless, "DEFAULT_STORE", str(tmp_path / "missing/plait.db"))
+    assert run(["group", "create", "closed", f"--store=sqlite://{agentless.DEFAULT_STORE}"]) == 1
+    assert agentless.NO_STORE in capsys.readouterr().err
+
+
 def test_the_doctor_runs_its_checks_and_names_the_manager(capsys) -> None:
     assert run(["doctor"]) == 3
     said = capsys.readouterr().out
