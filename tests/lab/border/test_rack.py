@@ -186,7 +186,10 @@ def test_failures_of_bgp_are_faults_and_cost_no_packet_inside(site: Site) -> Non
     neighbour.id.signal(signal.SIGCONT)
 
     do(lab, f"bgp add {rack} --as 65007")
-    site.wait_for("status", f"BGP neighbor {rack} is in AS 65000, not 65007")
+    is_logged = "version 3." in site.one.host.run("gobgpd", "--version")
+    site.wait_for(
+        "status", f"BGP neighbor {rack} is in {'AS 65000' if is_logged else 'another AS'}, not 65007"
+    )
     do(lab, f"bgp add {rack} --as 65000", "network share web --target 65000:7")
     site.wait_for("status", "its route target is 65000:100, not 65000:7")
     do(lab, "network share web --target 65000:100")

@@ -258,4 +258,4 @@ def test_the_remedies_join_a_project_that_compose_has_created_to_the_fabric(rout
     assert not routed.machine("judge").reaches("10.3.0.10")
     deploy("plait.router: edge", is_internal="true")
     routed.wait_reaches("judge", ("10.3.0.10",))
-    do(lab, "why 10.1.0.202 two-app-1")
+    wait_prints(lab, "why 10.1.0.202 two-app-1", "passes: ")
