@@ -73,7 +73,7 @@ TOO_MANY_ROUTES = FaultKind(
 TOO_MANY_TARGETS = FaultKind(
     "bgp-too-many-targets",
     "a network or router exports more route targets than fit into a BGP message",
-    "export fewer, or name all leaves as '*:VNI'",
+    "export fewer, or import the routes of all leaves by one target with a wildcard",
     is_warning=True,
 )
 WILDCARD_IN_PLANE = FaultKind(
