@@ -444,8 +444,8 @@ _NEW_INTERFACE = "give the machine the interface that 'plait port libvirt {port}
 TAP_MAC = FaultKind(
     "machine-mac",
     "{machine} names port {port!r}, but has the MAC {found} instead of {mac}, so its frames are dropped",
-    "if it is a clone, run 'plait port create NAME --network NETWORK --mac {found}'; otherwise "
-    + _NEW_INTERFACE,
+    "if it is a clone, run 'plait port create NAME --network NETWORK --mac {found}' with its security "
+    "groups; otherwise " + _NEW_INTERFACE,
     subject="{id}",
 )
 TAP_OFFLOADS = FaultKind(
@@ -463,8 +463,14 @@ MACHINE_MTU = _warning(
 TAP_WITHOUT_PORT = FaultKind(
     "machine-without-port",
     "{machine} has no port, because it {reason}",
-    "run 'plait port create NAME --network NETWORK --mac {mac}'",
+    "run 'plait port create NAME --network NETWORK --mac {mac}' with its security groups",
     subject="{device}",
+)
+TAP_OUTSIDE = FaultKind(
+    "machine-outside-bridge",
+    "the machine at port {port!r} runs, but its tap {device} is not in the bridge",
+    "shut the machine off and start it again, so that libvirt adds the tap",
+    subject="{id}",
 )
 MAC_TWICE = FaultKind(
     "machine-mac-ambiguous",

@@ -31,6 +31,11 @@ def port_in(iface_id: str) -> str | None:
     return None if found is None else found[1] + found[2]
 
 
+def tap_mac(port: Port) -> str:
+    """Return the MAC of the tap that libvirt makes for a port's machine (its util/virnetdevtap.c)."""
+    return ("fa" if port.mac.startswith("fe") else "fe") + port.mac[2:]
+
+
 def admits(port: Port, mac: str | None) -> bool:
     """Return whether a machine can send from the MAC that its hypervisor wrote, if it wrote one."""
     return not port.security or mac in (None, port.mac, *(pair.mac for pair in port.address_pairs))

@@ -52,7 +52,7 @@ _RTM_NEWLINK, _RTM_DELLINK, _RTM_GETLINK, _RTM_SETLINK = 16, 17, 18, 19
 _RTM_NEWADDR, _RTM_GETADDR, _RTM_NEWROUTE, _RTM_GETROUTE = 20, 22, 24, 26
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_MTU, _IFLA_LINKINFO, _IFLA_IFALIAS, _IFLA_NET_NS_FD = 1, 3, 4, 18, 20, 28
 _IFLA_INFO_KIND, _IFLA_INFO_DATA, _VETH_INFO_PEER = 1, 2, 1
-_IFLA_LINK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 37, 46, 1
+_IFLA_LINK, _IFLA_MASTER, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID, _IFLA_VLAN_ID = 5, 10, 37, 46, 1
 _IFF_UP, _IFF_NOARP, _IFF_PROMISC = 0x1, 0x80, 0x100
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_BROADCAST, _IFA_F_NODAD = 1, 2, 4, 0x02
 _RTA_DST, _RTA_OIF, _RTA_GATEWAY, _RTA_PRIORITY = 1, 4, 5, 6
@@ -300,11 +300,24 @@ def states() -> dict[str, LinkState]:
 
 
 def bridges() -> set[str]:
-    """Return the names of Linux bridges. The kernel filters, unless it lacks their module. Raises OSError."""
-    question = _LINK.pack(0, 0, 0, 0, 0) + attribute(_IFLA_LINKINFO, _text(_IFLA_INFO_KIND, "bridge"))
+    """Return the names of Linux bridges. Raises OSError."""
+    return set(_of_kind("bridge"))
+
+
+def loose_taps() -> dict[str, str]:
+    """Return by MAC the taps that are in no bridge of the kernel. Raises OSError."""
+    taps = _of_kind("tun").items()
+    return {
+        fields.get(_IFLA_ADDRESS, b"").hex(":"): name for name, fields in taps if _IFLA_MASTER not in fields
+    }
+
+
+def _of_kind(wanted: str) -> dict[str, dict[int, bytes]]:
+    """Return the attributes of each such device. The kernel filters, unless it lacks their module."""
+    question = _LINK.pack(0, 0, 0, 0, 0) + attribute(_IFLA_LINKINFO, _text(_IFLA_INFO_KIND, wanted))
     answers = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, question)
-    found = (_state(body) for kind, body in answers if kind == _RTM_NEWLINK)
-    return {name for name, state in found if state.kind == "bridge"}
+    found = ((*_state(body), body) for kind, body in answers if kind == _RTM_NEWLINK)
+    return {name: dict(attributes(body[_LINK.size :])) for name, state, body in found if state.kind == wanted}
 
 
 def set_state(device: str, *, is_up: bool) -> None:

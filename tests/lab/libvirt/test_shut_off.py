@@ -1,5 +1,6 @@
 """The status beside a QEMU that ends, and takes its tap along. The machine needs no guest for that."""
 
+import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -8,11 +9,10 @@ import pytest
 
 from plait.diagnose.status import overview
 from plait.intent import PortSpec
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.libvirt import interface_id
-
-pytestmark = pytest.mark.slow
 
 UUID = "0a1b2c3d-4e5f-4000-8000-000000000000"
 NOVAS_TAP, LIBVIRTS_TAP = f"tap{UUID[:11]}", "vnet0"
@@ -52,6 +52,7 @@ def expect_well(lab: Lab, *, shut_off: int) -> None:
     assert shown() == wanted
 
 
+@pytest.mark.slow
 def test_the_port_of_a_machine_that_is_shut_off_is_a_notice_until_the_next_start(lab: Lab) -> None:
     host, of_nova = lab.host("h1"), PortSpec(name=UUID, network="web", host="h1", device=NOVAS_TAP)
     lab.frontend.run(lambda intent: intent.ports.create(of_nova))
@@ -64,3 +65,22 @@ def test_the_port_of_a_machine_that_is_shut_off_is_a_notice_until_the_next_start
         expect_well(lab, shut_off=2)
         host.switch.vsctl("del-port", LIBVIRTS_TAP)  # As libvirt does after the end of QEMU.
         expect_well(lab, shut_off=2)
+
+
+def test_a_tap_that_has_left_the_bridge_is_a_problem_until_its_machine_stops(lab: Lab) -> None:
+    def codes() -> set[str]:
+        status = json.loads(host.run("sh", "-c", f"{plait_command()} status -o json || true"))
+        return {each["code"] for each in status["problems"]}
+
+    host, mac = lab.host("h1"), "52:54:00:07:00:10"
+    lab.frontend.run(lambda intent: intent.ports.create(PortSpec(name="lost", network="web", mac=mac)))
+    host.run("sh", "-ec", "ip tuntap add vnet7 mode tap; ip link set vnet7 address fe:54:00:07:00:10 up")
+    host.plug("vnet7", f"iface-id={UUID}", f'attached-mac="{mac}"')
+    wait_until(lambda: lab.frontend.run(lambda intent: intent.ports.get("lost")).host, "it is bound")
+    port = lab.frontend.run(lambda intent: intent.ports.get("lost"))
+    lab.frontend.run(lambda intent: intent.ports.wait_up(port, timeout_s=60))
+    host.switch.vsctl("del-port", "vnet7")
+    wait_until(lambda: "machine-outside-bridge" in codes(), "it is reported", timeout_s=60, every_s=1)
+    host.run("ip", "link", "del", "vnet7")
+    wait_until(lambda: not codes(), "the report has ended", timeout_s=60, every_s=1)
+    lab.frontend.run(lambda intent: intent.ports.delete("lost"))

@@ -1,16 +1,17 @@
-"""The settings of machines' taps that lose packets while their ports are up.
+"""The settings of machines' taps that lose packets without an error of their ports.
 
     an MTU below the network's     corrected: libvirt copies the bridge's, which is the least of its ports
     a MAC that is not the port's   reported: port security drops the frames
     offloads                       reported on the userspace datapath, which completes no checksum
     a network's MTU that is cut    reported: Nova gives guests the MTU that the network asks for
+    a tap outside of the bridge    reported: its machine would pass as shut off
 
 A guest switches offloads on when its driver starts, which the switch's database does not show. So a host with
 machines checks them at an interval.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
 from plait.agent.engine import Engine
@@ -19,7 +20,7 @@ from plait.agent.part import DevicePart
 from plait.model import fault_kinds
 from plait.model.entities import Network, Port
 from plait.model.faults import Fault
-from plait.model.libvirt import admits
+from plait.model.libvirt import admits, tap_mac
 from plait.model.view.records import Key
 from plait.model.view.view import View
 from plait.net import links
@@ -60,10 +61,13 @@ class MachineTaps(DevicePart):
         while True:
             self._wake.clear()
             ids, self._changed = self._machines | self._changed, set()
-            found = ((view.get(Port, id), vswitch.interface_of(id)) for id in sorted(ids))
+            found = [(view.get(Port, id), vswitch.interface_of(id)) for id in sorted(ids)]
             taps = [(port, tap) for port, tap in found if port and tap and _is_of_machine(port, tap)]
-            self._machines = {port.id for port, _ in taps}
+            waiting = [port for port, tap in found if port and not tap and port.device is None]
+            outside = _outside(waiting, vswitch) if waiting and self._is_local else {}
+            self._machines = {port.id for port, _ in taps} | outside.keys()
             faults = [fault for port, tap in taps for fault in _faults(view, port, tap)]
+            faults += outside.values()
             if is_userspace and self._is_local:
                 faults += (
                     fault_kinds.TAP_OFFLOADS(id=port.id, port=port.name)
@@ -76,13 +80,23 @@ class MachineTaps(DevicePart):
                 tap.name: size for tap, size in sizes if (tap.mtu_request or tap.mtu_bytes or size) < size
             }:
                 await vswitch.set_mtus(small)
-            await (wait_at_most(self._wake, _EVERY_S) if taps else self._wake.wait())
+            await (wait_at_most(self._wake, _EVERY_S) if self._machines else self._wake.wait())
 
 
 def _is_of_machine(port: Port, interface: Interface) -> bool:
     """libvirt and os-vif write the MAC, `plait port plug` records an owner, and Nova adds metadata."""
     is_marked = interface.attached_mac is not None or port.tap_owner is not None or port.has_metadata
     return is_marked and interface.is_device
+
+
+def _outside(ports: Iterable[Port], vswitch: Vswitch) -> dict[str, Fault]:
+    """Return by port the reports of libvirt's taps that another program has taken out of the bridge."""
+    loose, inside = links.loose_taps(), {tap.name for tap in vswitch.taps()}
+    return {
+        port.id: fault_kinds.TAP_OUTSIDE(id=port.id, port=port.name, device=device)
+        for port in ports
+        if (device := loose.get(tap_mac(port))) is not None and device not in inside
+    }
 
 
 def _faults(view: View, port: Port, tap: Interface) -> Iterator[Fault]:

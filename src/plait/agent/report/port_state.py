@@ -78,7 +78,8 @@ class PortEvaluator:
                 # The device was plugged in a moment ago: the switch will report its number or a problem.
                 return None
             wanted = id if port.name == id else f"{id} or {port.name}"
-            return self._not_up(port, PortState.DOWN, f"{NO_INTERFACE} with external_ids:iface-id={wanted}")
+            reason = f"{NO_INTERFACE} with its MAC or external_ids:iface-id={wanted}; is its machine off?"
+            return self._not_up(port, PortState.DOWN, reason)
         network, endpoint = view.get(Network, port.network), view.endpoint(id)
         if network is None or endpoint is None or not self.is_switch_ready:
             return None
