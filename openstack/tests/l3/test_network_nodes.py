@@ -16,7 +16,7 @@ WORKING = [Uplinks(name, "nova", frozenset({"out"}), frozenset({"out/7"})) for n
 
 
 def scheduled(*hosts: Uplinks) -> list[tuple[str, ...]]:
-    return [gateway_hosts(router, ["out/7"], zones=(), among=hosts) for router in ROUTERS]
+    return [gateway_hosts(id, ["out/7"], zones=(), among=hosts, turn=turn) for turn, id in enumerate(ROUTERS)]
 
 
 def test_silent_hosts_displace_no_working_one_and_each_gets_a_network_to_probe() -> None:
@@ -27,18 +27,41 @@ def test_silent_hosts_displace_no_working_one_and_each_gets_a_network_to_probe()
 
 def test_all_hosts_probe_until_a_live_one_gets_an_answer() -> None:
     names, dead = {each.host for each in UNPROVEN}, WORKING[0]._replace(is_alive=False)
-    assert all(names <= set(hosts) for hosts in (*scheduled(*UNPROVEN), *scheduled(*UNPROVEN, dead)))
+    assert names == set(scheduled(*UNPROVEN)[0]) < set(scheduled(*UNPROVEN, dead)[0])
     assert all("n1" in hosts and len(hosts) == GATEWAY_HOSTS for hosts in scheduled(*UNPROVEN, WORKING[0]))
+
+
+def test_a_gateway_that_answers_no_probe_costs_each_host_one_more_router() -> None:
+    many = [UNPROVEN[0]._replace(host=f"c{number}") for number in range(2 * MAX_HOSTS)]
+    chosen = scheduled(*many)
+    assert {host for hosts in chosen[:3] for host in hosts} == {each.host for each in many}
+    assert max(map(len, chosen)) <= MAX_HOSTS
+    assert {len(hosts) for hosts in chosen[3:]} == {GATEWAY_HOSTS}
 
 
 def test_dead_hosts_displace_no_live_one() -> None:
     dead = [WORKING[0]._replace(host=f"n{number}", is_alive=False) for number in range(2 * MAX_HOSTS)]
-    assert all("c0" in hosts and len(hosts) == MAX_HOSTS for hosts in scheduled(*dead, UNPROVEN[0]))
+    assert all("c0" in hosts for hosts in scheduled(*dead, UNPROVEN[0]))
 
 
 def test_routers_stay_when_all_heartbeats_are_late() -> None:
     hosts = *UNPROVEN, *WORKING
     assert scheduled(*(each._replace(is_alive=False) for each in hosts)) == scheduled(*hosts)
+
+
+class TestSilentGateway(Followed):
+    hosts = [f"host{number}" for number in range(5)]  # noqa: RUF012
+
+    def test_only_the_oldest_router_gets_all_hosts_and_the_next_one_follows_it(self) -> None:
+        def sizes(routers: list[str]) -> list[int]:
+            assert self.agree() == []
+            return [len(self.do(self.plait.routers.get(id)).gateway.hosts) for id in routers]
+
+        gateway = {"network_id": self.outside}
+        routers = [self.cloud.create("router", external_gateway_info=gateway)["id"] for _ in range(3)]
+        assert sizes(routers) == [5, GATEWAY_HOSTS, GATEWAY_HOSTS]
+        self.l3.delete_router(get_admin_context(), routers.pop(0))
+        assert sizes(routers) == [5, GATEWAY_HOSTS]
 
 
 class TestHostWithoutUplink(Followed):

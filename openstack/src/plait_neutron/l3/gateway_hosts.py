@@ -1,11 +1,15 @@
 """The gateway hosts of a router, which have its address. Each has an uplink to its external network."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection, Iterable
 from hashlib import sha256
 from typing import NamedTuple
 
 from neutron.db.models import l3 as models
+from neutron.db.models.l3_attrs import RouterExtraAttributes
+from neutron.db.models_v2 import Port
+from neutron_lib import constants
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from neutron_lib.plugins import directory
@@ -18,11 +22,18 @@ from plait_neutron.ml2.agents import AGENT_TYPE, ANSWERING, uplinks_of
 from plait_neutron.sync.neutron import Neutron
 
 GATEWAY_HOSTS = 3
-"""The maximum for one router, once a host is known to work. The first live one is active."""
+"""The usual number for one router. The first live one is active."""
+
+_TESTED_HOSTS = MAX_HOSTS - GATEWAY_HOSTS
+"""The further hosts that one router can take, so that they test their uplinks."""
 
 LOOK_AGAIN_S = 10.0
 FIRST_LOOK_S = 1.0
 """The polling interval while no host has an uplink. It is short, because no router has egress then."""
+
+
+Gateway = tuple[str, str]
+"""The ids of a router and of its external network."""
 
 
 class Uplinks(NamedTuple):
@@ -53,23 +64,53 @@ def read_uplinks(context: Context) -> frozenset[Uplinks]:
     )
 
 
+def read_turns(context: Context, hosts: int) -> dict[Gateway, int]:
+    """Number the oldest gateways on each external network and in each set of zones.
+
+    Only as many get a number as it takes to test so many `hosts`. A new router changes no other's number.
+    """
+    if hosts <= GATEWAY_HOSTS:
+        return {}
+    turns, taken = {}, Counter[tuple[str, str | None]]()
+    hints = RouterExtraAttributes.availability_zone_hints
+    with db_api.CONTEXT_READER.using(context):
+        gateways = (
+            context.session.query(Port.device_id, Port.network_id, hints)
+            .outerjoin(RouterExtraAttributes, RouterExtraAttributes.router_id == Port.device_id)
+            .filter(Port.device_owner == constants.DEVICE_OWNER_ROUTER_GW)
+            .order_by(Port.standard_attr_id)
+        )
+        for router, network, zones in gateways:
+            if (turn := taken[network, zones]) * _TESTED_HOSTS < hosts:
+                turns[router, network] = turn
+                taken[network, zones] += 1
+    return turns
+
+
 def gateway_hosts(
-    router: str, segments: Collection[str], *, zones: Collection[str], among: Iterable[Uplinks]
+    router: str,
+    segments: Collection[str],
+    *,
+    zones: Collection[str],
+    among: Iterable[Uplinks],
+    turn: int | None = None,
 ) -> tuple[str, ...]:
     """Return a router's gateway hosts: hosts with an uplink to one of `segments`, within `zones` if any.
 
     Rendezvous hashing spreads the routers over the hosts, so a new host takes over only its own part of them.
     Hosts that are known to work get all places but one. That one ignores the hosts' state, because a host
     probes only the networks of its routers and machines, and the agents pass over a silent or dead host.
-    While no host is known to work, the router has as many places as Plait allows, so that more hosts probe.
+
+    While no host is known to work, the routers with a `turn` divide all hosts among them, so that each host
+    probes. That costs a host one more router, also if the gateway ignores probes for ever.
     """
     there = (each for each in among if not each.physical.isdisjoint(map(physical_of, segments)))
-    fit = (each for each in there if not zones or each.zone in zones)
+    fit = [each for each in there if not zones or each.zone in zones]
     ranked = sorted(fit, key=lambda each: sha256(f"{router}/{each.host}".encode()).digest())
     working_first = sorted(ranked, key=lambda each: (not each.is_alive, each.answering.isdisjoint(segments)))
-    is_served = bool(ranked) and not working_first[0].answering.isdisjoint(segments)
-    places = GATEWAY_HOSTS if is_served else MAX_HOSTS
-    chosen = list(dict.fromkeys((*working_first[: places - 1], *ranked)))[:places]
+    chosen = list(dict.fromkeys((*working_first[: GATEWAY_HOSTS - 1], *ranked)))[:GATEWAY_HOSTS]
+    if turn is not None and fit and working_first[0].answering.isdisjoint(segments):
+        chosen += sorted(fit, key=lambda each: each.host)[turn * _TESTED_HOSTS :][:_TESTED_HOSTS]
     return tuple(each.host for each in ranked if each in chosen)
 
 

@@ -48,7 +48,7 @@ from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
 from plait_neutron.l3.floating import FloatingKind, follow_serving_hosts
 from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
-from plait_neutron.l3.gateway_hosts import follow_uplinks
+from plait_neutron.l3.gateway_hosts import follow_uplinks, read_turns, read_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
 from plait_neutron.l3.router import RouterKind, router_hops, routes
 from plait_neutron.ml2.zones import refuse_unknown
@@ -219,6 +219,15 @@ class PlaitRouterPlugin(
         if port["device_owner"] == constants.DEVICE_OWNER_ROUTER_GW:
             sync.changed(GatewayKind.name, port["id"])
             sync.changed("router", port["device_id"])
+
+    @registry.receives(resources.PORT, [events.AFTER_DELETE])
+    def _gateway_deleted(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:
+        """Younger routers take over the hosts that this gateway had for their tests."""
+        port = payload.latest_state
+        if port["device_owner"] == constants.DEVICE_OWNER_ROUTER_GW:
+            admin = get_admin_context()
+            turns = read_turns(admin, len(read_uplinks(admin)))
+            sync.changed("router", *(router for router, network in turns if network == port["network_id"]))
 
     @registry.receives(resources.FLOATING_IP, _CHANGES)
     def _floating_changed(self, _: str, __: str, ___: object, payload: events.DBEventPayload) -> None:

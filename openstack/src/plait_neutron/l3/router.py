@@ -24,7 +24,7 @@ from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.entities import changes, named, neutron_ids, title
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.l3 import exits
-from plait_neutron.l3.gateway_hosts import gateway_hosts, read_uplinks
+from plait_neutron.l3.gateway_hosts import gateway_hosts, read_turns, read_uplinks
 from plait_neutron.l3.routes import Links, Routes, routes_of
 from plait_neutron.sync.kind import Kind, Ref, Row
 from plait_neutron.sync.neutron import Neutron
@@ -103,12 +103,19 @@ class RouterKind(Kind[RouterSpec]):
             for each in (core.get_networks(context, filters={"id": list(outside)}) if outside else ())
         }
         uplinks = read_uplinks(context) if outside else ()
+        turns = read_turns(context, len(uplinks))
         rows = []
         for router in routers:
             zones = router.get("availability_zone_hints") or ()
             own = ports[router["id"]]
             hosts = {
-                id: gateway_hosts(router["id"], segments.get(id, ()), zones=zones, among=uplinks)
+                id: gateway_hosts(
+                    router["id"],
+                    segments.get(id, ()),
+                    zones=zones,
+                    among=uplinks,
+                    turn=turns.get((router["id"], id)),
+                )
                 for id in (port["network_id"] for port in exits.gateway_ports(own))
             }
             near = {each["id"]: each for port in own for each in subnets.get(port["network_id"], ())}
