@@ -3,8 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from plait.apps.backend_choice import select_group
+from plait.flows.pipeline import Table
 from plait.intent import Intent
+from plait.model.entities import LiveHost
 from plait.model.policy import Protocol
+from plait.model.view.lens import Lens
+from plait.model.view.records import Change
+from plait.model.view.view import View
 from plait.store.memory import MemoryStore
 from plait_octavia import settle
 from plait_octavia.balancer import Balancer, Listener, Member, Monitor, Pool
@@ -99,6 +105,21 @@ async def test_one_write_makes_the_service_equal_after_each_change() -> None:
         assert await settle.write(plait, before) == {}
         assert list((await settle.compare(plait, "lb", each, ())).differences()) == []
     assert await plait.services.list() == []
+
+
+@pytest.mark.parametrize("is_sticky", [False, True])
+async def test_a_pool_without_affinity_gets_a_select_group_on_the_kernels_datapath(is_sticky: bool) -> None:
+    plait, view = Intent(MemoryStore()), View("h1")
+    view.apply([Change(LiveHost, "h1", LiveHost(name="h1", vtep="192.0.2.1", datapath="system"))])
+    await plait.networks.create("net")
+    await plait.subnets.create("net", "10.0.0.0/24")
+    given = balancer(member(0), member(1, weight=3), is_sticky=is_sticky)
+    await settle.write(plait, await settle.compare(plait, "lb", given, ()))
+    state = await plait.services.state("lb")
+    service, backends = state.service, [each.backend for each in state.backends]
+    by_slot = [backend.name for backend in backends for _ in backend.slots]
+    group = select_group(Lens(view), service, *service.ports, by_slot, slots=Table.SLOT, number=1, version=4)
+    assert (group is None) == is_sticky
 
 
 def test_many_deletions_are_reported_in_portions_with_the_load_balancer_last() -> None:
