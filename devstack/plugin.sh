@@ -89,9 +89,9 @@ function create_plait_uplink {
     [[ -d /sys/module/openvswitch ]] || datapath=netdev
     sudo ovs-vsctl --may-exist add-br "$PUBLIC_BRIDGE" -- set bridge "$PUBLIC_BRIDGE" datapath_type=$datapath
     sudo ip link set "$PUBLIC_BRIDGE" up
-    # It adds PUBLIC_INTERFACE to the bridge, or else masquerades FLOATING_RANGE.
-    _configure_public_network_connectivity
     if [[ -n $PUBLIC_INTERFACE ]]; then
+        # It adds the NIC to the bridge, and moves its address there.
+        _configure_public_network_connectivity
         sudo ip link set "$PUBLIC_INTERFACE" up
     fi
 }
@@ -106,18 +106,12 @@ function start_plait {
 
 # The controller is the gateway of the public network. Devstack sets that up only for OVN and for Neutron's L3 agent.
 function route_public_network {
-    local gateway router device
+    local gateway router
     if [[ $IP_VERSION == 4* && $Q_ASSIGN_GATEWAY_TO_PUBLIC_BRIDGE == True ]]; then
         gateway=$(openstack --os-cloud devstack-admin subnet show "$PUBLIC_SUBNET_NAME" -f value -c gateway_ip)
         sudo ip address replace "$gateway/${FLOATING_RANGE#*/}" dev "$PUBLIC_BRIDGE"
-        sudo sysctl -w net.ipv4.ip_forward=1
     fi
     if [[ $IP_VERSION == *6 ]]; then
-        # A host that forwards would otherwise ignore router advertisements, and lose its default route.
-        for device in $default_v6_route_devs; do
-            sudo sysctl -w "net/ipv6/conf/$device/accept_ra=2"
-        done
-        sudo sysctl -w net.ipv6.conf.all.forwarding=1
         sudo ip address replace "$IPV6_PUBLIC_NETWORK_GATEWAY/${IPV6_PUBLIC_RANGE#*/}" dev "$PUBLIC_BRIDGE"
         router=$(openstack --os-cloud devstack-admin router show "$ROUTER_ID" -f json -c external_gateway_info |
             sed -n 's/.*"ip_address": "\([^"]*:[^"]*\)".*/\1/p')
@@ -126,8 +120,64 @@ function route_public_network {
     fi
 }
 
-function stop_plait {
+function plait_masquerade { # $1: an operation of iptables, $2: more words; print its command for each default route
     local device
+    [[ -z $PUBLIC_INTERFACE ]] || return 0
+    for device in $default_v4_route_devs; do
+        echo "iptables -w -t nat $1 POSTROUTING -o $device -s $FLOATING_RANGE -j MASQUERADE${2:+ $2}"
+    done
+}
+
+# Print the commands that give the public bridge its present addresses and routes, and let the controller forward.
+function plait_uplink_commands {
+    local device version
+    echo "ip link set $PUBLIC_BRIDGE up"
+    if [[ -n $PUBLIC_INTERFACE ]]; then
+        echo "ip link set $PUBLIC_INTERFACE up"
+        echo "ip address flush dev $PUBLIC_INTERFACE scope global"
+    fi
+    ip -o address show dev "$PUBLIC_BRIDGE" scope global permanent | awk '{ print "ip address replace", $4, "dev", $2 }'
+    for version in -4 -6; do
+        ip $version route show dev "$PUBLIC_BRIDGE" |
+            awk -v ip="ip $version" -v dev="$PUBLIC_BRIDGE" '$2 == "via" && !/proto ra/ { print ip, "route replace", $1, "via", $3, "dev", dev }'
+    done
+    is_service_enabled q-svc neutron-api || return 0
+    plait_masquerade -D '2>/dev/null || true'
+    plait_masquerade -A
+    echo "sysctl -w net.ipv4.ip_forward=1"
+    if [[ $IP_VERSION == *6 ]]; then
+        # A host that forwards would otherwise ignore router advertisements, and lose its default route.
+        for device in $default_v6_route_devs; do
+            echo "sysctl -w net/ipv6/conf/$device/accept_ra=2"
+        done
+        echo "sysctl -w net.ipv6.conf.all.forwarding=1"
+    fi
+}
+
+# Open vSwitch keeps the bridge through a reboot, but not its addresses. This unit restores them whenever the switch starts.
+function keep_plait_uplink {
+    plait_uplink_commands | sudo install -D -m 644 /dev/stdin /etc/plait/devstack-uplink.sh
+    sudo install -m 644 /dev/stdin "$SYSTEMD_DIR/devstack@plait-uplink.service" <<END
+[Unit]
+Description=Addresses and routes of $PUBLIC_BRIDGE
+Wants=network-online.target
+After=network-online.target openvswitch-switch.service
+PartOf=openvswitch-switch.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=/bin/sh -e /etc/plait/devstack-uplink.sh
+
+[Install]
+WantedBy=multi-user.target openvswitch-switch.service
+END
+    $SYSTEMCTL daemon-reload
+    $SYSTEMCTL enable --now devstack@plait-uplink.service
+}
+
+function stop_plait {
+    stop_process plait-uplink
     stop_process plait-agent
     stop_process plait-etcd
     # The next run has an empty store, which an agent with these flows and this state would refuse.
@@ -135,15 +185,17 @@ function stop_plait {
     sudo rm -rf "${DATA_DIR:?}/plait" "$DATA_DIR/plait-etcd"
     if plait_has_uplink && [[ -z $PUBLIC_INTERFACE ]]; then
         sudo ovs-vsctl --if-exists del-br "$PUBLIC_BRIDGE"
-        for device in $default_v4_route_devs; do
-            sudo iptables -t nat -D POSTROUTING -o "$device" -s "$FLOATING_RANGE" -j MASQUERADE
-        done
+        plait_masquerade -D '2>/dev/null || true' | sudo sh
     fi
 }
 
 case "$1 ${2-}" in
 "stack install") install_plait ;;
 "stack post-config")
+    # Each stack.sh empties Neutron's database, also without unstack.sh or after a failure.
+    if [[ -d $DATA_DIR/plait || -d $DATA_DIR/plait-etcd ]]; then
+        stop_plait
+    fi
     if is_service_enabled plait-etcd; then
         start_plait_store
     fi
@@ -154,8 +206,11 @@ case "$1 ${2-}" in
     if is_service_enabled q-svc neutron-api && [[ $NEUTRON_CREATE_INITIAL_NETWORKS == True ]]; then
         route_public_network
     fi
+    if plait_has_uplink; then
+        keep_plait_uplink
+    fi
     ;;
 "stack test-config") "$PLAIT_VENV/bin/plait" status --wait "$SERVICE_TIMEOUT" ;;
 unstack*) stop_plait ;;
-clean*) sudo rm -rf /etc/plait/plait.toml /usr/local/bin/plait{,-neutron,-octavia} "$PLAIT_VENV" ;;
+clean*) sudo rm -rf /etc/plait/{plait.toml,devstack-uplink.sh} /usr/local/bin/plait{,-neutron,-octavia} "$PLAIT_VENV" ;;
 esac
