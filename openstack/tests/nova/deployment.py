@@ -1,6 +1,7 @@
 """A cloud with real Keystone, Glance, Placement, Nova and Neutron. Each host runs nova-compute and libvirtd.
 
 All APIs listen on loopback, here and in the hosts' namespaces. The hosts share the folder of instances.
+Only h1 has an uplink, so a migration changes how a floating IP is served.
 """
 
 import shutil
@@ -103,7 +104,9 @@ class Deployment:
         self._placement.start({"OS_PLACEMENT_CONFIG_DIR": str(self._placement.directory)})
 
     def _start_network(self) -> None:
-        self.lab.start_agents(timeout_s=90, metadata_proxy=self._metadata.url, metadata_proxy_secret=SECRET)
+        metadata = {"metadata_proxy": self._metadata.url, "metadata_proxy_secret": SECRET}
+        self.lab.host("h2").start_agent(bridge_mappings=None, **metadata)
+        self.lab.start_agents(timeout_s=90, **metadata)
         self.neutron.migrate()
         self.neutron.run()
 
