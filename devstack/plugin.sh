@@ -139,7 +139,7 @@ function plait_uplink_commands {
     ip -o address show dev "$PUBLIC_BRIDGE" scope global permanent | awk '{ print "ip address replace", $4, "dev", $2 }'
     for version in -4 -6; do
         ip $version route show dev "$PUBLIC_BRIDGE" |
-            awk -v ip="ip $version" -v dev="$PUBLIC_BRIDGE" '$2 == "via" && !/proto ra/ { print ip, "route replace", $1, "via", $3, "dev", dev }'
+            sed -nE "/ proto ra /d; s/ (linkdown|src [^ ]+)//g; s/.* via .*/ip $version route replace & dev $PUBLIC_BRIDGE/p"
     done
     is_service_enabled q-svc neutron-api || return 0
     plait_masquerade -D '2>/dev/null || true'

@@ -39,6 +39,15 @@ def test_a_gateway_that_answers_no_probe_costs_each_host_one_more_router() -> No
     assert {len(hosts) for hosts in chosen[3:]} == {GATEWAY_HOSTS}
 
 
+def test_a_single_router_tests_live_hosts_first_and_in_no_order_of_names() -> None:
+    compute = [UNPROVEN[0]._replace(host=f"compute{number}") for number in range(20)]
+    network = [UNPROVEN[0]._replace(host=f"network{number}") for number in range(5)]
+    names = {each.host for each in network}
+    for router in ROUTERS:
+        assert names & {*gateway_hosts(router, ["out/7"], zones=(), among=compute + network, turn=0)}
+    assert names <= set(scheduled(*(each._replace(is_alive=False) for each in compute), *network)[0])
+
+
 def test_dead_hosts_displace_no_live_one() -> None:
     dead = [WORKING[0]._replace(host=f"n{number}", is_alive=False) for number in range(2 * MAX_HOSTS)]
     assert all("c0" in hosts for hosts in scheduled(*dead, UNPROVEN[0]))

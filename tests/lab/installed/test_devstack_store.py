@@ -52,6 +52,17 @@ def test_the_public_bridge_gets_its_addresses_routes_and_masquerading_back(machi
     assert machine.shell(f"unshare --net sh -ec '{create}; {RESTORE}; {state}'") == before
 
 
+def test_the_public_bridge_takes_its_nics_address_and_routes_again_after_a_boot(machine: Machine) -> None:
+    create = "ip link add br-ex up type veth peer name eth2; ip link set eth2 up"
+    state = "ip -4 -br address show br-ex; ip -4 -br address show eth2; ip route"
+    machine.shell(f"""{create}
+        ip address add 192.0.2.12/32 dev br-ex
+        ip route add default via 198.51.100.1 dev br-ex metric 7 onlink
+        PUBLIC_INTERFACE=eth2{CONTROLLER.replace("post-config", "extra").replace("neutron-api", "n-cpu")}""")
+    boot = f"{create}; ip address add 192.0.2.12/32 dev eth2; {RESTORE}"
+    assert machine.shell(f"unshare --net sh -ec '{boot}; {state}'") == machine.shell(state)
+
+
 def test_a_compute_node_maps_the_public_bridge_only_with_a_nic_for_it(machine: Machine) -> None:
     for nic, mappings in (("", "[]"), ("eth2", '["public:br-ex"]')):
         machine.shell(f"PUBLIC_INTERFACE={nic}{CONTROLLER.replace('neutron-api', 'n-cpu')}")

@@ -101,8 +101,9 @@ def gateway_hosts(
     Hosts that are known to work get all places but one. That one ignores the hosts' state, because a host
     probes only the networks of its routers and machines, and the agents pass over a silent or dead host.
 
-    While no host is known to work, the routers with a `turn` divide all hosts among them, so that each host
-    probes. That costs a host one more router, also if the gateway ignores probes for ever.
+    While no host is known to work, the routers with a `turn` divide the hosts among them, so that these
+    probe. That costs a host one more router, also if the gateway ignores probes for ever. If the routers are
+    too few for all hosts, the next hosts follow when the operator unmaps those that are reported as silent.
     """
     there = (each for each in among if not each.physical.isdisjoint(map(physical_of, segments)))
     fit = [each for each in there if not zones or each.zone in zones]
@@ -110,7 +111,9 @@ def gateway_hosts(
     working_first = sorted(ranked, key=lambda each: (not each.is_alive, each.answering.isdisjoint(segments)))
     chosen = list(dict.fromkeys((*working_first[: GATEWAY_HOSTS - 1], *ranked)))[:GATEWAY_HOSTS]
     if turn is not None and fit and working_first[0].answering.isdisjoint(segments):
-        chosen += sorted(fit, key=lambda each: each.host)[turn * _TESTED_HOSTS :][:_TESTED_HOSTS]
+        # Not by name, because hosts with like names have like uplinks.
+        in_turn = sorted(fit, key=lambda each: (not each.is_alive, sha256(each.host.encode()).digest()))
+        chosen += in_turn[turn * _TESTED_HOSTS :][:_TESTED_HOSTS]
     return tuple(each.host for each in ranked if each in chosen)
 
 
