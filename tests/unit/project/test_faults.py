@@ -140,7 +140,8 @@ def test_a_remedy_passes_the_errors_that_quote_it_and_no_others() -> None:
 
 def test_faults_that_a_host_can_have_several_times_have_a_subject() -> None:
     several = re.compile(
-        r"bgp-(?!daemon|route-limit)|border-(?!port)|.*-not-granted|application-service-|machine-"
+        r"bgp-(?!daemon|route-limit|too-many-targets)|border-(?!port|swarm-port-unknown)"
+        r"|.*-not-granted|application-service-|machine-"
     )
     assert [kind.code for kind in declared() if several.match(kind.code) and not kind.subject] == []
 
