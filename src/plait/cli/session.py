@@ -202,7 +202,7 @@ class Session(Context):
         try:
             return await super().checked(work)
         finally:
-            if self.has_opened_store and self.store_url.startswith("sqlite:"):
+            if self.has_opened_store and self.store_url == DEFAULT_STORE:
                 from plait import agentless
 
                 if agentless.has_unread_store(self.store_url):

@@ -1,7 +1,6 @@
 """BGP route targets, as text like `65000:100`: wildcards, and the private ones of a cluster."""
 
 from collections.abc import Collection, Iterator
-from hashlib import blake2b
 
 from plait.model.entities import Network
 from plait.model.messages import Message
@@ -15,6 +14,8 @@ _PRIVATE_AS, _PRIVATE_NUMBERS = "65535", 1 << 31
 
 def private_target(id: str) -> str:
     """Return the route target that only this cluster's network or router with this id has."""
+    from hashlib import blake2b  # Listings import this module, and would load OpenSSL.
+
     digest = int.from_bytes(blake2b(id.encode(), digest_size=4).digest())
     return f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS | digest}"
 

@@ -53,12 +53,11 @@ def open_store(url: str) -> Driver:
 
             return MemoryStore()
         case "sqlite" if parts.path and not parts.netloc:
-            from plait import agentless
             from plait.store.sqlite.driver import SqliteStore
 
             # The driver would advise to create the folder.
-            if agentless.lacks_store(url) and not Path(unquote(parts.path)).parent.exists():
-                raise StoreUnavailable(agentless.NO_STORE)
+            if not Path(unquote(parts.path)).parent.exists():
+                _refuse_without_agent(url)
             return SqliteStore(unquote(parts.path), synchronous=_synchronous(parts))
         case "etcd" | "etcds" if parts.netloc and parts.path in ("", "/"):
             return cast(Driver, import_module("plait.store.etcd.driver").open_store(url))
@@ -77,15 +76,19 @@ def open_file(url: str) -> "SqliteReader | None":
     return SqliteReader(unquote(parts.path), synchronous=_synchronous(parts))
 
 
+def _refuse_without_agent(url: str) -> None:
+    from plait import agentless
+
+    if agentless.lacks_store(url):
+        raise StoreUnavailable(agentless.NO_STORE)
+
+
 def refuse_missing(url: str) -> None:
     """Raise StoreUnavailable if `url` is that of a file that does not exist."""
     parts = _split(url)
     path = Path(unquote(parts.path))
     if parts.scheme == "sqlite" and not path.exists():
-        from plait import agentless
-
-        if agentless.lacks_store(url):
-            raise StoreUnavailable(agentless.NO_STORE)
+        _refuse_without_agent(url)
         raise StoreUnavailable(
             f"there is no store at {path}",
             "correct --store, PLAIT_STORE or option store, or create an "

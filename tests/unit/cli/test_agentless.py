@@ -19,6 +19,7 @@ def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(agentless, "DEFAULT_SOCKET", str(tmp_path / "agent.sock"))
     monkeypatch.setattr(agentless, "OF_CONTROLLER", [str(tmp_path / "ca.key")])
     monkeypatch.setenv("PLAIT_STORE", f"sqlite://{agentless.DEFAULT_STORE}")
+    monkeypatch.setattr("plait.cli.session.DEFAULT_STORE", f"sqlite://{agentless.DEFAULT_STORE}")
     monkeypatch.setenv("PLAIT_SOCKET", agentless.DEFAULT_SOCKET)
     monkeypatch.chdir(tmp_path)
     return file

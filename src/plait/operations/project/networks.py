@@ -9,9 +9,7 @@ from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.errors import some
 from plait.intent.lookup import listing
-from plait.model.border import HAS_BORDER
 from plait.model.entities import Network, Subnet
-from plait.model.route_targets import excess_targets
 from plait.model.segments import place_of
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
@@ -123,6 +121,8 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @set_flags(NetworkFields, "mtu transport import-target export-target segment vrf internal reach enabled")
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
+    from plait.model.route_targets import excess_targets
+
     changed = await context.intent.networks.set(network, **settings)
     for warning in excess_targets(changed):
         context.warn(warning)
@@ -145,6 +145,8 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 
     The other side needs the same VNI and route target. Traffic with it is not encrypted.
     """
+    from plait.model.route_targets import excess_targets
+
     before = await context.intent.networks.get(network)
     shared = await context.intent.networks.share(network, targets)
     for warning in excess_targets(shared):
@@ -169,6 +171,7 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 async def unshare(context: Context, network: str) -> Result[NetworkRow]:
     """Stop sharing a network: remove all its route targets, also a derived one."""
     from plait.intent.lookup.known_hosts import older_agents
+    from plait.model.border import HAS_BORDER
 
     closed = await context.intent.networks.share(network, ())
     if older := await older_agents(context.store, HAS_BORDER):
