@@ -40,7 +40,9 @@ if [ "$key" != "$folder/host.key" ]; then
         refuse "another program manages this switch: if it is gone, run 'ovs-vsctl del-manager -- del-ssl'"
 fi
 if vsctl br-exists "$bridge"; then
-    [ "$key" = "$folder/host.key" ] && [ -n "$(vsctl get-controller "$bridge")" ] ||
+    # A controller restores a deleted bridge, but only this script names the controllers in it.
+    [ "$key" = "$folder/host.key" ] &&
+        { [ -n "$(vsctl get-controller "$bridge")" ] || [ ! -S /run/plait/agent.sock ]; } ||
         refuse "an agent or another program has $bridge: if it is gone, run 'ovs-vsctl del-br $bridge'"
 fi
 [ ! -s "$folder/issued" ] || [ "$(cat "$folder/issued")" -le "$issued_ms" ] ||
