@@ -5,6 +5,7 @@ Source: RFC 4271, 4 (messages, attributes); RFC 4760, 3 and 8 (other families); 
 
 import socket
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
 from struct import pack
 
@@ -18,22 +19,21 @@ from plait.model.border import BGP_PORT
 
 _OPEN, _UPDATE, _NOTIFICATION, _KEEPALIVE = 1, 2, 3, 4
 _EVPN = bytes((0, 25, 0, 70))
-_HOLD_S = 0
-"""The session needs no keepalives."""
 _WELL_KNOWN, _OPTIONAL, _OPTIONAL_TRANSITIVE = 0x40, 0x80, 0xC0
 
 
 class Speaker:
     """Speaks with the GoBGP at `daemon`, as the neighbour `own`. `vni` is its network's."""
 
-    def __init__(self, own: str, daemon: str, vni: int, port: int = PORT) -> None:
+    def __init__(self, own: str, daemon: str, vni: int, port: int = PORT, hold_s: int = 90) -> None:
+        """It sends no keepalives, so only a session with `hold_s` 0 lasts."""
         self._own = ip_address(own).packed
         self._vni = vni
         self._end = socket.create_connection((daemon, port), source_address=(own, 0))
         capability = bytes((1, 4)) + _EVPN
         parameter = bytes((2, len(capability))) + capability
         with suppress(ConnectionError):  # See `is_greeted`.
-            self._say(_OPEN, pack("!BHH4sB", 4, ASN, _HOLD_S, self._own, len(parameter)) + parameter)
+            self._say(_OPEN, pack("!BHH4sB", 4, ASN, hold_s, self._own, len(parameter)) + parameter)
             self._say(_KEEPALIVE, b"")
 
     def announce(
@@ -78,7 +78,8 @@ def speaker_on(own: LabHost, host: LabHost, vni: int) -> Speaker:
 
     def attempt() -> Speaker | None:
         with suppress(ConnectionError):
-            speaker = netns.inside(own.namespace, lambda: Speaker(own.address, host.address, vni, BGP_PORT))
+            connect = partial(Speaker, own.address, host.address, vni, BGP_PORT, hold_s=0)
+            speaker = netns.inside(own.namespace, connect)
             return speaker if speaker.is_greeted() else None
         return None
 
