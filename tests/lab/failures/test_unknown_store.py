@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,6 +47,21 @@ def etcdctl(lab: Lab, *arguments: str) -> str:
     endpoint = f"http://{lab.settings.underlay_address(0)}:{ETCD_PORT}"
     command = ["ip", "netns", "exec", lab.settings.fabric, "etcdctl", f"--endpoints={endpoint}", *arguments]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+
+def back_up_and_empty(lab: Lab, backup: Path) -> None:
+    """The agents are paused, because a write between the two steps would make the backup an older one."""
+    agents = [lab.host(name).agent.id for name in ("h1", "h2")]
+    for agent in agents:
+        agent.signal(signal.SIGSTOP)
+    try:
+        etcdctl(lab, "snapshot", "save", str(backup))
+        emptied = json.loads(etcdctl(lab, "del", "--prefix", "", "-w", "json"))
+    finally:
+        for agent in agents:
+            agent.signal(signal.SIGCONT)
+    saved = json.loads(etcdctl(lab, "snapshot", "status", str(backup), "-w", "json"))
+    assert emptied["header"]["revision"] == saved["revision"] + 1
 
 
 def restore(lab: Lab, backup: Path) -> None:
@@ -116,8 +132,7 @@ def device(cluster: Lab) -> str:
 def test_an_emptied_store_is_not_followed_and_its_newest_backup_is(
     cluster: Lab, device: str, pings: Pinger, tmp_path: Path
 ) -> None:
-    etcdctl(cluster, "snapshot", "save", str(tmp_path / "newest"))
-    etcdctl(cluster, "del", "--prefix", "")
+    back_up_and_empty(cluster, tmp_path / "newest")
     wait_until(lambda: len(held(cluster)) == 2, "both hosts hold")
     restart(cluster.host("h1"))
     assert "emptied" in held(cluster)["h1"]
@@ -132,8 +147,7 @@ def test_a_host_that_holds_refuses_a_port_and_keeps_the_others(
     cluster: Lab, device: str, tmp_path: Path
 ) -> None:
     """No pings are counted: the refused port's tap comes and goes."""
-    etcdctl(cluster, "snapshot", "save", str(tmp_path / "newest"))
-    etcdctl(cluster, "del", "--prefix", "")
+    back_up_and_empty(cluster, tmp_path / "newest")
     wait_until(lambda: len(held(cluster)) == 2, "both hosts hold")
     restart(cluster.host("h1"))
     refusal = plait(cluster, "port", "plug", "vm-2", "--network", "blue", "--tap", codes=(1,))

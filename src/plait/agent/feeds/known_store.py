@@ -147,6 +147,14 @@ class KnownStore:
                 return snapshot, sealed(identity)
         return snapshot, StoreDifference("it has none of this host's networks and ports")
 
+    def keep_closed(self, different: StoreDifference) -> None:
+        """Refuse all calls for this reason. It replaces an earlier one: an emptied store may be restored."""
+        if different != self.difference:
+            self.difference = different
+            log.error("unknown store, the flows of this host stay as they are", reason=self.refusal)
+            self._on_closed(self.refusal)
+            self.closed.set()
+
     # -- the store contract
 
     async def snapshot(self, prefix: str) -> Snapshot:
@@ -319,10 +327,7 @@ class KnownStore:
         self._note_revision(found.revision)
 
     def _refuse_store(self, different: StoreDifference) -> None:
-        self.difference = different
-        log.error("unknown store, the flows of this host stay as they are", reason=self.refusal)
-        self._on_closed(self.refusal)
-        self.closed.set()
+        self.keep_closed(different)
         self._refuse_unknown()
 
     def _refuse_unknown(self) -> None:

@@ -87,6 +87,7 @@ class StoreAcceptance(Part):
             if different is None:
                 await lease.release()
                 return True
+            self._known.keep_closed(different)
             if snapshot.revision:
                 await self._record_refusal(store, lease, snapshot, different)
             self._rollback = None

@@ -304,6 +304,16 @@ async def test_a_host_declares_that_it_does_not_follow_and_goes_on_once_it_is_ac
     assert not (await other.get([keys.accepted("h1"), keys.held("h1")])).items
 
 
+async def test_the_refusal_has_the_present_reason_when_an_emptied_store_is_replaced(host, other) -> None:
+    await other.commit([], [Delete(key) for key in (await other.snapshot("")).items])
+    store = await host.restart()
+    assert "was emptied" in await refused(store)
+    await other.commit([], [Put(keys.STORE_IDENTITY, encode(StoreIdentity(id="new")))])
+    async with running(Looking(host).held.run()):
+        await declared(other)
+    assert "it is another store" in await refused(store)
+
+
 async def test_a_host_goes_on_by_itself_when_the_known_store_is_back(host, other) -> None:
     before = (await other.snapshot("")).items
     await other.commit([], [Delete(key) for key in before])
