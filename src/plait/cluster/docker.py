@@ -30,6 +30,7 @@ from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.host_uplink.docker_dns import (
     DAEMON_JSON,
     RELAYS_TABLE,
+    chosen_servers,
     read_record,
     record_file,
     stand_in,
@@ -41,6 +42,8 @@ _UNIT = "docker.service"
 _SOCKET = Path("/run/docker.sock")
 """The socket of that unit."""
 NO_SNAP = "Plait does not support Docker's snap: install docker-ce or docker.io instead"
+OWN_DNS = f"'--dns {LINK_LOCAL_V4}' (Compose's dns)"
+UNDO_SET_UP = f"run 'plait docker setup --undo', and start Plait's containers with {OWN_DNS}"
 _TIMEOUT_S = 10
 _UNDONE = Path("/run/plait/docker-undone")
 """Written when the resolver is removed from the file of a running dockerd, which keeps using it."""
@@ -186,6 +189,11 @@ def harm_of_set_up(file: Path = FILE) -> str | None:
         return None
     if stand_in(file) is None:
         return "Docker's DNS servers are all on loopback or IPv6, where Plait can't lead other containers"
+    chosen = chosen_servers(file)
+    if not chosen and host_dns.has_split_dns():
+        return "this host's local resolver may choose servers by domain, and Plait can translate to only one"
+    if len(servers := [server for server in chosen or host_dns.of_containers() if ":" not in server]) > 2:
+        return f"Docker asks only three DNS servers, so Plait's resolver displaces {servers[2]}"
     if dockerd.running() is not None and (name := asyncio.run(_network_beside_host())):
         return f"the queries of network {name!r} don't pass this host, which can't lead them to their server"
     return None

@@ -388,6 +388,11 @@ DOCKER_NOT_RESTARTED = _warning(
     "Plait's resolver",
     "systemctl restart docker",
 )
+DOCKER_SERVER_LOST = _warning(
+    "docker-server-lost",
+    "containers that are not on Plait have lost a DNS server, because {reason}",
+    "{undo}",
+)
 FIREWALL_DROPS = FaultKind(
     "firewall-drops",
     "{lost_packets}; this host's firewall has '{rule}' ({tool}, table {table})",

@@ -5,9 +5,11 @@ Programs of this host ask the stub, because it knows which server has which name
 a file lists the servers behind it.
 """
 
+import re
 from ipaddress import ip_address
 from pathlib import Path
 
+from plait.net import programs
 from plait.wire.resolv_conf import LOCAL_SERVERS, Server, ServerOptions, options, servers
 
 RESOLV_CONF = Path("etc/resolv.conf")
@@ -17,6 +19,7 @@ _BEHIND_STUBS = (
     Path("run/dnsmasq/resolv.conf"),
 )
 _ROOT = Path("/")
+_RESOLVED = "127.0.0.53"
 
 
 def of_host(root: Path = _ROOT) -> tuple[tuple[Server, ...], ServerOptions]:
@@ -31,6 +34,22 @@ def of_containers(root: Path = _ROOT) -> tuple[Server, ...]:
         if found := tuple(each for each in servers(_read(root / path)) if answers_containers(each)):
             return found
     return ()
+
+
+def has_split_dns() -> bool:
+    """Whether a stub may choose the server by the name, as with a VPN. Blocks.
+
+    Only systemd-resolved can be asked: it has no choice if all links have the same servers.
+    """
+    first = of_host()[0][0]
+    if first != _RESOLVED:
+        return not answers_containers(first)
+    try:
+        listed = programs.run("resolvectl", "dns", timeout_s=10)
+    except OSError:
+        return True
+    scopes = re.split(r"^(?:Global|Link \d+ \(.*?\)):", listed.stdout, flags=re.MULTILINE)
+    return len({frozenset(scope.split()) for scope in scopes if scope.split()}) != 1
 
 
 def answers_containers(server: Server) -> bool:

@@ -4,6 +4,7 @@ import json
 import os
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,8 +13,10 @@ from plait.cli.main import run
 from plait.cluster import docker, services
 from plait.controller.docker import other_containers
 from plait.controller.docker.other_containers import DnsTranslation, chains
+from plait.doctor.checks.programs import docker_dns
+from plait.doctor.facts import Finding
 from plait.model.host_address import LINK_LOCAL_V4
-from plait.net import dockerd, host_dns, nftables
+from plait.net import dockerd, host_dns, nftables, programs
 from plait.net.host_uplink.docker_dns import record_file
 
 
@@ -90,7 +93,7 @@ def test_only_an_explicit_setup_takes_the_server_of_other_containers(
     assert not has_resolver_after(joined, "--if-harmless")
     assert f"--dns {LINK_LOCAL_V4}" in capsys.readouterr().out
     assert has_resolver_after(joined)
-    assert "other containers lose their first DNS server" in capsys.readouterr().err
+    assert "other containers lose a DNS server" in capsys.readouterr().err
 
 
 def test_a_join_adds_the_resolver_if_no_container_suffers(joined, set_servers, capsys) -> None:
@@ -101,7 +104,49 @@ def test_a_join_adds_the_resolver_if_no_container_suffers(joined, set_servers, c
     set_servers("2001:db8::53")
     (joined.parent / "containers/one").rmdir()
     assert has_resolver_after(joined, "--if-harmless")
-    assert "other containers lose their first DNS server" in capsys.readouterr().err
+    assert "other containers lose a DNS server" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("stub", "scopes", "is_harmless"),
+    [
+        ("127.0.0.53", "Global:\nLink 2 (eth0): 192.0.2.1 192.0.2.2\nLink 3 (docker0):\n", True),
+        (
+            "127.0.0.53",
+            "Link 2 (eth0): 192.0.2.1\n     192.0.2.2\nLink 3 (eth1): 192.0.2.2 192.0.2.1\n",
+            True,
+        ),
+        ("127.0.0.53", "Global:\nLink 2 (eth0): 192.0.2.1\nLink 5 (tailscale0): 100.100.100.100\n", False),
+        ("127.0.0.53", "", False),
+        ("127.0.0.1", "Link 2 (eth0): 192.0.2.1\n", False),
+    ],
+)
+def test_a_join_leaves_split_dns_alone(joined, set_servers, monkeypatch, stub, scopes, is_harmless) -> None:
+    set_servers(stub)
+    monkeypatch.setattr(host_dns, "of_containers", lambda: ("192.0.2.1", "192.0.2.2"))
+    monkeypatch.setattr(programs, "run", lambda *_, **__: SimpleNamespace(stdout=scopes))
+    assert has_resolver_after(joined, "--if-harmless") is is_harmless
+
+
+def test_a_join_displaces_no_third_server(joined, set_servers, capsys) -> None:
+    set_servers("192.0.2.1", "192.0.2.2", "192.0.2.3")
+    assert not has_resolver_after(joined, "--if-harmless")
+    assert "displaces 192.0.2.3" in capsys.readouterr().out
+    set_servers("192.0.2.1", "192.0.2.2")
+    assert has_resolver_after(joined, "--if-harmless")
+
+
+@pytest.mark.parametrize(("server", "codes"), [("192.0.2.1", []), ("2001:db8::53", ["docker-server-lost"])])
+async def test_the_doctor_reports_what_an_earlier_join_took(joined, set_servers, monkeypatch, server, codes):
+    async def reported() -> list[str]:
+        results = [result async for result in docker_dns(SimpleNamespace(is_agentless=True))]
+        return [result.fault.kind.code for result in results if isinstance(result, Finding)]
+
+    monkeypatch.setattr(docker, "FILE", joined)
+    set_servers(server)
+    assert await reported() == []
+    docker.Configuration(joined).add_resolver()
+    assert await reported() == codes
 
 
 def test_the_translation_lasts_while_docker_keeps_the_resolver(

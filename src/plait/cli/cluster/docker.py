@@ -27,7 +27,6 @@ _env_files = click.option(
     multiple=True,
     help="A file with variables (repeatable) [default: .env].",
 )
-_OWN_DNS = "'--dns 169.254.169.253' (Compose's dns)"
 
 
 @click.group()
@@ -77,12 +76,13 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
             _offer_networks()
         harm = None if undo else engine.harm_of_set_up(file)
         if harm and if_harmless and not has_resolver(file) and engine.Configuration(file).has_containers():
-            left: str | None = f"start the containers in Plait's networks with {_OWN_DNS}, because {harm}"
+            left: str | None = (
+                f"start the containers in Plait's networks with {engine.OWN_DNS}, because {harm}"
+            )
         else:
             left = engine.undo(file) if undo else engine.set_up(file)
             if harm:
-                remedy = f"run 'plait docker setup --undo', and start Plait's containers with {_OWN_DNS}"
-                session.warn(f"other containers lose their first DNS server, because {harm}: {remedy}")
+                session.warn(f"other containers lose a DNS server, because {harm}: {engine.UNDO_SET_UP}")
         servers = engine.Configuration(file).servers()
     except (ConfigError, MachineError) as error:
         raise click.ClickException(str(error)) from None

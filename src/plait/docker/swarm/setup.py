@@ -33,12 +33,13 @@ async def install(engine: DockerEngine, agent: Path) -> None:
 
 async def remove(engine: DockerEngine) -> None:
     """Remove the plugin, if Docker has it. Raises Invalid while it is in use, and as `DockerEngine`."""
-    for network in await engine.networks():
-        if PLUGIN in (network.driver, network.ipam.driver):
-            raise Invalid(
-                f"network {network.name!r} uses the plugin {PLUGIN}",
-                f"move its services to an overlay, and run 'docker network rm {network.name}' on a manager",
-            )
+    networks = await engine.networks()
+    names = sorted(network.name for network in networks if PLUGIN in (network.driver, network.ipam.driver))
+    if names:
+        raise Invalid(
+            f"Docker still uses the plugin {PLUGIN} for {', '.join(map(repr, names))}",
+            f"move the services to overlays, and run 'docker network rm {' '.join(names)}' on a manager",
+        )
     await engine.remove_plugin(PLUGIN)
 
 

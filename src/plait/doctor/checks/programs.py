@@ -8,11 +8,11 @@ from plait.cluster import docker
 from plait.cluster.files import of_store
 from plait.cluster.services import MachineError
 from plait.doctor import faults
-from plait.doctor.facts import Facts, Finding, Results, Skipped
+from plait.doctor.facts import Facts, Finding, Results
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import dockerd, links
 from plait.net.firewall import closures, listing
-from plait.net.host_uplink.docker_dns import record_file
+from plait.net.host_uplink.docker_dns import has_resolver, record_file
 from plait.net.host_uplink.firewalls import egress_probes
 from plait.net.host_uplink.link import DEVICE
 
@@ -29,9 +29,12 @@ async def forwarding(facts: Facts) -> Results:
 
 
 async def docker_dns(facts: Facts) -> Results:
-    """The queries of Docker's containers reach Plait's resolver."""
+    """The queries of Docker's containers reach Plait's resolver, or else their former servers."""
     if facts.is_agentless:
-        raise Skipped("'plait docker setup' checks that on a server without an agent")
+        yield str(docker.FILE)
+        if has_resolver(docker.FILE) and (harm := await to_thread(docker.harm_of_set_up, docker.FILE)):
+            yield Finding(faults.DOCKER_SERVER_LOST(reason=harm, undo=docker.UNDO_SET_UP))
+        return
     config = facts.config
     is_used = config.docker and of_store(config.store) is not None
     is_used = is_used and any(each.port_id for each in facts.need_database().on_bridge(config.bridge))
