@@ -41,7 +41,7 @@ def guards() -> Iterator[MeshGuards]:
                 ip link add $each up type veth peer name x$each; ip link set x$each up
             done
             ip address add 192.0.2.1/24 dev eth0; ip route add default via 192.0.2.254""")
-        made = MeshGuards(WAY)
+        made = MeshGuards(WAY, has_docker=True)
         inside(HOST, lambda: (made.ensure_route(), made.ensure_table(), mesh_path.lead_in(WAY, 1420)))
         yield made
     finally:
@@ -102,6 +102,40 @@ def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: MeshG
     finally:
         for device in senders:
             run("ip", "netns", "del", f"{HOST}-{device}")
+
+
+def test_a_container_on_a_bridge_answers_a_peer_and_begins_nothing(guards: MeshGuards) -> None:
+    container, peer = f"{HOST}-container", f"{HOST}-peer"
+
+    def bound(place: str, port: int) -> socket.socket:
+        udp = inside(place, lambda: socket.socket(type=socket.SOCK_DGRAM))
+        udp.settimeout(10)
+        udp.bind(("", port))
+        return udp
+
+    try:
+        for place, device, address, gateway in (
+            (container, "eth0", "192.0.2.2", "192.0.2.1"),
+            (peer, WAY.device, PEER, WAY.address),
+        ):
+            run("ip", "netns", "add", place)
+            sh(f"""ip link set x{device} netns {place} up
+                ip -n {place} address add {address}/24 dev x{device}
+                ip -n {place} route add default via {gateway} dev x{device} onlink""")
+        sh("""sysctl -qw net.ipv4.ip_forward=1
+            nft 'table ip engine {
+                chain in { type nat hook prerouting priority dstnat; udp dport 53 dnat to 192.0.2.2; }
+                chain out { type nat hook postrouting priority srcnat; iifname eth0 masquerade; }
+            }'""")
+        with bound(container, 53) as server, bound(container, 0) as other, bound(peer, 7948) as client:
+            client.sendto(b"query", (WAY.address, 53))
+            _, address = server.recvfrom(100)
+            other.sendto(b"tunnel", address)
+            server.sendto(b"reply", address)
+            assert client.recv(100) == b"reply"
+    finally:
+        for place in (container, peer):
+            run("ip", "netns", "del", place)
 
 
 def test_a_host_that_leaves_removes_its_own_policy_only(guards: MeshGuards) -> None:

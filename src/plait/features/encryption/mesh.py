@@ -194,7 +194,8 @@ class Mesh(UnderlayPart):
         """Create the tunnels' devices and routes."""
         self._vswitch = vswitch
         self._path = MeshPath(self._settings.digest, self.address, self._settings.network, is_userspace)
-        self._guards, self._filtered_at = MeshGuards(self._path), -inf
+        self._guards = MeshGuards(self._path, has_docker=self._driver.config.docker)
+        self._filtered_at = -inf
         try:
             await self._arrange(self._path)
         except UNUSABLE as error:

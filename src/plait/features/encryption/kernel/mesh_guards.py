@@ -9,8 +9,8 @@ Rule 1: the route and the table each stop outgoing packets alone, so the loss of
 Rule 2: the policy and the table each stop incoming packets alone, so `nft flush ruleset` admits nothing.
 Rule 3: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
 
-The chain `forward` passes only ICMP and TCP into the mesh, and no BGP. A container on an engine's bridge is
-masqueraded as its host, and could otherwise send tunnel packets into any network. The chain has no
+The chain `forward` passes only ICMP, TCP but BGP, and the replies of published ports into the mesh. A
+container on an engine's bridge is masqueraded as its host, and could otherwise send tunnel packets. The chain has no
 state, because a rule with `ct` would make the kernel track every tunnel packet.
 
 Strict `rp_filter` would also stop forged tunnels, but other programs rely on the loose setting. The policy
@@ -45,10 +45,15 @@ _OWN = re.compile(rf"^User: (\S+) dev {BRIDGE} GW (\S+) SRC (\S+)", re.MULTILINE
 
 
 class MeshGuards:
-    """Keeps the guards of a host in the mesh. Calls block."""
+    """Keeps the guards of a host in the mesh. Calls block.
 
-    def __init__(self, path: MeshPath) -> None:
+    `has_docker`: its bridges publish ports. On a host without NAT, a rule for their replies would make the
+    kernel track all tunnels.
+    """
+
+    def __init__(self, path: MeshPath, *, has_docker: bool) -> None:
         self._path = path
+        self._replies = ["ct status dnat ct direction reply accept"] if has_docker else []
         self._table = nftables.Table(path.filter_table)
 
     def ensure_route(self) -> None:
@@ -77,6 +82,7 @@ class MeshGuards:
         forward = (
             f"oifname != {own} accept",
             f'iifname "{DEVICE}" accept',  # The host uplink's table passes only replies.
+            *self._replies,
             "ip protocol icmp accept",
             f"tcp dport != {BGP_PORT} accept",
             "drop",
