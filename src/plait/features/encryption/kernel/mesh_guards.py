@@ -10,8 +10,7 @@ Rule 2: the policy and the table each stop incoming packets alone, so `nft flush
 Rule 3: a host whose table can't be restored gives up its address in the mesh, and so receives nothing.
 
 The chain `forward` passes only ICMP, TCP but BGP, and the replies of published ports into the mesh. A
-container on an engine's bridge is masqueraded as its host, and could otherwise send tunnel packets. The chain has no
-state, because a rule with `ct` would make the kernel track every tunnel packet.
+container on an engine's bridge is masqueraded as its host, and could otherwise send tunnel packets.
 
 Strict `rp_filter` would also stop forged tunnels, but other programs rely on the loose setting. The policy
 backs the table up, because a firewall's reload may flush nftables while no agent runs.
