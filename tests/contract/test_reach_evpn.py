@@ -251,7 +251,8 @@ async def test_plane_takes_the_valid_routes_of_a_neighbour_that_also_sends_inval
         await asyncio.to_thread(wait_until, own.established, "the session is established")
         speaker.announce("02:bb:00:00:00:01")
         speaker.announce("02:bb:00:00:00:02", record=b"nonsense")
-        speaker.announce("02:bb:00:00:00:03", missing=5)
+        if version() < (4,):  # GoBGP 4 ends the session instead, as RFC 7606 allows.
+            speaker.announce("02:bb:00:00:00:03", missing=5)
         speaker.announce("02:bb:00:00:00:04")
         await listener.until(lambda seen: len(seen.known) == 4)
         speaker.announce("02:bb:00:00:00:02", record=b"more nonsense")
