@@ -21,7 +21,7 @@ from plait.reach.evpn.segments import Segments
 from plait.retry import Retry
 
 from .bgp_speaker import Speaker
-from .evpn_cluster import Leases, own_prefix
+from .evpn_cluster import Leases, own_prefix, version
 from .reach_clusters import endpoint
 
 RACK = "192.0.2.9"
