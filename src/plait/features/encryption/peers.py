@@ -144,7 +144,8 @@ class PeerLiveness:
         for key, peer in peers.items():
             pair = self._pairs.get(key)
             if pair is None:
-                spoken_since = float(peer.shook_hands_at) if peer.received_bytes else None
+                is_in_contact = peer.received_bytes and peer.shook_hands_at
+                spoken_since = float(peer.shook_hands_at) if is_in_contact else None
                 self._pairs[key] = _Pair(peer.received_bytes, peer.sent_bytes, spoken_since)
                 continue
             sent_bytes = peer.sent_bytes - pair.sent_bytes

@@ -45,6 +45,11 @@ def test_empty_packets_that_keep_a_nat_open_need_no_answer() -> None:
     assert (liveness.silent(now), liveness.silent_since("k", now)) == ([], None)
 
 
+def test_an_unfinished_handshake_is_no_contact() -> None:
+    liveness, _ = watched((148, 92))
+    assert liveness.spoken_since("k") is None
+
+
 def test_an_agent_that_starts_knows_contacts_by_their_last_handshake() -> None:
     liveness = PeerLiveness()
     liveness.observe(peer(500, 500, shook_hands_at=900), 1000)
