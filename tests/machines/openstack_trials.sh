@@ -64,7 +64,7 @@ the_driver_is_installed() {
 
 neutron_is_configured() {
     file_of_guide /etc/neutron/neutron.conf >>"$place/h1/etc/neutron/neutron.conf"
-    file_of_guide /etc/neutron/plugins/ml2/ml2_conf.ini >"$place/h1/etc/neutron/plugins/ml2/ml2_conf.ini"
+    file_of_guide /etc/neutron/plugins/ml2/ml2_conf.ini >>"$place/h1/etc/neutron/plugins/ml2/ml2_conf.ini"
     follow $guide '^### 3'
     within 300 "Neutron lists four agents" neutron_answers 'agents?fields=host' '(.*"h[1-4]"){4}'
     follow $guide '^### 4'
