@@ -4,8 +4,8 @@
 
 The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
 client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
-waits until each has answered at the virtual address. Then it sends requests of 64 bytes there, each by a new
-connection, and then all by one. The CPU time is that of the whole machine.
+waits until each has answered at the virtual address. When both nodes are at rest, it sends requests of 64
+bytes there, each by a new connection, and then all by one. The CPU time is that of the whole machine.
 """
 
 import argparse
@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
 
-from frame.meters import processor_s
+from frame.meters import processor_s, wait_calm
 from frame.record import Record
 from plait.docker.swarm.setup import PLUGIN
 from plait.lab import netns
@@ -46,7 +46,7 @@ networks:
   default: {{driver: "{driver}", driver_opts: {{{options}}}, ipam: {{driver: "{ipam}"}}}}
 """
 TASKS, ECHO_PORT, REQUEST = 3, 7000, bytes(64)
-LOADS = {"requests by new connections": (500, 1), "requests by one connection": (1, 3000)}
+LOADS = {"requests by new connections": (2000, 1), "requests by one connection": (1, 3000)}
 """The connections, and the requests of each."""
 
 
@@ -73,7 +73,7 @@ def exchange(listeners: selectors.BaseSelector, address: str, connections: int, 
                     assert client.recv(len(REQUEST)) == REQUEST
 
 
-def turn(swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
+def turn(lab: Lab, swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
     """Yield each figure with its unit and value."""
     service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
     (address,) = swarm.virtual_addresses(service).values()
@@ -85,7 +85,8 @@ def turn(swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
         for task in of_service(swarm.tasks(), service):
             listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
             listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
-        netns.inside(client, partial(exchange, listeners, address, 100, 1))
+        wait_calm([lab], timeout_s=10)
+        netns.inside(client, partial(exchange, listeners, address, 200, 1))
         for what, (connections, requests) in LOADS.items():
             before = processor_s()
             netns.inside(client, partial(exchange, listeners, address, connections, requests))
@@ -111,7 +112,7 @@ def main() -> None:
             swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam, options=""))
         for number in range(turns):
             for who in sorted(STACKS, reverse=bool(number % 2)):
-                for what, unit, value in turn(swarm, STACKS[who][0]):
+                for what, unit, value in turn(lab, swarm, STACKS[who][0]):
                     figures[what, unit][who].append(value)
     record = Record("swarm", part="kernel" if uses_kernel_datapath() else "")
     for (what, unit), values in figures.items():
