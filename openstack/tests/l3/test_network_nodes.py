@@ -77,7 +77,7 @@ class TestHostWithoutUplink(Followed):
     hosts = ["host1", "host2"]  # noqa: RUF012
 
     def test_a_floating_ip_is_active_only_while_a_host_serves_it(self) -> None:
-        self.add_router()
+        router = self.add_router()
         id = self.cloud.create("floatingip", floating_network_id=self.outside, port_id=self.machine())["id"]
 
         def state() -> tuple[str, list[str]]:
@@ -93,6 +93,9 @@ class TestHostWithoutUplink(Followed):
         assert state() == unserved
         self.do(appear(self.plait, "host2", "physnet1"))
         assert state() == ("ACTIVE", [])
+        for is_enabled, status in ((False, "DOWN"), (True, "ACTIVE")):
+            self.l3.update_router(get_admin_context(), router, {"router": {"admin_state_up": is_enabled}})
+            assert state() == (status, [])
         self.do(appear(self.plait, "host2"))
         assert state() == unserved
 

@@ -164,8 +164,9 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         balanced = await load_balancers.balanced(
             plait, [id for id, row in rows.items() if self.wanted(row).kept_for]
         )
+        stopped = {*faults, *await neutron.call(_of_disabled_routers)} if rows else set()
         for id, row in rows.items():
-            is_active = id not in faults and (
+            is_active = id not in stopped and (
                 self.wanted(row).port is not None or bool(row.get("port_forwardings")) or id in balanced
             )
             status = constants.FLOATINGIP_STATUS_ACTIVE if is_active else constants.FLOATINGIP_STATUS_DOWN
@@ -176,8 +177,9 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         """Return the floating IPs whose status may be wrong, because hosts or gateway hosts have changed."""
         used = [floating for floating in await plait.floating.list() if floating.port or floating.router]
         faults = await unserved_floating(plait.store, used, await plait.hosts.list())
-        active = await neutron.call(_active)
-        wrong = (floating for floating in used if (floating in faults) == (floating.name in active))
+        active, disabled = await neutron.call(_active), await neutron.call(_of_disabled_routers)
+        stopped = disabled | {floating.name for floating in faults}
+        wrong = (floating for floating in used if (floating.name in stopped) == (floating.name in active))
         # A router keeps an address after its last forwarding, and that address is rightly DOWN.
         return [
             floating.name
@@ -214,6 +216,10 @@ async def follow_serving_hosts(plait: Intent, neutron: Neutron) -> None:
 
 def _active(context: Context) -> set[str]:
     return _ids(context, models.FloatingIP.status == constants.FLOATINGIP_STATUS_ACTIVE)
+
+
+def _of_disabled_routers(context: Context) -> set[str]:
+    return _ids(context, models.FloatingIP.router.has(admin_state_up=False))
 
 
 def _ids(context: Context, condition: object) -> set[str]:
