@@ -231,6 +231,7 @@ def neutron_options(lab: Lab, database: Database, nova_url: str, auth: Options) 
         "quotas": {"quota_port": -1, "quota_router": -1},
         "nova": {"auth_type": "none", "endpoint": nova_url},
         "ml2": {"path_mtu": 0},  # The guide's value is for hosts that encrypt.
+        "ml2_type_flat": {"flat_networks": "*"},
         "ml2_type_vlan": {"network_vlan_ranges": f"{PHYSICAL}:1000:1999,rack1,rack2"},
         "plait": {"store": lab.settings.store_url},
     }
