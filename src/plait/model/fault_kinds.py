@@ -499,7 +499,8 @@ BACKENDS_UNCHECKED = FaultKind(
 GATEWAY_SILENT = FaultKind(
     "gateway-silent",
     "gateway {gateway} of network {network!r} does not answer {address}",
-    "check the uplink and its VLAN; if the provider drops unknown MACs, use the host uplink instead",
+    "check that the uplink's bridge has its NIC, that the NIC is up, and the VLAN; on a rented server whose "
+    "provider drops unknown MACs, use the host uplink instead",
     explained_by=("uplinks",),
     subject="{network}/{gateway}",
 )
@@ -615,8 +616,8 @@ PUBLISHED_UNBOUND = FaultKind(
 FLOATING_UNSERVED = FaultKind(
     "floating-unserved",
     "no host serves {address}, because its router has no live gateway host with an uplink to {physical!r}",
-    "give the router such a host ('plait router set-gateway --via-host'; option bridge_mappings), "
-    "and upgrade agents older than 0.4.0",
+    "check that name in the hosts' option bridge_mappings, and upgrade any agent older than 0.4.0; outside "
+    "OpenStack, also give the router such a host with 'plait router set-gateway --via-host'",
     explained_by=HOST_FAILURES,
 )
 FLOATING_HOST_DOWN = FaultKind(
