@@ -4,6 +4,7 @@ import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from uuid import uuid4
 
 import pytest
 
@@ -75,7 +76,7 @@ def test_a_tap_that_has_left_the_bridge_is_a_problem_until_its_machine_stops(lab
     host, mac = lab.host("h1"), "52:54:00:07:00:10"
     lab.frontend.run(lambda intent: intent.ports.create(PortSpec(name="lost", network="web", mac=mac)))
     host.run("sh", "-ec", "ip tuntap add vnet7 mode tap; ip link set vnet7 address fe:54:00:07:00:10 up")
-    host.plug("vnet7", f"iface-id={UUID}", f'attached-mac="{mac}"')
+    host.plug("vnet7", f"iface-id={uuid4()}", f'attached-mac="{mac}"')
     wait_until(lambda: lab.frontend.run(lambda intent: intent.ports.get("lost")).host, "it is bound")
     port = lab.frontend.run(lambda intent: intent.ports.get("lost"))
     lab.frontend.run(lambda intent: intent.ports.wait_up(port, timeout_s=60))
