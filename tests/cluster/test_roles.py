@@ -24,6 +24,7 @@ from plait.features.devices.intent import disable_expired, take_over
 from plait.features.forward.records import request_key
 from plait.intent import Intent, PortSpec, audit
 from plait.intent.cluster.hosts import Hosts
+from plait.intent.errors import InUse
 from plait.model.codec import encode
 from plait.model.entities import Health
 from plait.reach.watch import WatchReach
@@ -149,7 +150,9 @@ async def test_a_member_has_idle_hosts_and_itself_deleted_but_no_others(cluster,
     await leaving.delete_by_manager(files, "idle")
     monkeypatch.setattr(services, "disable", lambda *units: None)
     # The real removal has an event loop of its own.
-    leaver = leaving.Leaver(files, "h1", is_forced=False, leave_mesh=lambda: asyncio.run(asyncio.sleep(0)))
+    leaver = leaving.Leaver(
+        files, "h1", is_forced=False, leave_mesh=lambda: asyncio.run(asyncio.sleep(0)), warn=pytest.fail
+    )
     steps = leaver.steps()
     # Interrupted before its last step, and repeated without any rights.
     await carry_out(steps[:-1], print, is_dry=False)
@@ -158,6 +161,19 @@ async def test_a_member_has_idle_hosts_and_itself_deleted_but_no_others(cluster,
     assert not files.pki.exists()
     members = (await cluster.store.snapshot(keys.ADMITTED)).items
     assert set(members) == {keys.admitted("m1"), keys.admitted("living")}
+
+
+async def test_a_gateway_host_that_leaves_says_how_to_delete_it(cluster, restarted, monkeypatch):
+    files, warnings = await cluster.member("h1"), []
+    await Hosts(cluster.store).create("h1")
+    await cluster.store.commit([], [Put(keys.gateway_host("h1", "0123abcd"), b"edge")])
+    monkeypatch.setattr(services, "disable", lambda *units: None)
+    leaver = leaving.Leaver(files, "h1", is_forced=False, leave_mesh=lambda: None, warn=warnings.append)
+    await carry_out(leaver.steps(), print, is_dry=False)
+    (warning,) = warnings
+    assert "'plait host delete h1'" in warning
+    with pytest.raises(InUse, match="disable its agent"):
+        await Hosts(cluster.store).delete("h1")
 
 
 async def test_an_earlier_cluster_gets_the_roles_while_a_host_writes(cluster, restarted):

@@ -303,7 +303,7 @@ def leave(session: Session, force: bool, is_dry: bool) -> None:
             leave_mesh(options)
             forget_cluster(options)
 
-        steps = Leaver(files, name, is_forced=force, leave_mesh=clear_host).steps()
+        steps = Leaver(files, name, is_forced=force, leave_mesh=clear_host, warn=session.warn).steps()
     elif unfinished:
         name, steps = hostname(), undo_steps(files, is_forced=force)
         if unfinished == "join":

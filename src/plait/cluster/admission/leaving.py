@@ -34,6 +34,7 @@ class Leaver:
     host: str
     is_forced: bool
     leave_mesh: Callable[[], None]
+    warn: Callable[[str], None]
     _was_last: bool = False
 
     def steps(self) -> list[Step]:
@@ -90,6 +91,12 @@ class Leaver:
             return
         async with self._open_store() as store:
             if await self._count_ports(store) is not None:
+                if routers := (await store.snapshot(keys.gateway_host.prefix(self.host))).items:
+                    self.warn(
+                        f"host {self.host!r} stays listed as a gateway host of "
+                        f"{counted(len(routers), 'router')}: replace it with 'plait router set-gateway', or "
+                        f"in OpenStack disable its agent; then run 'plait host delete {self.host}'"
+                    )
                 try:
                     await admission.forget(store, self.host)
                 except StoreDenied:

@@ -105,7 +105,8 @@ class Hosts:
                 router = min(item.value for item in gateway_of.items.values()).decode()
                 raise InUse(
                     f"host {name!r} is a gateway host of router {router!r}",
-                    f"name other hosts first ('plait router set-gateway {router} NETWORK --via-host HOST')",
+                    f"name other hosts first ('plait router set-gateway {router} NETWORK --via-host HOST')"
+                    ", or in OpenStack disable its agent",
                 )
             exits = await self.store.snapshot(keys.exit.prefix(name))
             part, part_unchanged = await read_object(self.store, MeshHost, keys.mesh_host(name))

@@ -132,7 +132,7 @@ async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(
         intent.hosts.delete("h2"),
         InUse,
         "host 'h2' is a gateway host of router 'edge': name other hosts first "
-        "('plait router set-gateway edge NETWORK --via-host HOST')",
+        "('plait router set-gateway edge NETWORK --via-host HOST'), or in OpenStack disable its agent",
     )
     await intent.routers.create("second")
     await intent.gateways.set("second", "ext", hosts=["h1"])
