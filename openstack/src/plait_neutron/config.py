@@ -38,8 +38,11 @@ OPTIONS = (
 
 
 def register() -> None:
-    """Register the options. A second call does nothing."""
+    """Register the options. A second call does nothing. Raises ConfigFileValueError for a wrong value."""
     cfg.CONF.register_opts(OPTIONS, "plait")
+    # oslo.config checks a value at its first use, which may be the binding of a machine.
+    for option in OPTIONS:
+        getattr(cfg.CONF.plait, option.dest)
 
 
 def project_types_option() -> str:

@@ -182,6 +182,20 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
         plugin = directory.get_plugin(plugins.LOG_API)
         return str(plugin.create_log(self.context, {"log": {"enabled": True, **log}})["id"])
 
+    def test_a_binding_to_a_host_without_an_agent_adds_no_host(self) -> None:
+        network = self.cloud.create("network", name="net")["id"]
+        for host in ("host1", "host1.example.org"):
+            self.cloud.create("port", network_id=network, **{"binding:host_id": host})
+        with db_api.CONTEXT_WRITER.using(self.context) as session:  # as before ML2 has tried
+            session.query(PortBinding).update({"vif_type": "unbound"})
+
+        async def work(settler: Settler) -> None:
+            assert await settler.settle(await Audit(settler).differing()) == {}
+            assert [port.host for port in await settler.plait.ports.list()] == ["host1"]
+            assert {state.host.name for state in await settler.plait.hosts.list()} == set(self.hosts)
+
+        with_settler(self.hosts, work)
+
     @pytest.mark.slow
     def test_a_machine_behind_a_linux_bridge_is_plugged_in_directly_on_its_next_host(self) -> None:
         network = self.cloud.create("network", name="net")["id"]

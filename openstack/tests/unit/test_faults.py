@@ -4,10 +4,11 @@ from collections.abc import Mapping
 
 import pytest
 from neutron.tests.unit.plugins.ml2 import test_plugin as ml2
+from oslo_config import cfg
 
 from plait.intent import Intent
 from plait.model.entities import Network
-from plait_neutron import sync
+from plait_neutron import config, sync
 from plait_neutron.kinds.network import NetworkKind
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.report import reason
@@ -56,3 +57,11 @@ class TestFaults(WithPlait, ml2.Ml2PluginV2TestCase):
 def test_the_reason_of_a_group_is_that_of_its_first_error() -> None:
     group = ExceptionGroup("unhandled", [ExceptionGroup("inner", [ValueError("one\ntwo")])])
     assert reason(group) == "ValueError: one"
+
+
+def test_a_wrong_option_is_refused_when_the_driver_loads(tmp_path, monkeypatch) -> None:
+    (file := tmp_path / "ml2_conf.ini").write_text("[plait]\nvif_type = tapp\n")
+    monkeypatch.setattr(cfg, "CONF", cfg.ConfigOpts())
+    cfg.CONF([], default_config_files=[str(file)])
+    with pytest.raises(cfg.ConfigFileValueError, match="tapp"):
+        config.register()

@@ -35,6 +35,7 @@ from plait_neutron.kinds.dhcp_options import known_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.kinds.subnet import is_routable
+from plait_neutron.ml2.agents import AGENT_TYPE
 from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.parts import Parts
@@ -104,10 +105,12 @@ class PortKind(LimitedKind[PluggedPort]):
         for id, host in bare_metal.hosts_of(context, served).items() if served else ():
             rows[id]["served_by"] = host
         places = {id: (parent, vlan) for id, parent, vlan in subports.read(context, ids)}
-        parents = {row["id"]: row for row in super().read(context, {parent for parent, _ in places.values()})}
+        of_trunks = super().read(context, {parent for parent, _ in places.values()})
+        parents = {row["id"]: dict(row) for row in of_trunks}
         for id, (parent, vlan) in places.items():
             if id in rows and parent in parents:
                 rows[id] = {**rows[id], "parent": parents[parent], "vlan": vlan}
+        _drop_unknown_hosts(context, [*rows.values(), *parents.values()])
         return rows.values()
 
     def wanted(self, row: Row) -> PluggedPort | None:
@@ -360,6 +363,17 @@ async def _metadata(plait: Intent, ports: Iterable[Port]) -> dict[str, Metadata]
     stored = await read_all(plait.store, [METADATA.key(port.id) for port in ports if port.has_metadata])
     every = (decode(Metadata, item.value) for item in stored.values())
     return {each.port: each for each in every}
+
+
+def _drop_unknown_hosts(context: Context, rows: Iterable[dict[str, Any]]) -> None:
+    """Take the host from ports that ML2 is about to bind to one without Plait's agent, because that fails."""
+    with_host = (row for row in rows if row.get(portbindings.HOST_ID))
+    if binding := [row for row in with_host if row[portbindings.VIF_TYPE] == portbindings.VIF_TYPE_UNBOUND]:
+        agents = directory.get_plugin().get_agents(context, filters={"agent_type": [AGENT_TYPE]})
+        known = {agent["host"] for agent in agents}
+        for row in binding:
+            if row[portbindings.HOST_ID] not in known:
+                row[portbindings.HOST_ID] = ""
 
 
 def _is_bound(row: Row) -> bool:
