@@ -172,8 +172,9 @@ class Api:
         try:
             yield
         except (httpx2.HTTPError, ConfigError, msgspec.DecodeError) as error:
-            is_absent = isinstance(error, httpx2.HTTPStatusError) and error.response.status_code in (403, 404)
-            failure = NotServed if is_absent else ApiFailed
+            # An error that arrives inside a watch has no response.
+            response = error.response if isinstance(error, httpx2.HTTPStatusError) else None
+            failure = NotServed if response is not None and response.status_code in (403, 404) else ApiFailed
             raise failure(f"API server {self.server}: {str(error) or type(error).__name__}") from None
 
 

@@ -12,7 +12,7 @@ from plait.frontends.host_networks import refuse_overlaps
 from plait.net.links import LinkUnusable, Reached
 from plait.tasks import closed_after, until_one_ends
 from plait_kubernetes import network
-from plait_kubernetes.api import Api, Watches
+from plait_kubernetes.api import Api, ApiFailed, Watches
 from plait_kubernetes.objects import KINDS
 
 K3S, KUBEADM = "10.43.0.0/16", "10.96.0.0/12"
@@ -106,6 +106,29 @@ def test_only_kubernetes_takes_its_ranges_out_of_a_wider_route_by_a_gateway():
             refuse_overlaps(f"default/{name}", [K3S], routes)
 
 
+def api_of(server, folder):
+    url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    parts = {"cluster": {"server": url}, "user": {"token": "t"}, "context": {"cluster": "a", "user": "a"}}
+    config = {f"{part}s": [{"name": "a", part: value}] for part, value in parts.items()}
+    (folder / "config").write_text(json.dumps(config | {"current-context": "a"}))
+    return Api(folder / "config")
+
+
+async def test_an_error_inside_a_watch_is_a_failure_to_retry(tmp_path):
+    async def answer(reader, writer):
+        with closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            event = {"type": "ERROR", "object": {"kind": "Status", "message": "too old", "code": 410}}
+            writer.write(f"HTTP/1.0 200 -\r\n\r\n{json.dumps(event)}\n".encode())
+
+    async with (
+        await asyncio.start_server(answer, "127.0.0.1", 0) as server,
+        closed_after(api_of(server, tmp_path)) as api,
+    ):
+        with pytest.raises(ApiFailed, match="too old"):
+            await api.watch(next(iter(KINDS)), "1", print)
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize(("status", "ranges"), [(200, [(K3S,)]), (403, []), (404, [])])
 async def test_a_controller_also_leads_if_the_server_lacks_or_forbids_the_ranges(tmp_path, status, ranges):
@@ -129,13 +152,11 @@ async def test_a_controller_also_leads_if_the_server_lacks_or_forbids_the_ranges
             await wake.wait()
             wake.clear()
 
-    async with await asyncio.start_server(answer, "127.0.0.1", 0) as server:
-        url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        parts = {"cluster": {"server": url}, "user": {"token": "t"}, "context": {"cluster": "a", "user": "a"}}
-        config = {f"{part}s": [{"name": "a", part: value}] for part, value in parts.items()}
-        (tmp_path / "config").write_text(json.dumps(config | {"current-context": "a"}))
-        async with closed_after(Api(tmp_path / "config")) as api:
-            await api.probe()
-            watches = Watches(api, wake)
-            await until_one_ends(until_listed(), *map(watches.follow, KINDS))
+    async with (
+        await asyncio.start_server(answer, "127.0.0.1", 0) as server,
+        closed_after(api_of(server, tmp_path)) as api,
+    ):
+        await api.probe()
+        watches = Watches(api, wake)
+        await until_one_ends(until_listed(), *map(watches.follow, KINDS))
     assert [each.spec.cidrs for each in watches.cluster().servicecidrs] == ranges
