@@ -42,14 +42,14 @@ def plait(lab: Lab, words: str) -> str:
     return lab.host("h1").run("sh", "-c", f"{plait_command()} {words}")
 
 
-def source_seen(client: str, server: str, address: str) -> str | None:
+def source_seen(client: str, server: str, address: str, port: int = 8080) -> str | None:
     """Return the address from which a connection between two namespaces arrives; None if it does not."""
     with netns.inside(
         server, lambda: socket.create_server(("::", 8080), family=socket.AF_INET6, dualstack_ipv6=True)
     ) as listener:
         listener.settimeout(1)
         try:
-            with netns.inside(client, lambda: socket.create_connection((address, 8080), timeout=1)):
+            with netns.inside(client, lambda: socket.create_connection((address, port), timeout=1)):
                 connection, (source, *_) = listener.accept()
         except OSError:
             return None
@@ -110,6 +110,21 @@ def test_a_masqueraded_client_is_not_the_host_at_a_published_port(lab, container
     assert {version: seen(container, address) for version, address in BRIDGE.items()} == PROXY
     guest = on_bridge(lab, "virbr0", 18)
     assert [seen(guest, address) for address in ("172.18.0.1", "fd00:18::1")] == ["172.18.0.2", "fd00:18::2"]
+
+
+def test_a_node_port_comes_before_the_dnat_of_kube_proxy(lab, container):
+    """That would forward the client into the pods' network as the node."""
+    host = lab.host("h1")
+    plait(lab, "network create pods --subnet 10.244.0.0/24")
+    plait(lab, "host-uplink enable pods")
+    pod = lab.endpoint("pod", network="pods", host="h1")
+    pod.exec("ip", "route", "add", "default", "via", "10.244.0.1")
+    plait(lab, "service create shop --network pods --port 8080")
+    plait(lab, "backend add shop pod")
+    plait(lab, "publish --service shop 30080:8080")
+    dnat = "type nat hook prerouting priority dstnat; tcp dport 30080 dnat to 10.8.0.99;"
+    host.run("nft", f"table ip kube {{ chain nodeports {{ {dnat} }}; }}")
+    wait_until(lambda: source_seen(container, pod.namespace, BRIDGE[4], 30080), "it is open", timeout_s=60)
 
 
 def test_the_guard_is_removed_with_the_last_network(lab):

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from plait.model.addresses import PODS_NETWORK
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication, uplink_mtu_bytes
 from plait.model.host_uplink import (
@@ -96,6 +97,8 @@ def _host_ports(
     service = None if publication.service is None else lens.service(publication.service)
     if publication.routed_from and not (service and lens.takes_part(service.network)):
         return
+    network = None if service is None else lens.network(service.network)
+    is_of_pods = network is not None and network.name == PODS_NETWORK
     inside = {version_of(ip) for ip in (publication.inside if service is None else service.ips)}
     reached = sorted(inside & exits.keys())
     for listener in publication.listeners if reached else ():
@@ -114,7 +117,7 @@ def _host_ports(
             target.gateway,
             "" if is_translated else PROXY[target_version],
         )
-        target = target._replace(routed_from=publication.routed_from)
+        target = target._replace(routed_from=publication.routed_from, is_of_pods=is_of_pods)
         is_bound = publication.is_bound or bool(publication.routed_from)
         yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound)
 

@@ -7,7 +7,8 @@
 
 The kernel takes the first translation that any chain makes. So the first two come behind the priorities of
 iptables, and the operator's NAT wins. The third comes first of all, because security groups rely on its
-addresses: a masquerade of libvirt or of a VPN would give its clients the host's.
+addresses: a masquerade of libvirt or of a VPN would give its clients the host's. Kubernetes' ports come
+before iptables, too, because a kube-proxy that still runs would forward their clients as the node.
 
 No rule names a routed subnet, so only a container with published ports changes the table.
 
@@ -59,6 +60,7 @@ class Target(NamedTuple):
 
     If a routed endpoint `is_unfiltered`, the host's routed endpoints get that address, too, as on a bridge.
     Security groups have to tell them from the host. `routed_from`: see `Publication`.
+    `is_of_pods`: it is a port of a Service of Kubernetes.
     """
 
     address: str
@@ -66,6 +68,7 @@ class Target(NamedTuple):
     gateway: str
     is_unfiltered: bool = False
     routed_from: tuple[str, ...] = ()
+    is_of_pods: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +123,7 @@ class Ruleset:
         dnat = *self._routed_ports(), "fib daddr type local jump published", *self._docker_dns()
         return [
             chain("published", self._published()),
+            *self._before_kube_proxy(),
             chain("unrelated", self.guard.rules()),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
             chain(
@@ -162,6 +166,13 @@ class Ruleset:
         if connection.reply_source != connection.destination and is_inside(connection.reply_source):
             return target is None or connection.reply_source not in (exit, target.address)
         return target is not None and protocol is Protocol.UDP and connection.destination != "::1"
+
+    def _before_kube_proxy(self) -> Iterator[str]:
+        if ports := {at: to for at, to in self.published.items() if to.is_of_pods}:
+            of_pods = Ruleset(exits=self.exits, published=ports)
+            local = (f"fib daddr type local {rule}" for rule in of_pods._published())
+            rules = "ip daddr 127.0.0.0/8 return", *of_pods._routed_ports(), *local
+            yield chain("dnat_pods", rules, hook=_hook("nat", "prerouting", -105))
 
     def _published(self) -> Iterator[str]:
         ports: dict[tuple[str, Protocol, str], list[int]] = {}
