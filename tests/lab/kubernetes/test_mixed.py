@@ -98,4 +98,4 @@ def test_a_container_a_machine_and_a_pod_follow_the_guide(lab, cluster, engine, 
     cluster.kubectl("delete", objects=[policy])
     h1.virsh("destroy", "vm-1")
     settle(cluster)
-    h1.follow(UNDO)
+    h1.follow(UNDO + "\nplait group delete plait-proxy")
