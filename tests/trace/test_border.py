@@ -39,6 +39,7 @@ from plait.flows.pipeline import USUALLY_EMPTY, Table
 from plait.flows.punt import Punt, meter_of_asker
 from plait.flows.trace import Answered, Delivered, Punted, Sent, Switch
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
+from plait.model.containers import Egress, takes_default_route
 from plait.model.entities import FixedAddress, LiveHost, Network, Port, ReachMode, Subnet
 from plait.model.policy import Protocol
 from plait.model.route_targets import private_target
@@ -285,6 +286,13 @@ def test_a_default_route_in_another_network_gets_a_notice() -> None:
     assert [notice.subject for notice in faults.other_default_routes(view)] == ["a/web"]
     view.apply(UNSHARED_ROUTER)
     assert not [*faults.other_default_routes(view)]
+
+
+def test_without_dockers_order_the_only_network_with_egress_has_the_default_route() -> None:
+    one, other = (view_with(*ALL).get(Port, id) for id in "ax")
+    assert takes_default_route(one, Egress.BY_GATEWAY, other, Egress.UNKNOWN)
+    assert not takes_default_route(one, Egress.BY_GATEWAY, other, Egress.BY_GATEWAY)
+    assert not takes_default_route(one, Egress.UNKNOWN, other, Egress.BY_GATEWAY)
 
 
 def test_an_imported_wildcard_is_a_fault_in_the_reach_plane() -> None:

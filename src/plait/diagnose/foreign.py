@@ -7,7 +7,7 @@ import msgspec
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
 from plait.model.border import BorderReport
-from plait.model.containers import Egress, container_key
+from plait.model.containers import container_key, takes_default_route
 from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Port
 from plait.model.topology import span
 from plait.model.view.records import RemotePrefix, RemoteRouter
@@ -78,12 +78,14 @@ async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, addre
     """Return why a container answers a foreign address by another network than a port's; "" if it doesn't."""
     prefixes = [subnet.prefix for subnet in stored.subnets.values() if subnet.network == port.network]
     prefixes += (interface.prefix for interface in stored.interfaces)  # It has routes to these.
-    if not port.is_secondary or any(span(prefix).covers(span(address)) for prefix in prefixes):
+    is_container = port.is_secondary or port.namespace is not None
+    if not is_container or any(span(prefix).covers(span(address)) for prefix in prefixes):
         return ""
     for other in await lookup.all():
-        is_preferred = container_key(other) == container_key(port) and not other.is_secondary
         has_version = any((":" in ip) == (":" in address) for ip in other.ips)
-        if is_preferred and has_version and await lookup.egress(other) is not Egress.INTERNAL:
+        if container_key(other) != container_key(port) or not has_version:
+            continue
+        if takes_default_route(other, await lookup.egress(other), port, await lookup.egress(port)):
             return (
                 "the container answers by its default route, which is in another network: make that internal"
             )

@@ -80,6 +80,16 @@ class Egress(IntEnum):
     INTERNAL = 2
 
 
+def takes_default_route(port: Port, egress: Egress, other: Port, of_other: Egress) -> bool:
+    """Whether a container's default route is at `port` rather than at its `other` one.
+
+    Docker has an order of its own. podman and CNI prefer the only network with egress.
+    """
+    if port.is_secondary or egress is Egress.INTERNAL:
+        return False
+    return other.is_secondary or (egress is Egress.BY_GATEWAY and of_other is not Egress.BY_GATEWAY)
+
+
 def egress_of(network: Network, subnets: Iterable[Subnet], routers: Iterable[Router]) -> Egress:
     """Return the access of a network with these subnets and routers."""
     if network.is_internal:

@@ -19,6 +19,7 @@ from plait.features.border.view import (
 )
 from plait.intent.lookup.additions import own_router
 from plait.model.border import ForeignMac, ForeignPrefix
+from plait.model.containers import Egress, egress_of, takes_default_route
 from plait.model.entities import Network, Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
@@ -223,15 +224,22 @@ def other_default_routes(view: View) -> Iterator[Fault]:
     """Yield a notice for each container that would answer a routed foreign machine by another network."""
     lens = Lens(view)
     for port in view.all(Port):
-        network = lens.network(port.network) if port.is_secondary and port.host == view.host else None
+        is_container = port.host == view.host and (port.is_secondary or port.namespace is not None)
+        network = lens.network(port.network) if is_container else None
         if network is None or not _is_routed_by_fabric(lens, network):
             continue
-        # An internal network has no default route, even if it comes first.
-        first = (
-            lens.network(other.network) for other in lens.ports_beside(port.id) if not other.is_secondary
-        )
-        if any(other is not None and not other.is_internal for other in first):
+        beside = ((other, lens.network(other.network)) for other in lens.ports_beside(port.id))
+        if any(
+            takes_default_route(other, _egress(lens, its), port, _egress(lens, network))
+            for other, its in beside
+            if its is not None
+        ):
             yield OTHER_DEFAULT_ROUTE(container=port.container_name or port.name, network=network.name)
+
+
+def _egress(lens: Lens, network: Network) -> Egress:
+    routers = filter(None, (lens.router(interface.router) for interface in lens.interfaces_on(network.id)))
+    return egress_of(network, lens.subnets(network.id), routers)
 
 
 def _is_routed_by_fabric(lens: Lens, network: Network) -> bool:
