@@ -5,7 +5,11 @@ import os
 from plait.model.messages import Message
 
 DEFAULT_STORE, DEFAULT_SOCKET = "/var/lib/plait/plait.db", "/run/plait/agent.sock"
-OF_CONTROLLER = ("/etc/plait/pool/ca.key", "/run/plait-controller")
+OF_CONTROLLER = (
+    "/etc/plait/pool/ca.key",
+    "/etc/systemd/system/multi-user.target.wants/plait-controller.service",
+    "/run/plait-controller",
+)
 _PROBLEM = "this server has no agent and no store, because controllers drive it"
 NO_STORE = Message(_PROBLEM, "run this command on a manager")
 NO_MOVE = Message(
