@@ -79,6 +79,10 @@ def test_a_container_a_machine_and_a_pod_follow_the_guide(lab, cluster, engine, 
     cluster.kubectl("apply", objects=[policy := yaml.safe_load(POLICY.replace("shop", shop))])
     settle(cluster)
     h1.follow(PUBLISH)
+    members = lab.frontend.run(lambda intent: intent.lookup.all_ports(["vm-1", "app/bills"]))
+    # The host accepts connections to a published port while the guest still boots.
+    with Shell(web.netns, members[0].ips[0]):
+        assert browser.soon(SITE, host.address) == "a guest\n"
     pages = {"bills": "it works", "vm-1": "a guest", f"web.{shop}.svc": "web"}
     with Shell(lab.provider.far, host.address, 2222) as guest:
         for name, page in pages.items():
@@ -88,8 +92,6 @@ def test_a_container_a_machine_and_a_pod_follow_the_guide(lab, cluster, engine, 
             )
             full = name if "." in name else f"{name}.plait.internal"
             assert cluster.kubectl("exec", "-n", shop, "web", "--", "wget", "-qO-", full).strip() == page
-    assert browser.soon(SITE, host.address) == "a guest\n"
-    members = lab.frontend.run(lambda intent: intent.lookup.all_ports(["vm-1", "app/bills"]))
     for address in (*(port.ips[0] for port in members), cluster_ips(cluster, shop)[0]):
         assert fetch(web.netns, address, 80)
         assert is_closed(stranger.netns, address, 80)
