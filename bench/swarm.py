@@ -5,7 +5,8 @@
 The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
 client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
 waits until each has answered at the virtual address. When both nodes are at rest, it sends requests of 64
-bytes there, each by a new connection, and then all by one. The CPU time is that of the whole machine.
+bytes there, each by a new connection, and then all by one. The two networks alternate in 25 short slices,
+because the machine's speed varies by a third within seconds. The CPU time is that of the whole machine.
 """
 
 import argparse
@@ -46,8 +47,9 @@ networks:
   default: {{driver: "{driver}", driver_opts: {{{options}}}, ipam: {{driver: "{ipam}"}}}}
 """
 TASKS, ECHO_PORT, REQUEST = 3, 7000, bytes(64)
-LOADS = {"requests by new connections": (2000, 1), "requests by one connection": (1, 3000)}
-"""The connections, and the requests of each."""
+LOADS = {"requests by new connections": (100, 1), "requests by one connection": (1, 500)}
+"""The connections of one slice, and the requests of each."""
+SLICES = 25
 
 
 def scale(swarm: Swarm, service: str, client: str, address: str) -> None:
@@ -73,25 +75,36 @@ def exchange(listeners: selectors.BaseSelector, address: str, connections: int, 
                     assert client.recv(len(REQUEST)) == REQUEST
 
 
-def turn(lab: Lab, swarm: Swarm, stack: str) -> Iterator[tuple[str, str, float]]:
-    """Yield each figure with its unit and value."""
-    service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
-    (address,) = swarm.virtual_addresses(service).values()
-    began, before = time.monotonic(), processor_s()
-    scale(swarm, service, client, address)
-    yield "time until a scaled service answers", "s", time.monotonic() - began
-    yield "CPU until a scaled service answers", "s", processor_s() - before
-    with ExitStack() as opened, selectors.DefaultSelector() as listeners:
-        for task in of_service(swarm.tasks(), service):
-            listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
-            listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
-        wait_calm([lab], timeout_s=10)
-        netns.inside(client, partial(exchange, listeners, address, 200, 1))
+def turn(lab: Lab, swarm: Swarm, order: list[str]) -> Iterator[tuple[str, str, str, float]]:
+    """Yield each figure with its unit, its contender and its value."""
+    clients = {}
+    with ExitStack() as opened:
+        for who in order:
+            stack = STACKS[who][0]
+            service, client = f"{stack}_web", of_service(swarm.tasks(), f"{stack}_client")[0].namespace
+            (address,) = swarm.virtual_addresses(service).values()
+            began, before = time.monotonic(), processor_s()
+            scale(swarm, service, client, address)
+            yield "time until a scaled service answers", "s", who, time.monotonic() - began
+            yield "CPU until a scaled service answers", "s", who, processor_s() - before
+            listeners = opened.enter_context(selectors.DefaultSelector())
+            for task in of_service(swarm.tasks(), service):
+                listener = netns.inside(task.namespace, partial(socket.create_server, ("", ECHO_PORT)))
+                listeners.register(opened.enter_context(listener), selectors.EVENT_READ, listener)
+            clients[who] = client, partial(exchange, listeners, address)
+            wait_calm([lab], timeout_s=10)
+        for client, send in clients.values():
+            netns.inside(client, partial(send, 200, 1))
         for what, (connections, requests) in LOADS.items():
-            before = processor_s()
-            netns.inside(client, partial(exchange, listeners, address, connections, requests))
-            yield what, "a CPU second", connections * requests / (processor_s() - before)
-    swarm.manager.docker("service", "scale", "--detach", f"{service}=0")
+            took_s = dict.fromkeys(order, 0.0)
+            for who in order * SLICES:
+                client, send = clients[who]
+                before = processor_s()
+                netns.inside(client, partial(send, connections, requests))
+                took_s[who] += processor_s() - before
+            for who in order:
+                yield what, "a CPU second", who, SLICES * connections * requests / took_s[who]
+    swarm.manager.docker("service", "scale", "--detach", *(f"{STACKS[who][0]}_web=0" for who in order))
     swarm.wait(lambda: not swarm.engines["h2"].ask("GET", "/containers/json?all=true"), "the tasks are gone")
 
 
@@ -111,9 +124,8 @@ def main() -> None:
         for stack, driver, ipam in STACKS.values():
             swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam, options=""))
         for number in range(turns):
-            for who in sorted(STACKS, reverse=bool(number % 2)):
-                for what, unit, value in turn(lab, swarm, STACKS[who][0]):
-                    figures[what, unit][who].append(value)
+            for what, unit, who, value in turn(lab, swarm, sorted(STACKS, reverse=bool(number % 2))):
+                figures[what, unit][who].append(value)
     record = Record("swarm", part="kernel" if uses_kernel_datapath() else "")
     for (what, unit), values in figures.items():
         for who in STACKS:
