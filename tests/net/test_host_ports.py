@@ -126,8 +126,9 @@ def read_all(connection: socket.socket) -> bytes:
 def test_a_port_that_the_engine_binds_counts_as_held_and_stays_free(folder: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as engine:
         port = replace(at(engine.getsockname()[1]), is_bound=True)
-        assert agent(folder).refusal([port.listener], Path("/proc/self/comm").read_text().strip()) is None
-        assert "has it" in agent(folder).refusal([port.listener], "podman")[0]
+        own = Path("/proc/self/comm").read_text().strip()
+        assert agent(folder).refusal([port.listener], ["podman", own]) is None
+        assert "has it" in agent(folder).refusal([port.listener], ["podman"])[0]
     ports = agent(folder)
     ports.hold([port], 1)
     assert (ports.held, ports.is_alive()) == ([port], True)

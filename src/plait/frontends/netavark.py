@@ -175,7 +175,8 @@ def spec_of(container: PodmanContainer, namespace: str) -> AttachmentSpec:
     port = PortSpec(
         name=port_name(container.container_name, container.key),
         network=container.network.plait_name,
-        addresses=here.static_ips or None,
+        # `podman network reload` appends the present addresses to the static ones.
+        addresses=tuple(dict.fromkeys(here.static_ips or ())) or None,
         mac=here.static_mac or None,
         groups=tuple(dict.fromkeys((*network.groups, *container.settings.groups))),
         aliases=tuple(filter(is_domain, names)),

@@ -21,6 +21,9 @@ from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.host_uplink import is_host_uplink
 
+_OF_PODMAN = "podman", "conmon"
+"""The processes that hold a container's ports: at its start, and later, as in `podman network reload`."""
+
 
 async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], external: str) -> None:
     """Publish a container's ports at this host on an external network (name, PROJECT/NAME or id).
@@ -50,7 +53,7 @@ async def publish_here(
     uplink = site.host_uplink if is_host_uplink(network) else None
     if uplink is not None:
         listeners = [listener for number in wanted for listener in number.listeners]
-        await uplink.refuse_taken(listeners, engine="podman" if wanted[0].is_bound else None)
+        await uplink.refuse_taken(listeners, engines=_OF_PODMAN if wanted[0].is_bound else ())
     elif is_host_uplink(network):
         raise IntentError(
             f"port {wanted[0].number} can't be published, because a host without an agent has no host uplink",

@@ -83,6 +83,8 @@ def test_a_container_gets_out_and_is_published(lab: Lab, podmans: Podmans, netwo
     assert not page(far, f"{h1.address}:8081")
     assert " 0% packet loss" in podman.ok("exec", "web", "ping", "-c", "1", FAR_V4)
     assert podman.ok("exec", "web", "ip", "route").count("default") == 1, "answers leave by one network"
+    podman.ok("network", "reload", "web")
+    wait_until(lambda: page(far, f"{h1.address}:8080"), "the port leads to the server after a reload")
     podman.ok("rm", "--force", "--time", "0", "web")
     wait_until(lambda: is_free(h1.namespace, 8080), "the port is free again")
     for name in networks:

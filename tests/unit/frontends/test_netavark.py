@@ -43,6 +43,10 @@ def test_a_containers_options_become_an_attachment() -> None:
     assert container.settings.service == "shop"
 
 
+def test_a_reload_names_a_static_address_twice() -> None:
+    assert spec_of(asked(static_ips=["10.0.0.5", "10.0.0.5"]), "n").port.addresses == ("10.0.0.5",)
+
+
 def test_a_network_is_called_as_in_podman_unless_an_option_says_otherwise() -> None:
     assert spec_of(asked(), "n").port.network == "web"
     assert msgspec.convert(NETWORK | {"options": {"mtu": "1400"}}, PodmanNetwork).requested.mtu_bytes == 1400

@@ -10,7 +10,7 @@ import errno
 import json
 import socket
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -75,15 +75,15 @@ class HeldPorts:
             )
         self.held, self.refused, self._free_since = held, refused, contested
 
-    def refusal(self, listeners: Iterable[Listener], engine: str | None = None) -> Refusal | None:
-        """Return why one of these ports can't be published; None if no program but `engine` has one."""
+    def refusal(self, listeners: Iterable[Listener], engines: Collection[str] = ()) -> Refusal | None:
+        """Return why one of these ports can't be published; None if no program but `engines` has one."""
         ours = {(port.listener.protocol, port.listener.number) for port in self.held}
         for listener in listeners:
             code = 0 if (listener.protocol, listener.number) in ours else _try_bind(listener)
-            if code == errno.EADDRINUSE and set(
-                sockets.users(listener.protocol, listener.number).values()
-            ) == {engine}:
-                continue
+            if code == errno.EADDRINUSE:
+                users = set(sockets.users(listener.protocol, listener.number).values())
+                if users and users.issubset(engines):
+                    continue
             if code and (code != errno.EAFNOSUPPORT or listener.address != "::"):
                 return self._bind_refusal(listener, code)
         return None

@@ -144,12 +144,12 @@ class HostUplink(DevicePart):
 
     # -- calls from frontends
 
-    async def refuse_taken(self, listeners: Iterable[Listener], *, engine: str | None = None) -> None:
+    async def refuse_taken(self, listeners: Iterable[Listener], *, engines: Collection[str] = ()) -> None:
         """Raise Taken if a program on the host uses one of these ports, or the host lacks its address.
 
-        `engine`: the name of a process that may have bound them for the container.
+        `engines`: the names of processes that may have bound them for the container.
         """
-        if (refusal := await to_its_end(partial(self._ports.refusal, listeners, engine))) is not None:
+        if (refusal := await to_its_end(partial(self._ports.refusal, listeners, engines))) is not None:
             raise Taken(*refusal)
 
     async def in_force(self, publications: Collection[str]) -> None:
