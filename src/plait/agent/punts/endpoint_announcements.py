@@ -8,12 +8,14 @@ ports, wherever the address was before and is now.
     an endpoint, a service or a router's    announced if the last one that had the address had another MAC: a
     interface is new                        container that was replaced, a router that was made again
 
-The changes of the old holder and of the new one may arrive in either order.
+The changes of the old holder and of the new one may arrive in either order. An agent that has just started
+beside running endpoints does not know the earlier holders, so it announces each address that is new to it.
 """
 
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from time import monotonic
 from typing import NamedTuple, TypeVar
 
 from plait.agent.engine import Engine
@@ -32,6 +34,8 @@ PAUSE_S = 0.05
 """Between two rounds: an address that goes to and fro is announced once in a round."""
 REMEMBERED = 4096
 """Addresses whose last holder has gone, and as many that have a new one: the latest."""
+CACHED_S = 60.0
+"""Linux trusts a neighbour's entry for up to 45 s. Later it probes, and the host's answer corrects it."""
 
 
 class AddressHolder(NamedTuple):
@@ -42,9 +46,11 @@ class AddressHolder(NamedTuple):
 
 
 class EndpointAnnouncements(Part):
-    """Sends the announcements of addresses whose MAC has changed."""
+    """Sends the announcements of addresses whose MAC has changed, or may have in `cached_s` after a start."""
 
-    def __init__(self, engine: Engine, send: Send) -> None:
+    def __init__(self, engine: Engine, send: Send, *, cached_s: float = 0) -> None:
+        self._cached_s = cached_s
+        self._doubts_until = 0.0
         self._engine = engine
         self._send = send
         self._gained: set[tuple[Key, str]] = set()
@@ -76,6 +82,8 @@ class EndpointAnnouncements(Part):
             for key in dirty:
                 if key.kind in _HOLDERS:
                     self._update_holder(key)
+        elif any(key.kind == "plugged in" for key in dirty):
+            self._doubts_until = monotonic() + self._cached_s
 
     def _note_lost_address(self, where: tuple[str, str], mac: str) -> None:
         """An address has lost its holder; the next one may be known already."""
@@ -96,7 +104,8 @@ class EndpointAnnouncements(Part):
             return
         for address, mac in holder.macs.items():
             where = (holder.network, address)
-            if self._lost.pop(where, mac) != mac:
+            is_unknown = where not in self._lost and where not in self._taken
+            if self._lost.pop(where, mac) != mac or (is_unknown and monotonic() < self._doubts_until):
                 self._queue_announcement(owner, address)
             _remember(self._taken, where, owner)
 

@@ -15,7 +15,7 @@ from plait.agent.punts.address_conflicts import AddressConflicts
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dhcp import Dhcp
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
-from plait.agent.punts.endpoint_announcements import EndpointAnnouncements
+from plait.agent.punts.endpoint_announcements import CACHED_S, EndpointAnnouncements
 from plait.agent.punts.endpoint_queries import EndpointQueries
 from plait.agent.punts.icmp_errors import answer_with
 from plait.agent.punts.icmp_forwarding import Pings, forward_published_error, note_mtu, restore_mtu
@@ -48,7 +48,7 @@ class PacketServices(Part):
             self._learning,
             self._repeated_requests,
             self._advertisements,
-            EndpointAnnouncements(engine, switch.put_out),
+            EndpointAnnouncements(engine, switch.put_out, cached_s=CACHED_S),
             EndpointQueries(engine, switch.put_out),
             self._memberships,
             conflicts,

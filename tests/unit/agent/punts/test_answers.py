@@ -344,6 +344,21 @@ async def test_an_address_learned_among_unknown_ones_is_announced_without_a_know
     await asyncio.wait([task])
 
 
+@pytest.mark.parametrize("is_restart", [True, False])
+async def test_a_new_address_is_announced_only_beside_endpoints_from_before_the_start(engine, is_restart):
+    switch = Switch()
+    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out, cached_s=3600).run())
+    if is_restart:
+        engine.change([Change(Port, "p3", port(3)), Change(Attachment, "p3", Attachment("p3", 3))])
+    engine.gate.open()
+    engine.change([elsewhere(9)])
+    engine.change([elsewhere(9, "10.0.0.99")])
+    frame, _ = await switch.next()
+    assert decode_announcement(frame).address == ("10.0.0.9" if is_restart else "10.0.0.99")
+    task.cancel()
+    await asyncio.wait([task])
+
+
 async def test_own_endpoints_hear_of_an_address_that_something_new_has_at_another_mac(engine: Engine) -> None:
     """As of a container that was removed and run again with its address."""
     engine.gate.open()
