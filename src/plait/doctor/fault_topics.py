@@ -163,6 +163,7 @@ REMEDIES = {
     "container-ports-closed": _NEEDS_AGENT,
     "container-ports-unshown": "write the ports into the settings of the program that asks Docker for them",
     "docker-lacks-resolver": "run 'plait docker setup'",
+    "docker-server-lost": "run 'plait docker setup --undo', and start Plait's containers with '--dns'",
     "firewall-drops-egress": _OPEN_FIREWALL,
     "firewall-drops-port": _OPEN_FIREWALL,
     "firewall-will-drop-egress": _OPEN_FIREWALL,
