@@ -296,7 +296,8 @@ def test_pods_reach_a_link_local_address_of_their_own_node(stage):
 def test_a_service_without_pods_refuses_and_is_no_problem(stage):
     def is_refused(client, address, port):
         with netns.inside(client, lambda: socket.socket(family_of(address))) as connection:
-            connection.settimeout(1)
+            # kube-proxy's ICMP error arrives during connect(2), so only that for a repeated SYN counts.
+            connection.settimeout(1 if stage.is_plait else 4)
             return connection.connect_ex((address, port)) == errno.ECONNREFUSED
 
     stage.create()
