@@ -11,10 +11,11 @@ from tests.support.daemons.pebble import Pebble
 
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.outside import FAR_V4
+from plait.lab.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-CREATE, START, PUBLISH, UNDO = blocks("mixed.md", "sh h1")
+CREATE, START, PUBLISH, ADMIT, UNDO = blocks("mixed.md", "sh h1")
 COMPOSE, POLICY = blocks("mixed.md", "yaml")
 SITE = "ledger.example.com"
 
@@ -79,6 +80,8 @@ def test_a_container_a_machine_and_a_pod_follow_the_guide(lab, cluster, engine, 
     cluster.kubectl("apply", objects=[policy := yaml.safe_load(POLICY.replace("shop", shop))])
     settle(cluster)
     h1.follow(PUBLISH)
+    wait_until(lambda: "plait-proxy" in h1.follow("plait group list"), "the proxy has joined", timeout_s=60)
+    h1.follow(ADMIT)
     members = lab.frontend.run(lambda intent: intent.lookup.all_ports(["vm-1", "app/bills"]))
     # The host accepts connections to a published port while the guest still boots.
     with Shell(web.netns, members[0].ips[0]):

@@ -1,6 +1,5 @@
 """`plait http` and `plait proxy list`, and their REST resources."""
 
-from contextlib import suppress
 from typing import TypedDict
 
 import click
@@ -9,9 +8,8 @@ from plait.api.resource import ApiExtension, P, Resource, collection
 from plait.cli.commands import extended
 from plait.features.https import commands
 from plait.features.https.fields import HttpRouteFields, HttpRouteRow, route_rows
-from plait.features.https.model import GROUP, HttpRoute
+from plait.features.https.model import HttpRoute
 from plait.features.https.states import proxies
-from plait.intent.errors import Taken
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import Context, Operations, UsageError
@@ -47,10 +45,7 @@ ROUTES = Collection(
 @create_flags(HttpRouteFields)
 async def create(context: Context, name: str, settings: Settings) -> Result[HttpRouteRow]:
     """Route a host name, or NAME/PATH, to a service. The proxies obtain its certificate."""
-    route = await context.intent.http_routes.create(name, **settings)
-    with suppress(Taken):  # A proxy would create it a moment later, but the next command may name it.
-        await context.intent.groups.create(GROUP, isolated=True)
-    return await ROUTES.named(context, route)
+    return await ROUTES.named(context, await context.intent.http_routes.create(name, **settings))
 
 
 @replaces_lists(ROUTES.read)
