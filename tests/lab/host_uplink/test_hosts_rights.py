@@ -113,7 +113,7 @@ def test_a_masqueraded_client_is_not_the_host_at_a_published_port(lab, container
 
 
 def test_a_node_port_comes_before_the_dnat_of_kube_proxy(lab, container):
-    """That would forward the client into the pods' network as the node."""
+    """kube-proxy would forward the client into the pods' network as the node."""
     host = lab.host("h1")
     plait(lab, "network create pods --subnet 10.244.0.0/24")
     plait(lab, "host-uplink enable pods")

@@ -48,7 +48,7 @@ class AddressHolder(NamedTuple):
 class EndpointAnnouncements(Part):
     """Sends the announcements of addresses whose MAC has changed, or may have in `cached_s` after a start."""
 
-    def __init__(self, engine: Engine, send: Send, *, cached_s: float = 0) -> None:
+    def __init__(self, engine: Engine, send: Send, *, cached_s: float) -> None:
         self._cached_s = cached_s
         self._doubts_until = 0.0
         self._engine = engine

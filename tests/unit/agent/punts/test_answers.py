@@ -310,7 +310,7 @@ async def test_a_container_whose_engine_sets_its_routes_gets_no_advertisement(
 
 async def test_own_endpoints_hear_where_an_address_is_now(engine: Engine) -> None:
     switch = Switch()
-    announcements = EndpointAnnouncements(engine, switch.packet_out)
+    announcements = EndpointAnnouncements(engine, switch.packet_out, cached_s=0)
     task = asyncio.create_task(announcements.run())
     engine.change([elsewhere(9)])
     engine.change([elsewhere(9, VIP)])
@@ -331,7 +331,7 @@ async def test_an_address_learned_among_unknown_ones_is_announced_without_a_know
     engine: Engine,
 ) -> None:
     switch = Switch()
-    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out).run())
+    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out, cached_s=0).run())
     opened = msgspec.structs.replace(port(2), security=False, has_unknown_addresses=True)
     engine.change([Change(Port, "p2", opened)])
     for learner, address in ((port(1), "fd00::71"), (opened, "fe80::72"), (opened, "fd00::72")):
@@ -363,7 +363,7 @@ async def test_own_endpoints_hear_of_an_address_that_something_new_has_at_anothe
     """As of a container that was removed and run again with its address."""
     engine.gate.open()
     switch = Switch()
-    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out).run())
+    task = asyncio.create_task(EndpointAnnouncements(engine, switch.packet_out, cached_s=0).run())
     address = "10.0.0.9"
 
     async def is_announced(number: int) -> None:
