@@ -49,7 +49,7 @@ PortNetworks = Callable[[str], Mapping[str, str]]
 @click.option("--record", metavar="FILE", help="Keep the recording in this file, or continue it.")
 @click.option("--traffic", type=RecordingFile(), multiple=True, help="Include this recording (repeatable).")
 @click.option(
-    "--compose", metavar="PROJECT", multiple=True, help="Close only this Compose project (repeatable)."
+    "--compose", metavar="PROJECT", multiple=True, help="Restrict only this Compose project (repeatable)."
 )
 @click.option("--drops", "has_drops", is_flag=True, help="Also offer rules for what no rule has allowed.")
 @click.option("--follow", "follows", is_flag=True, help="Print the parts of a recording instead of rules.")
