@@ -242,7 +242,7 @@ docker_is_installed_later() {
 
 a_database_is_closed() {
     pull_postgres h1
-    follow docs/how-to/security-groups.md '^## Close a database'
+    follow docs/how-to/security-groups.md '^## Restrict access'
     on h1 <<<'docker exec app-1 wget -qO- db-1:5432'
     refused h2 'docker exec two busybox timeout 3 wget -qO- db-1:5432 || plait why two db-1 --port 5432 | grep because; false' \
         "'db'"

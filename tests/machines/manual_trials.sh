@@ -330,7 +330,7 @@ END
 the_guides_build_on_it() {
     pull_postgres h1
     walk docs/tutorial/two-servers.md '^### Add a second network'
-    walk docs/how-to/security-groups.md '^## Close a database|^## Verify it|^## Undo it'
+    walk docs/how-to/security-groups.md '^## Restrict access|^## Verify it|^## Undo it'
     walk docs/how-to/load-balancer.md '^## Balance containers'
     walk docs/tutorial/two-servers.md '^### Clean up'
     on h1 <<<'plait status --wait 60'
