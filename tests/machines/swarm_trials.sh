@@ -78,7 +78,7 @@ a_range_is_kept() {
 
 the_database_is_closed() {
     local host
-    deployed '^## Close' shop_plait_back
+    deployed '^## Restrict' shop_plait_back
     for host in $hosts; do
         eventually "$host" "! $(request blog db:5432)"
         eventually "$host" "$(request web db:5432)"

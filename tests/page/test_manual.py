@@ -44,6 +44,15 @@ SEARCHES = {
     "backup": "how-to/backup",
     "mtu": "how-to/mtu",
     "troubleshooting": "how-to/troubleshooting",
+    "container logs": "how-to/troubleshooting",
+    "audit mode": "how-to/suggest",
+    "l7 policy": "how-to/security-groups",
+    "docker swarm": "how-to/swarm",
+    "nodeport": "how-to/kubernetes",
+    "live migration": "how-to/libvirt",
+    "openstack": "how-to/openstack",
+    "evpn": "how-to/evpn",
+    "openflow controller": "how-to/controllers",
 }
 
 
