@@ -7,7 +7,7 @@ import signal
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
-from itertools import count
+from itertools import count, permutations
 from pathlib import Path
 from types import FrameType
 
@@ -228,6 +228,12 @@ def endpoint(lab: Lab, network: MakeNetwork) -> Iterator[MakeEndpoint]:
     yield make
     for each in made:
         each.delete()
+
+
+def wait_known(*ends: Endpoint) -> None:
+    """Wait until these endpoints' hosts have flows to all of them. A port is up before other hosts do."""
+    for end, other in permutations(ends, 2):
+        wait_until(partial(_knows, other.host, end.mac), f"{other.host.name} knows {end.name}")
 
 
 def _knows(host: LabHost, mac: str) -> bool:

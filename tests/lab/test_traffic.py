@@ -3,7 +3,8 @@
 import subprocess
 
 import pytest
-from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.lab.conftest import MakeEndpoint, MakeNetwork, wait_known
+from tests.lab.evpn.test_interop import wait_leads_to
 from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
 from plait.lab.lab import Lab
@@ -126,9 +127,12 @@ def test_an_endpoint_moves_between_hosts_and_is_reached_at_its_new_place(
         assert end.ping(mover.v4).lost == 0
     for host in ("h1", "h2", "h3"):
         mover.move(host)
+        wait_known(one, two, mover)
         assert mover.plug == before
         assert mover.device in lab.host(host).run("ip", "-br", "link")
         for end in (one, two):
+            if end.host.name != host:
+                wait_leads_to(end.host, mover.mac, mover.host.address)
             for address in mover.addresses:
                 assert end.ping(address, count=5).received > 0
                 assert end.ping(address, count=10).lost == 0

@@ -46,7 +46,14 @@ def managers_lost(lab: Lab) -> Iterator[None]:
 
 def go(lab: Lab, host: str) -> None:
     """Remove the link of a host's roaming endpoint, and wait until no other switch has a flow to it."""
-    end = lab.find_endpoint(f"roams-{host}")
+    unlink(lab, lab.find_endpoint(f"roams-{host}"))
+
+
+def unlink(lab: Lab, end: Endpoint) -> None:
+    """Remove an endpoint's link, and wait until all other hosts have applied its withdrawal.
+
+    Until then a ping proves nothing about a new link, because it may pass by a flow that is removed next.
+    """
     netns.ip_batch([f"link del {end.device}"], namespace=end.host.namespace)
     wait_forgotten(lab, end)
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.assignment.assigning import asked
-from tests.lab.conftest import lab_name
+from tests.lab.conftest import lab_name, wait_known
+from tests.lab.failures.outage import unlink
 from tests.lab.host_uplink.conftest import plait, soon, state
 from tests.lab.host_uplink.servers import serving
 from tests.lab.outside.ways import exit_of, external, lead_network_out, lead_out, wait_leads_out
@@ -41,6 +42,7 @@ def cluster() -> Iterator[Lab]:
         lead_network_out(lab, blue, external(lab))
         for host in lab.hosts:
             lead_out(lab.endpoint(f"on-{host}", network="blue", host=host))
+        wait_known(*lab.endpoints().values())
         wait_leads_out(lab.find_endpoint("on-h1"))
         yield lab
 
@@ -60,6 +62,7 @@ def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and
     restarted.start_agent(**OPTIONS)
     wait_until(lambda: _is_in_step(restarted), "the agent goes on with its last view", timeout_s=60)
     # A container stops and starts again: its device is another one, its port is known from before.
+    unlink(cluster, three)
     three.relink(three.host)
     three.configure(three.plug)
     wait_until(lambda: three.ping(one.v4, count=1).lost == 0, "the container is plugged in again")
@@ -79,6 +82,7 @@ def test_an_outage_of_the_store_loses_no_packet_through_restarts_of_an_agent_and
     assert stream.stop().whole
     wait_until(lambda: cluster.differences() == {}, "all agents agree with their switches")
     late = cluster.endpoint("late", network="blue", host="h1")
+    wait_known(late, two, three)
     assert two.ping(late.v4).lost == late.ping(three.v6).lost == 0
     late.delete()
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
-from tests.lab.conftest import lab_name
+from tests.lab.conftest import lab_name, wait_known
 from tests.support.traffic.capture import Capture
 from tests.support.traffic.tunnelled import frames
 
@@ -32,6 +32,7 @@ def mesh() -> Iterator[Lab]:
         lab.start_agents()
         lab.network("blue", "10.0.0.0/24", "fd00:10::/64")
         ends = [lab.endpoint(f"on-{name}", network="blue", host=name) for name in lab.hosts]
+        wait_known(*ends)
         assert all(one.ping(two.v4).lost == one.ping(two.v6).lost == 0 for one in ends for two in ends)
         yield lab
         assert_encrypted(lab, capture.stop())

@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from tests.lab.conftest import wait_known
 from tests.lab.pool.conftest import DRIVEN, at_rest, mixed, undisturbed
 
 from plait.diagnose.status import overview
@@ -74,7 +75,9 @@ def test_a_switch_that_restarts_while_the_store_is_away_gets_its_flows() -> None
         lab.wait_ready(*lab.hosts, timeout_s=60)
         lab.host("h1").switch.kill_ovsdb()
         lab.host("h1").switch.start_ovsdb()
-        assert lab.endpoint("late", network="blue", host="h1").reaches(two.v4)
+        late = lab.endpoint("late", network="blue", host="h1")
+        wait_known(late, two)
+        assert late.reaches(two.v4)
 
 
 def test_a_host_that_calls_nobody_is_dead_for_the_others_until_it_calls_again() -> None:

@@ -4,6 +4,7 @@ import signal
 from pathlib import Path
 
 from tests.lab.assignment.clients import bare, udhcpc
+from tests.lab.conftest import wait_known
 from tests.lab.names.upstream import SHORT, Upstream
 from tests.lab.pool.conftest import DRIVEN, GATEWAYS, at_rest, undisturbed
 
@@ -62,7 +63,10 @@ def test_a_takeover_keeps_the_numbers_that_only_the_host_has(lab: Lab) -> None:
         lab.pool.wait_settled(*DRIVEN)
         at_rest(lab)
     assert lab.host("h1").ask("status")["sent"] == 0
-    assert lab.endpoint("late", network="blue", host="h1").reaches(lab.find_endpoint("on-h2").v4)
+    two = lab.find_endpoint("on-h2")
+    late = lab.endpoint("late", network="blue", host="h1")
+    wait_known(late, two)
+    assert late.reaches(two.v4)
 
 
 def memory(lab: Lab) -> str:
