@@ -5,17 +5,35 @@ import socket
 
 import pytest
 from tests.lab.conftest import MakeEndpoint, MakeNetwork
+from tests.lab.failures.outage import unlink
 from tests.lab.policy.conftest import obeyed
 
 from plait.flows.pipeline import Table
+from plait.lab import netns
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK, LabHost
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.net.isolation import is_sealed
 from plait.net.lent_sockets import ROOM_BYTES
 
 HOST = "h1"
 IN_KERNEL = uses_kernel_datapath()
+
+
+def test_a_port_keeps_its_fast_path_and_its_isolation_when_its_device_returns(
+    lab: Lab, network: MakeNetwork, endpoint: MakeEndpoint
+) -> None:
+    of = network()
+    end, peer = endpoint(of, HOST), endpoint(of, "h2")
+    at_switch = end.at_switch
+    unlink(lab, end)
+    end.relink(end.host)
+    end.configure(end.plug)
+    wait_until(lambda: peer.reaches(end.v4), "the new device carries packets")
+    assert end.at_switch == at_switch
+    if not IN_KERNEL:
+        wait_until(lambda: netns.inside(end.host.namespace, lambda: is_sealed(end.device)), "it is isolated")
 
 
 def test_a_vswitchd_that_was_killed_has_everything_back_without_help(

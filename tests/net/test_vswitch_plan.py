@@ -315,6 +315,21 @@ def test_a_device_that_was_exchanged_or_deleted_is_noticed_however_it_is_read(ro
     assert rows.index.interfaces["veth2"].is_gone
 
 
+@pytest.mark.parametrize("datapath", ["netdev", "system"])
+def test_an_exchanged_device_is_attached_only_once_the_switch_reads_it(datapath: str) -> None:
+    rows = Rows()
+    rows.bridge("br-int", datapath_type=datapath)
+    rows.owned("br-int", "veth1", "a", 1, ifindex=7)
+    report = Report(rows.index, "br-int")
+    port = {"name": "veth1", "interfaces": Uuid("i-veth1"), "external_ids": {RECORDED_IFINDEX: "6"}}
+
+    report.take(rows.index.apply([RowChange("Port", Uuid("p-veth1"), None, port)]))
+    assert ("a" in report.attachments.current) == (datapath == "system")
+
+    report.take(rows.owned("br-int", "veth1", "a", 1, ifindex=7))
+    assert "a" in report.attachments.current
+
+
 def test_a_port_that_has_another_device_now_changes_it_in_one_transaction(rows: Rows) -> None:
     rows.owned("br-int", "veth1", "a", 1)
 

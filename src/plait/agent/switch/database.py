@@ -270,7 +270,7 @@ class SwitchDatabase(Part):
     async def _receive_changes(self, vswitch: Vswitch) -> None:
         """Take in changes until the connection or the bridge is lost."""
         async for change in vswitch.changes():
-            await self._report_ports(change)
+            await self._report_ports(vswitch, change)
             if (change.peer_ofports, change.peers_up, change.leads_out) != (None, None, None):
                 self._engine.change(self._peers.update(vswitch))
             if change.is_bridge_lost:
@@ -315,7 +315,7 @@ class SwitchDatabase(Part):
             log.warning("physical network can't be reached from here", reason=message)
         self._engine.faults.set_component("uplinks", wrong)
 
-    async def _report_ports(self, change: SwitchChange) -> None:
+    async def _report_ports(self, vswitch: Vswitch, change: SwitchChange) -> None:
         """Report changes to the engine. A port whose number was another's waits until its zone is flushed."""
         self._is_report_due = False
         self._use_ports(dict.fromkeys(change.detached) | {a.port_id: a.device for a in change.attached})
@@ -323,9 +323,9 @@ class SwitchDatabase(Part):
         for id in change.detached:
             self._unflushed.pop(id, None)
             self._flush_problems.pop(id, None)
-            # Plug the port in again, because another program removed it: `_requested` lacks those that the
-            # agent unplugged.
-            if self._requested.pop(id, None) is not None:
+            # Plug the port in again if another program removed it: `_requested` lacks those that the agent
+            # unplugged. If only its device is missing, `vswitch` opens the next one by itself.
+            if not vswitch.has_device_port(id) and self._requested.pop(id, None) is not None:
                 self._dirty.add(id)
                 self._wake.set()
         held = self._zones.are_held(Attachment(a.port_id, a.ofport) for a in change.attached)
@@ -354,6 +354,7 @@ class SwitchDatabase(Part):
             self._wake.set()
         solved = [self._broken.pop(device) for device in change.solved if device in self._broken]
         self._judge_again((*solved, *change.problems))
+        self._isolate_again((*change.detached, *(a.port for a in held), *(p.port_id for p in solved)))
         for problem in change.problems:
             self._broken[problem.device] = problem
             log.warning(
@@ -365,6 +366,12 @@ class SwitchDatabase(Part):
         self._judge_namesakes({*change.detached, *(attachment.port_id for attachment in change.attached)})
         if not self._is_report_due:
             self._engine.gate.mark_complete(SOURCE)
+
+    def _isolate_again(self, ports: Iterable[str | None]) -> None:
+        """Isolate these ports' own devices soon, because they may have been replaced."""
+        if devices := {self._requested[id].device for id in ports if id in self._requested}:
+            self._unsealed |= devices
+            self._wake.set()
 
     def _judge_again(self, problems: Iterable[InterfaceProblem]) -> None:
         """Re-evaluate the ports whose problems begin or end, because the view shows neither."""

@@ -144,6 +144,7 @@ class Vswitch:
                 )
                 if operations or self._index.bridge_info(config.bridge) is None:
                     await self._settle(operations)
+                    self._report.take_all()
             info = self._index.bridge_info(config.bridge)
             if info is not None and info.datapath_type == datapath_type:
                 async with self._writing:
@@ -223,6 +224,11 @@ class Vswitch:
     def interface_of(self, port_id: str) -> Interface | None:
         """Return the interface by which a port is attached; None if it is not."""
         return self._index.interfaces.get(self.device_of(port_id) or "")
+
+    def has_device_port(self, port_id: str) -> bool:
+        """Whether the bridge has Plait's interface for a port's device, even if the device is missing."""
+        interfaces = self._index.with_port_id(port_id, self._report.bridge)
+        return any(interface.is_owned and interface.is_device for interface in interfaces)
 
     def taps(self) -> list[Interface]:
         """Return the working interfaces that other programs have added for endpoints, with a port or not."""

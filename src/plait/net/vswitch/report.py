@@ -15,6 +15,7 @@ from plait.net.vswitch.peers import peer_ofports, peers_up
 from plait.net.vswitch.subports import is_whole, number_taken
 from plait.net.vswitch.tunnels import tunnel_ofports
 from plait.net.vswitch.types import (
+    USERSPACE,
     Attachment,
     BridgeInfo,
     Interface,
@@ -27,7 +28,7 @@ from plait.net.vswitch.types import (
 Key = TypeVar("Key")
 Value = TypeVar("Value")
 
-_DELETED = "the device was deleted: create it again, or unplug the port"
+_DELETED = "the device was deleted: create it again and set it up, or unplug the port"
 _HYBRID = (
     "the machine is behind a Linux bridge, whose filter would stay in force: plug it in again, without "
     "'ovs_hybrid_plug'"
@@ -91,7 +92,11 @@ class Report:
         self._reported_leads_out = True
         self._reported_uplink_devices: dict[str, int] = {}
         self._reported_bridge: BridgeInfo | None = None
-        self.take([(None, interface) for interface in index.on_bridge(bridge)])
+        self.take_all()
+
+    def take_all(self) -> None:
+        """Evaluate all interfaces of the bridge, as is needed after a change of its datapath."""
+        self.take([(None, interface) for interface in self._index.on_bridge(self.bridge)])
 
     def take(self, changes: Sequence[tuple[Interface | None, Interface | None]]) -> None:
         """Update everything that depends on the changed interfaces."""
@@ -203,6 +208,8 @@ class Report:
             or first.ofport > LAST_PORT
             or first.is_hybrid
             or is_cut_off
+            # The switch still reads the deleted device, until `Vswitch` has recreated the port.
+            or (first.is_exchanged and self._index.datapath_type(self.bridge) == USERSPACE)
         ):
             self.attachments.put(port_id, None)
             self.links.put(port_id, None)
