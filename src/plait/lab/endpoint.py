@@ -27,6 +27,7 @@ from plait.model import checks
 from plait.model.entities import Port, PortStatus
 from plait.model.ipv6_mtu import MIN_MTU_BYTES, too_small_for_ipv6
 from plait.net.files import replace_file
+from plait.net.vswitch.types import KERNEL
 
 FALLBACK_MTU_BYTES = 1280
 """The MTU if the agent reported none: every IPv6 link supports it (RFC 8200 section 5)."""
@@ -221,6 +222,12 @@ class Endpoint:
             raise LabError(f"endpoint {self.name!r} has no port to move: relink it and plug it by hand")
         ref, before, there = self.record.port, self.host, self.lab.host(host)
         netns.ip_batch([f"link set {self.device} netns {there.namespace}"], namespace=before.namespace)
+        if self.lab.settings.datapath == KERNEL:
+            # The hosts share one kernel, where a late removal would take the device from its next datapath.
+            wait_until(
+                lambda: self.device not in before.run("ovs-dpctl", "show").split(),
+                f"the datapath of {before.name} has removed {self.device}",
+            )
         self._link_up(there)
         port = self.lab.frontend.run(lambda intent: intent.ports.set(ref, host=host))
         self._remember(msgspec.structs.replace(self.record, host=host))
