@@ -79,7 +79,7 @@ def main() -> None:
     results: dict[tuple[str, str], list[float]] = defaultdict(list)
     with (
         Lab.up(f"b{os.getpid()}", hosts=3, fast_path=False) as lab,
-        Lab.up(f"b{os.getpid()}-best", hosts=2, fast_path=True) as best,
+        Lab.up(f"b{os.getpid()}-best", hosts=2) as best,
     ):
         record = Record("direct")
         if lab.settings.datapath == KERNEL:

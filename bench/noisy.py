@@ -216,7 +216,7 @@ def project(lab: Lab, name: str, *, ports: int = 1) -> tuple[list[Endpoint], End
 def measure(record: Record, options: argparse.Namespace, who: str, rates: list[int], **agent: int) -> None:
     """Play the floods in a new lab, whose agents have these options."""
     add = partial(record.add, who=who)
-    with Lab.up(f"noisy-{os.getpid()}", hosts=2, fast_path=not options.no_fast_path) as lab:
+    with Lab.up(f"noisy-{os.getpid()}", hosts=2, fast_path=False if options.no_fast_path else None) as lab:
         lab.start_agents(**agent)
         (noisy, its_peer), ((neighbour,), peer) = (
             project(lab, "noisy", ports=options.ports),

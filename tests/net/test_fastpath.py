@@ -9,20 +9,23 @@ import pytest
 from plait.features.fastpath.bpf.entries import SIZES
 from plait.features.fastpath.bpf.libbpf import OBJECT
 from plait.features.fastpath.bpf.programs import Programs
+from plait.features.fastpath.kernel.programs import KERNEL_OBJECT
 
-SOURCES = OBJECT.with_suffix(".c"), OBJECT.with_name("shares.bpf.h")
+HEADERS = OBJECT.with_name("shares.bpf.h"), OBJECT.with_name("ways.bpf.h")
 COMPILE = Path(__file__).parents[2] / "scripts/fastpath"
 NO_COMPILER = 77
 
 
-def test_the_programs_are_made_of_their_source() -> None:
-    digest = hashlib.sha256(b"".join(each.read_bytes() for each in SOURCES)).hexdigest()
-    assert digest.encode() in OBJECT.read_bytes(), "run scripts/fastpath"
+@pytest.mark.parametrize("compiled", [OBJECT, KERNEL_OBJECT], ids=["userspace", "kernel"])
+def test_the_programs_are_made_of_their_source(compiled: Path) -> None:
+    sources = compiled.with_suffix(".c"), *HEADERS
+    digest = hashlib.sha256(b"".join(each.read_bytes() for each in sources)).hexdigest()
+    assert digest.encode() in compiled.read_bytes(), "run scripts/fastpath"
 
 
 @pytest.mark.slow
 def test_the_source_of_the_programs_compiles(tmp_path: Path) -> None:
-    done = subprocess.run([COMPILE, tmp_path / "again.o"], capture_output=True, text=True, check=False)
+    done = subprocess.run([COMPILE, tmp_path], capture_output=True, text=True, check=False)
     if done.returncode == NO_COMPILER:
         pytest.skip(done.stderr.strip())
     assert done.returncode == 0, done.stderr

@@ -58,7 +58,7 @@ def fast_path() -> Iterator[Programs]:
         programs = Programs()
     except OSError as error:
         pytest.skip(f"this kernel takes no programs: {error}")
-    programs._change(DEVICE, other=DEVICE)
+    programs.change_device(DEVICE, other=DEVICE)
     yield programs
     programs.close()
 
@@ -202,7 +202,7 @@ def test_segments_of_unknown_connections_pass_but_do_not_fill_the_ways(
     programs: Loaded, fast_path: Programs
 ) -> None:
     own, peer = (MAC, "10.0.0.2"), (OTHER_MAC, "10.0.0.3")
-    fast_path._change(DEVICE, learns=True)
+    fast_path.change_device(DEVICE, learns=True)
     fast_path.forget(learns=True)
     assert passed(programs, (acknowledgement(own, peer, 1024 + number) for number in range(MANY))) == MANY
     fast_path.forget(learns=False)

@@ -54,6 +54,8 @@ GATE = {
         "test_shares.py::test_the_status_names_a_port_before_it_reaches_its_limit",
     ),
     "services": ("services",),
+    # The kernel's datapath has other programs, and its tracker checks sequence numbers.
+    "fast_path": ("fast_path/test_kernel.py", "fast_path/histories"),
     # The kernel's tracker is small, and keeps closed connections for two minutes. Its cache saves upcalls.
     "load": ("load", "outside/test_upcalls.py"),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.

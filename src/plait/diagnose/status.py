@@ -47,7 +47,7 @@ from plait.intent.errors import counted
 from plait.model import components, fault_kinds
 from plait.model.accepted_problems import Acceptance, AcceptedProblems, acceptance_of
 from plait.model.copy_age import newest_host
-from plait.model.entities import Host, PortState, Problem
+from plait.model.entities import KERNEL_FORWARDS, Host, PortState, Problem
 from plait.model.faults import Fault
 from plait.model.membership import Admission
 from plait.store import keys
@@ -99,12 +99,10 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def slower_because(self) -> str | None:
-        """Why packets don't go past its userspace datapath, or not all that could; None if all is well."""
+        """Why packets don't go past its switch, or not all that could; None if all is well."""
         live = self.state.live
         return (
-            None
-            if live is None or live.datapath != "netdev" or live.fast_path in ("", "on", "off")
-            else live.fast_path
+            None if live is None or live.fast_path in ("", "on", "off", KERNEL_FORWARDS) else live.fast_path
         )
 
     @property

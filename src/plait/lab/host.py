@@ -135,7 +135,7 @@ class LabHost:
             "bridge": BRIDGE,
             "datapath": self._settings.datapath,
             "port_io": str(self._settings.port_io),
-            "fast_path": "auto" if self._settings.fast_path else "off",
+            "fast_path": self._settings.fast_path_mode,
             "underlay_address": self.address,
             "socket": str(self.agent_socket),
             "docker_plugins": str(self.directory / "plugins"),

@@ -97,7 +97,7 @@ class Lab:
 
         `cluster`: configure the hosts as `plait cluster init` does, with etcd, WireGuard, gossip,
         self-checks, the default timers and the host uplink. Only etcd's TLS and users are left out.
-        `fast_path` None: unless the variable PLAIT_LAB_FAST_PATH is "off", for a whole run of tests. Likewise
+        `fast_path` None: the variable PLAIT_LAB_FAST_PATH has the agents' option for a whole run. Likewise
         `store` None: the variable PLAIT_LAB_STORE, or else "etcd" with `cluster` and "sqlite" without.
         `userspace`: use the userspace datapath even if the kernel has one. PLAIT_LAB_DATAPATH=userspace does
         the same for a whole run; with PLAIT_LAB_DATAPATH=kernel, a kernel without a datapath is an error.
@@ -110,6 +110,9 @@ class Lab:
         """
         # AF_XDP is for the userspace datapath.
         is_in_kernel = uses_kernel_datapath() and not userspace and {port_io, underlay_io} == {PortIo.PACKET}
+        if fast_path is None:
+            mode = os.environ.get(FAST_PATH, "auto")
+            fast_path = mode == "on" if is_in_kernel else mode != "off"
         # Values are checked before anything is made, the name once it is known.
         wanted = Settings(
             name=name or "lab",
@@ -120,10 +123,7 @@ class Lab:
             v6_underlay=v6_underlay,
             outside=outside,
             datapath=KERNEL if is_in_kernel else USERSPACE,
-            fast_path=not is_in_kernel
-            and port_io is PortIo.PACKET
-            and (os.environ.get(FAST_PATH, "auto") != "off" if fast_path is None else fast_path)
-            and is_taken_by_kernel(),
+            fast_path=fast_path and port_io is PortIo.PACKET and is_taken_by_kernel(),
             port_io=port_io,
             underlay_io=underlay_io,
             encryption=encryption or cluster or bool(hidden),

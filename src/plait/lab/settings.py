@@ -20,7 +20,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     `members`: how many an etcd has.
     `outside`: whether hosts have uplinks. `datapath` is that of all bridges. `port_io` is how hosts read the
     devices of endpoints, `underlay_io` how they read the underlay's link. `fast_path`: whether connections
-    may go past the userspace datapath. `encryption`: whether hosts encrypt what they send to each other.
+    may go past the switch. `encryption`: whether hosts encrypt what they send to each other.
     `hidden`: how many hosts, the last ones, are behind a NAT each; `are_nat_ports_random`: it shows them at
     another port to each host. `provider`: whether the fabric is the hosts' gateway (`provider.py`).
     `cluster`: whether hosts are configured as by `plait cluster init`.
@@ -80,6 +80,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             raise Invalid(
                 f"underlay MTU {self.underlay_mtu_bytes} is out of range", f"choose {least} to 65535 bytes"
             )
+
+    @property
+    def fast_path_mode(self) -> str:
+        """The agents' option."""
+        if not self.fast_path:
+            return "off"
+        return "auto" if self.datapath == USERSPACE else "on"
 
     def namespace(self, of: str) -> str:
         return f"{self.name}-{of}"

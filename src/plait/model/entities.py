@@ -662,6 +662,10 @@ class Host(Entity, frozen=True, kw_only=True, gc=False):
         checks.name(self.name, "host")
 
 
+KERNEL_FORWARDS = "off: the kernel forwards"
+"""`LiveHost.fast_path` beside the kernel's datapath, unless the options ask for the fast path."""
+
+
 class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """A live host, as its agent reports it under its lease: the far end of tunnels.
 

@@ -37,17 +37,26 @@ def request_change(kind: int, flags: int, body: bytes) -> None:
 
 def request_changes(requests: Sequence[Request]) -> dict[int, OSError]:
     """As `request_change`, with one system call for many; return the refusals by position. Raises OSError."""
-    refusals = {}
+    refusals: dict[int, OSError] = {}
     with socket.socket(
         socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE
     ) as kernel:
         for first in range(0, len(requests), _TOGETHER):
             portion = requests[first : first + _TOGETHER]
-            kernel.send(b"".join(_message(kind, flags | ACKNOWLEDGE, body) for kind, flags, body in portion))
-            for position in range(first, first + len(portion)):
-                if code := -struct.unpack_from("=i", kernel.recv(4096), _HEADER.size)[0]:
-                    refusals[position] = OSError(code, os.strerror(code))
+            answers = exchange(kernel, *((kind, flags | ACKNOWLEDGE, body) for kind, flags, body in portion))
+            refusals |= {at: each for at, each in enumerate(answers, first) if isinstance(each, OSError)}
     return refusals
+
+
+def exchange(kernel: socket.socket, *requests: Request) -> list[bytes | OSError]:
+    """Send requests that get one short answer each; return its body, or the refusal. Raises OSError."""
+    kernel.send(b"".join(_message(*request) for request in requests))
+    answers: list[bytes | OSError] = []
+    for _ in requests:
+        kind, body = next(messages(kernel.recv(4096)))
+        code = -struct.unpack_from("=i", body)[0] if kind == _ERROR else 0
+        answers.append(OSError(code, os.strerror(code)) if code else body)
+    return answers
 
 
 def commit(kernel: socket.socket, batch: Sequence[Request]) -> None:

@@ -19,6 +19,7 @@ from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
+from plait.lab.errors import LabError
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.streams import TcpStream
@@ -356,3 +357,28 @@ def test_a_reused_source_port_does_not_inherit_the_translation(lab, network, end
                     asking.shutdown(socket.SHUT_WR)
                     assert answering.recv(1) == b""
                 assert asking.recv(1) == b""
+
+
+def test_a_backend_s_rule_counts_the_packets_to_its_service(
+    lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule
+) -> None:
+    of, guarded = network(), group()
+    server, client = endpoint(of, "h1", groups=(guarded.id,)), endpoint(of, "h1")
+    spec = ServiceSpec(name="counted", network=of.id, ports=(ServicePort(Protocol.TCP, 5001, 5002),))
+    service = lab.frontend.run(lambda intent: intent.services.create(spec))
+    try:
+        lab.frontend.run(lambda intent: intent.backends.add(service.id, server.name))
+        allowing = rule(guarded, Direction.INGRESS, protocol=Protocol.TCP, ports=(5002, 5002))
+
+        def connect() -> TcpStream | None:
+            with suppress(LabError):
+                ends = client.namespace, server.namespace, service.ips[0]
+                return TcpStream(*ends, behind=(server.v4, 5002), chunk_bytes=1 << 16)
+            return None
+
+        sending = wait_until(connect, "the service has its backend").start()
+        goes_past_the_switch(lab, "h1", service.ips[0], sending)
+        assert lab.host("h1").ask("rule_counters")["rules"][allowing.id]["bytes"] > STREAM_BYTES
+        assert sending.stop().whole
+    finally:
+        lab.frontend.run(lambda intent: intent.services.delete(service.id))

@@ -21,9 +21,10 @@ class Datapath(StrEnum):
 
 
 class FastPathMode(StrEnum):
-    """Whether connections may bypass the userspace datapath."""
+    """Whether connections may bypass the switch."""
 
     AUTO = "auto"
+    ON = "on"
     OFF = "off"
 
 
@@ -117,9 +118,10 @@ class SwitchOptions:
         FastPathMode,
         Option(
             "With `auto`, eBPF programs forward most packets past the userspace datapath, repeating what "
-            "Open vSwitch did to earlier packets. With `off`, all packets pass through Open vSwitch. A "
-            "change applies to ports that are plugged in afterwards. To run without any eBPF, also set "
-            "`port_first_packets_per_s = 0`.",
+            "Open vSwitch did to earlier packets. With `on`, they also forward busy TCP connections past the "
+            "kernel's datapath. With `off`, all packets pass through Open vSwitch. In the userspace "
+            "datapath, a change applies to ports that are plugged in afterwards. To run without any eBPF, "
+            "also set `port_first_packets_per_s = 0`.",
         ),
     ] = FastPathMode.AUTO
     offload: Annotated[
@@ -188,6 +190,10 @@ class SwitchOptions:
                         f"option bridge_mappings: {other} and {mapping} both have {label}",
                         "remove one of them",
                     )
+
+    @property
+    def has_kernel_fast_path(self) -> bool:
+        return self.fast_path is FastPathMode.ON
 
     @property
     def tls(self) -> TlsFiles | None:

@@ -70,6 +70,7 @@ class Conntrack:
             await _outlast_large_cache(self._rundir)
             try:
                 await _delete_in_kernel(gone)
+                self._parts.notify(CachePart, lambda part: part.connections_deleted())
                 return ()
             except OSError as error:
                 log.warning("the kernel deletes no connections, so Open vSwitch does", reason=str(error))

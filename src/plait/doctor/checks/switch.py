@@ -149,9 +149,9 @@ async def datapath(facts: Facts) -> Results:
     if is_offloading != config.offload:
         yield Finding(faults.OFFLOAD_UNPREPARED() if is_offloading else faults.OFFLOAD_OFF())
     here = facts.living.get(config.host)
-    if is_userspace and here is not None and here.fast_path:
+    if (is_userspace or config.has_kernel_fast_path) and here is not None and here.fast_path:
         yield f"fast path {here.fast_path}"
-        if here.fast_path.startswith("off") and here.fast_path != "off":
+        if is_userspace and here.fast_path.startswith("off") and here.fast_path != "off":
             yield Finding(faults.FAST_PATH_OFF(state=here.fast_path))
     if here is not None and here.budgets:
         yield f"per-port frame limits {here.budgets}"

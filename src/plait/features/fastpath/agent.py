@@ -6,14 +6,16 @@
 Rule 1: nothing is learned while cached flows of the switch may be behind (see `datapath.py`), or while
 its connection tracker checks sequence numbers: it does not see the packets that go past it.
 Rule 2: where the kernel has no such programs, all packets pass the switch, and `state` has the reason.
+
+This part also starts the fast path of the kernel's datapath (kernel/), and reports for both.
 """
 
 import asyncio
+import os
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from ipaddress import ip_address
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import structlog
@@ -21,37 +23,27 @@ from msgspec.structs import replace
 
 from plait.agent.api.calls import Handler
 from plait.agent.driver import Driver
-from plait.agent.engine import Engine
 from plait.agent.options.switch import FastPathMode
 from plait.agent.part import Addition, CachePart, ConnectionPart, Turn, UnderlayPart
 from plait.agent.switch.datapath import SwitchSockets
-from plait.features.fastpath.bpf import entries, veth
-from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, unmapped
+from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.fastpath.openings import Openings
 from plait.features.fastpath.packet_sizes import PacketSizes
 from plait.features.fastpath.wires import Wires
-from plait.flows.address_numbers import mac_number
-from plait.flows.flow import Flow
-from plait.model.entities import LiveHost, Port, Transport
-from plait.model.view.lens import Lens
-from plait.model.view.records import Uplinks
+from plait.model.entities import KERNEL_FORWARDS, LiveHost
 from plait.net.appctl import AppctlError, appctl
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import PortIo, Underlay
-from plait.wire.internet import PROTO_TCP
+
+if TYPE_CHECKING:
+    from plait.features.fastpath.kernel.agent import KernelFastPath
 
 log = structlog.get_logger("plait.fastpath")
 
 GRACE_MS = 10.0
 """How long flows keep forwarding while they are revalidated, after changes that removed nothing."""
-
-Kinds = Iterable[tuple[entries.Flow, int, ClassTotal]]
-_SIZE_BYTES = 60
-"""Small enough for every MTU."""
-_Entrance = tuple[int, int, int]
-"""An OpenFlow port, the MAC of the sender and a VNI."""
 
 _IGNORE_SEQUENCES = "dpctl/ct-disable-tcp-seq-chk"
 
@@ -65,7 +57,7 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
         engine, config = driver.engine, driver.config
         self._engine = engine
         self._place = f"{config.ovsdb} {config.bridge} {config.host}"
-        self._is_wanted = config.fast_path is FastPathMode.AUTO and config.port_io is PortIo.PACKET
+        self._is_wanted = config.fast_path is not FastPathMode.OFF and config.port_io is PortIo.PACKET
         self._rundir = config.ovs_rundir
         self._switch = driver.switch
         self.wires = Wires(engine, sockets, on_changed=self._forget)
@@ -78,7 +70,9 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
         )
         self.openings = Openings(engine)
         self.sizes = PacketSizes()
-        self.subparts = self.links, self.openings, self.sizes
+        self._kernel = _kernel_part(driver)
+        self.subparts = self.links, self.openings, self.sizes, *filter(None, [self._kernel])
+        self._forwarder: FastPathLinks | KernelFastPath = self.links
         self._state = "off"
         self._confirmed = (0, 0)
         self._is_behind = True
@@ -90,8 +84,11 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
         """Load the programs if the switch is the userspace datapath, and repeat tunnels of this underlay."""
         if self.links.programs is None:
             self._stop_left()
-            self._state = "off" if is_userspace else "off: the kernel forwards"
+            self._state = "off" if is_userspace else KERNEL_FORWARDS
             if not is_userspace:
+                if self._kernel is not None and self._forwarder is self.links:
+                    self._forwarder = self._kernel
+                    self._kernel.start()
                 return
             try:
                 if not self._is_wanted:
@@ -145,6 +142,8 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
     @property
     def state(self) -> str:
         """Whether it is on, and why not, or not everywhere."""
+        if self._kernel is not None and self._kernel.state:
+            return self._kernel.state
         if self._state == "on" and self.wires.problem:
             return f"on, within this host only: {self.wires.problem}"
         return self._state
@@ -196,26 +195,28 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
 
     async def _add_state(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         """Add the state, and the packet counts by outcome."""
-        programs = self.links.programs
+        programs = self._forwarder.programs
         answer["fast_path"] = {"state": self.state, **({} if programs is None else programs.counts)}
 
     async def _add_rules(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         """Add the packets that went past the switch to the rules that decided on them."""
-        if (programs := self.links.programs) is not None:
+        if (programs := self._forwarder.programs) is not None:
+            from plait.features.fastpath.rule_counters import count_decisions
+
             kinds = await asyncio.to_thread(lambda: list(programs.kinds()))
-            await count_decisions(self._engine, kinds, self.links.ports, answer["rules"])
+            await count_decisions(self._engine, kinds, self._forwarder.ports, answer["rules"])
 
     async def _add_port(self, request: dict[str, Any], answer: dict[str, Any]) -> None:
         """Add the packets that a port of this host has sent and received past the switch."""
         if answer["dropped"] is not None:
-            answer["past_switch"] = self.links.counters(request["port"])
+            answer["past_switch"] = self._forwarder.counters(request["port"])
 
     async def _list_flows(self, request: dict[str, Any]) -> dict[str, Any]:
         """Answer a call: the flows that go past the switch, and the ports (ids) that they join.
 
         `packet_bytes`: the most that their sender may put into one packet, if it is here.
         """
-        programs, ports = self.links.programs, self.links.ports
+        programs, ports = self._forwarder.programs, self._forwarder.ports
         ways = [
             msgspec.to_builtins(way)
             | {
@@ -227,64 +228,11 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
         return {"host": self._engine.view.host, "state": self.state, "ways": ways}
 
 
-async def count_decisions(
-    engine: Engine, kinds: Kinds, devices: Mapping[int, str], counters: Mapping[str, dict[str, int]]
-) -> None:
-    """Add the packets that went past the switch to the `counters` of rules. `devices`: ports by index.
+def _kernel_part(driver: Driver) -> "KernelFastPath | None":
+    """Return the part if the options ask for it, or if a killed agent has left its programs."""
+    marker = driver.config.socket.with_name(f"{driver.config.bridge}.fast-path")
+    if not driver.config.has_kernel_fast_path and not os.path.exists(marker):
+        return None
+    from plait.features.fastpath.kernel.agent import KernelFastPath
 
-        counted by kinds of connections --> the first packet of each, traced through the flows --> its rules
-
-    Kinds are connections from and to the same ends and port. They count for the rules of today.
-    """
-    traced = [
-        (entrance, flow, mac, total)
-        for flow, mac, total in kinds
-        if total.packets
-        for entrance in _entrances(engine, flow, devices)
-    ]
-    if not traced:
-        return
-    from plait.flows import packet
-    from plait.flows.trace import NotSimulated, Switch
-
-    compiler = engine.compiler
-    rules = {key: entry.owner.id for key, entry in compiler.flows.items() if entry.owner.kind == "rule"}
-    tunnels = {port for port, _, vni in (each[0] for each in traced) if vni}
-    switch = Switch(
-        [Flow(key, entry.instructions) for key, entry in compiler.flows.items()],
-        [entry.group for entry in compiler.groups.values()],
-        tunnels,
-    )
-
-    def count() -> None:
-        for (ofport, source_mac, vni), flow, mac, total in traced:
-            make = packet.tcp if flow.protocol == PROTO_TCP else packet.udp
-            source, target = (str(ip_address(unmapped(each))) for each in (flow.source, flow.destination))
-            port = int.from_bytes(flow.destination_port, "big")
-            first = make(source_mac, mac, source, target, port, size_bytes=_SIZE_BYTES)
-            try:
-                steps = switch.trace(first, ofport, tun_id=vni).steps
-            except NotSimulated:
-                continue
-            for id in {rules[step.flow.key] for step in steps if step.flow and step.flow.key in rules}:
-                if id in counters:
-                    counters[id]["packets"] += total.packets
-                    counters[id]["bytes"] += total.size
-
-    await asyncio.to_thread(count)
-
-
-def _entrances(engine: Engine, flow: entries.Flow, devices: Mapping[int, str]) -> Iterator[_Entrance]:
-    """Yield where a flow comes in; from outside, every uplink, of which one lets it in."""
-    view = engine.view
-    if flow.at & WIRE:
-        tunnel = Lens(view).tunnel(Transport.VXLAN)
-        if tunnel is not None:
-            yield tunnel, 0, flow.at & ~WIRE
-    elif (port := view.get(Port, devices.get(flow.at, ""))) is not None:
-        endpoint = view.endpoint(port.id)
-        if endpoint is not None and endpoint.ofport is not None:
-            yield endpoint.ofport, mac_number(port.mac), 0
-    else:
-        for _, ofport in (view.get(Uplinks, "") or Uplinks()).ofports:
-            yield ofport, 0, 0
+    return KernelFastPath(driver, marker)

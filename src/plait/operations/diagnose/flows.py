@@ -74,7 +74,7 @@ class FastRow(TypedDict):
 @click.option(
     "--fast",
     is_flag=True,
-    help="Instead, list the connections that bypass the userspace datapath (the agent's option fast_path).",
+    help="Instead, list the connections that bypass the switch (the agent's option fast_path).",
 )
 @filter_option
 @sort_option

@@ -15,7 +15,7 @@ from plait.diagnose.problems import AcceptedRow, PairOfHosts, ProblemRow, accept
 from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
-from plait.model.entities import Problem
+from plait.model.entities import KERNEL_FORWARDS, Problem
 from plait.model.messages import Message
 from plait.net.vswitch.types import USERSPACE
 from plait.operations.lists import watch_option
@@ -419,7 +419,9 @@ def _row(host: HostOverview) -> HostStatus:
 def _is_fast(host: HostOverview) -> str | None:
     """Whether the fast path forwards connections: "on" or "off"; None where the kernel forwards anyway."""
     live = host.state.live
-    if live is None or live.datapath != USERSPACE or not live.fast_path:
+    if live is None or not live.fast_path:
+        return None
+    if live.datapath != USERSPACE and live.fast_path in ("off", KERNEL_FORWARDS):
         return None
     return live.fast_path.partition(",")[0].partition(":")[0]
 

@@ -39,27 +39,33 @@ def expire_tracked(host: LabHost, seconds: int) -> None:
 
 def age_fast_path(beside: Endpoint, seconds: int) -> None:
     """Move the times in the maps of an endpoint's host into the past."""
-    with _maps(beside) as maps:
+    with maps_of(beside) as maps:
         for name, offsets in _TIMES.items():
             if name == "settings" and beside.host.agent is not None:
                 continue  # The agent renews them.
-            for key, value in dict(maps[name].items()).items():
-                aged = bytearray(value)
-                for offset in offsets:
-                    (at_ns,) = struct.unpack_from("=Q", value, offset)
-                    struct.pack_into("=Q", aged, offset, max(0, at_ns - seconds * 10**9))
-                maps[name].put(key, bytes(aged))
+            age(maps[name], offsets, seconds)
+
+
+def age(table: Map, offsets: tuple[int, ...], seconds: int) -> None:
+    for key, value in dict(table.items()).items():
+        aged = bytearray(value)
+        for offset in offsets:
+            (at_ns,) = struct.unpack_from("=Q", value, offset)
+            struct.pack_into("=Q", aged, offset, max(0, at_ns - seconds * 10**9))
+        table.put(key, bytes(aged))
 
 
 def has_introduced_all(beside: Endpoint) -> bool:
     """Whether the agent has nothing left to show to the tracker of an endpoint's host."""
-    with _maps(beside) as maps:
+    with maps_of(beside) as maps:
         return not any(Opening.unpack(value).is_answered for _, value in maps["openings"].items())
 
 
 @contextmanager
-def _maps(beside: Endpoint) -> Iterator[dict[str, Map]]:
-    maps = netns.inside(beside.host.namespace, lambda: left_maps(socket.if_nametoindex(beside.device)))
+def maps_of(beside: Endpoint, *place: int) -> Iterator[dict[str, Map]]:
+    maps = netns.inside(
+        beside.host.namespace, lambda: left_maps(socket.if_nametoindex(beside.device), *place)
+    )
     try:
         yield maps
     finally:

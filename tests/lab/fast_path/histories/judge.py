@@ -55,7 +55,7 @@ class _Judge:
             if self._denied_at is None:
                 self._wait(self._is_acknowledged, _TIMEOUT_S)
             _in_all([player.world for player in self.players], verb, *arguments)
-        elif verb == "open" or words[0] in self.players[0].connections:
+        elif verb in ("open", "chat") or words[0] in self.players[0].connections:
             for player in self.players:
                 getattr(player, verb)(*arguments)
         timeout_s = _TIMEOUT_S

@@ -12,6 +12,7 @@ from tests.lab.fast_path.histories.world import BACKEND_PORT, BACKENDS, PLAIN_PO
 from plait.lab import netns
 
 _FAMILIES = {4: socket.AF_INET, 6: socket.AF_INET6}
+_ANSWER_S = 15
 
 
 class Player:
@@ -66,6 +67,17 @@ class Player:
 
     def send(self, name: str, side: str, size: int) -> None:
         self.connections[name].ends[side].write(size)
+
+    def chat(self, rounds: int) -> None:
+        """Exchange requests and responses on all connections that are open in both directions."""
+        pairs = [list(each.ends.values()) for each in self.connections.values() if each.accepted]
+        for client, server in (ends for ends in pairs if not any(end.is_shut for end in ends)):
+            for sender, receiver in [(client, server), (server, client)] * rounds:
+                sender.write(20)
+                sender.advance()
+                if not select.select([receiver.socket], [], [], _ANSWER_S)[0]:
+                    break
+                receiver.advance()
 
     def shut(self, name: str, side: str, size: int = 0) -> None:
         """Send the last bytes, and a FIN."""

@@ -1,7 +1,8 @@
 """Random histories. Each uses few paths and source ports, so that connections meet earlier entries."""
 
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import count
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from tests.lab.fast_path.histories.world import (
     HOMES,
     PLAIN_PORT,
 )
+from tests.lab.fast_path.histories.written import BUSY, steps
 
 _SIDES = ("client", "server")
 _SIZES = (1, 100, 100, 1100, 5000, 200_000)
@@ -47,9 +49,9 @@ class _Open(NamedTuple):
     senders: list[str]
 
 
-def history(seed: int, episodes: int = 120) -> Iterator[str]:
+def history(seed: int, episodes: int = 120, *, is_in_kernel: bool) -> Iterator[str]:
     """Yield the steps of a history."""
-    return _Author(seed).write(episodes)
+    return (_BusyAuthor if is_in_kernel else _Author)(seed).write(episodes)
 
 
 class _Author:
@@ -74,8 +76,11 @@ class _Author:
         self._chance.shuffle(plan)
         yield f"backend {self._server}"
         for episode in plan:
-            yield from episode()
-        yield from self._rest(_LONG_S)
+            yield from self._take(episode)
+        yield from self._take(partial(self._rest, _LONG_S))
+
+    def _take(self, episode: Callable[[], Iterator[str]]) -> Iterator[str]:
+        return episode()
 
     def _traffic(self) -> Iterator[str]:
         chance = self._chance
@@ -162,3 +167,23 @@ class _Author:
         yield step
         # Twice, because a tracker that checks sequence numbers drops a reset after each end's first packet.
         yield from self._send_on_all(*_SIDES, *_SIDES)
+
+
+class _BusyAuthor(_Author):
+    """Beside the kernel's datapath, only busy connections take the fast path."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed)
+        self._drained: set[str] = set()
+
+    def _take(self, episode: Callable[[], Iterator[str]]) -> Iterator[str]:
+        if episode != self._traffic or not self._chance.randrange(6):
+            yield from steps(BUSY)
+        for step in episode():
+            yield step
+            verb, *words = step.split()
+            if verb == "backend":
+                self._drained = set(self._open)
+            # For some seconds, a reset connection's port leads to its backend; see docs/design/fast-path.md.
+            if verb == "backend" or (verb == "reset" and words[0] in self._drained):
+                yield from ("rest 3", "expire 11")

@@ -1,7 +1,4 @@
-"""Both ends of TCP connections observe the same with and without the fast path; see `make histories`.
-
-Beside the kernel's datapath there is no fast path, so a run there compares two equal worlds.
-"""
+"""Both ends of TCP connections observe the same with and without the fast path; see `make histories`."""
 
 import os
 from collections.abc import Iterator
@@ -11,12 +8,13 @@ from tests.lab.conftest import lab_name
 from tests.lab.fast_path.histories.judge import play
 from tests.lab.fast_path.histories.seeded import history
 from tests.lab.fast_path.histories.world import World, build
-from tests.lab.fast_path.histories.written import WRITTEN, steps
+from tests.lab.fast_path.histories.written import BUSY, WRITTEN, WRITTEN_FOR_KERNEL, steps
 
-from plait.lab.lab import Lab
+from plait.lab.lab import Lab, uses_kernel_datapath
 
 SEEDS = int(os.environ.get("PLAIT_HISTORIES", "6"))
 """Six have each place of the server in both IP versions."""
+HISTORIES = WRITTEN_FOR_KERNEL if uses_kernel_datapath() else WRITTEN
 
 
 @pytest.fixture(scope="module")
@@ -33,9 +31,9 @@ def reference() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.parametrize("name", WRITTEN)
+@pytest.mark.parametrize("name", HISTORIES)
 def test_no_connection_fails(lab: Lab, name: str) -> None:
-    assert play(steps(WRITTEN[name]), World(lab)) == []
+    assert play(steps(HISTORIES[name]), World(lab)) == []
 
 
 def test_a_reset_passes_the_switch_itself(lab: Lab) -> None:
@@ -54,7 +52,8 @@ def test_a_reset_passes_the_switch_itself(lab: Lab) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_both_ends_observe_the_same_without_the_fast_path(reference: Lab, lab: Lab, seed: int) -> None:
-    fast, all_steps = World(lab), list(history(seed))
+    fast = World(lab)
+    all_steps = list(history(seed, is_in_kernel=fast.is_in_kernel))
     failed = play(all_steps, World(reference), fast)
     # Linux's tracker, for one, forgets a half-closed connection in a long rest.
     assert len(failed) < sum(step.startswith("open") for step in all_steps) / 2, failed
@@ -64,5 +63,6 @@ def test_both_ends_observe_the_same_without_the_fast_path(reference: Lab, lab: L
 @pytest.mark.slow
 def test_a_reset_arrives_after_half_of_all_sequence_numbers(lab: Lab) -> None:
     """To a tracker that has missed the stream, its number looks old."""
-    long = "open a client 0 service 80; send a client 2300000000; reset a client"
+    busy = BUSY if uses_kernel_datapath() else ""
+    long = f"open a client 0 service 80; {busy} send a client 2300000000; reset a client"
     assert play(steps(long), World(lab)) == []

@@ -8,9 +8,11 @@
 `outer` is a service for `far`. `floating` leads to `near`, and `published` to `routed`. Ports are filtered.
 """
 
+import signal
+import time
 from functools import partial
 
-from tests.lab.fast_path.histories import ageing
+from tests.lab.fast_path.histories import ageing, busy
 from tests.lab.outside.north_south import FAR
 from tests.lab.outside.ways import exit_of, external, lead_network_out, lead_out
 
@@ -26,6 +28,7 @@ from plait.model.entities import DEFAULT_PROJECT
 from plait.model.external import V6Egress
 from plait.model.policy import Direction, Protocol
 from plait.model.services import ServicePort
+from plait.net.vswitch.types import KERNEL
 
 BACKEND_PORT, PLAIN_PORT, CLOSED_PORT, ALIAS_PORT = 80, 81, 82, 8080
 """No service has the plain port. The alias is a service's second port for the backends' one."""
@@ -87,6 +90,9 @@ class World:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
         self.ends = lab.endpoints()
+        self.is_in_kernel = lab.settings.datapath == KERNEL
+        self._residents = [self.ends["near"], self.ends["routed"]] if lab.settings.fast_path else []
+        self._learning_since_ns = 0
         self.namespaces = {name: lab.namespace_of(name)[0] for name in (*HOMES, "far")}
         self.addresses = {name: end.addresses for name, end in self.ends.items()}
         self.addresses["far"] = tuple(FAR.values())
@@ -109,6 +115,11 @@ class World:
     def counted(self, outcome: str) -> int:
         """Return the packets that the fast path has "sent" or "copied" since the agents started."""
         return sum(host.ask("status")["fast_path"].get(outcome, 0) for host in self.lab.hosts.values())
+
+    def past_switch(self, name: str) -> int:
+        """Return the packets that an endpoint has sent on the fast path."""
+        end = self.ends[name]
+        return end.host.ask("drop_counters", port=end.record.port)["past_switch"]["sent_packets"]
 
     def restore(self) -> None:
         """Undo the changes of an earlier history."""
@@ -164,19 +175,31 @@ class World:
         self.lab.start_agents(**_AGENT)
         self._wait_in_force()
 
+    def stop_agent(self, host: str) -> None:
+        self.lab.host(host).kill_agent(signal.SIGTERM)
+
+    def learn(self) -> None:
+        for end in self._residents:
+            busy.wait_learning(end)
+        self._learning_since_ns = time.monotonic_ns()
+
+    def admit(self) -> None:
+        """Wait for the admission of the connections that were busy since `learn`."""
+        for end in self._residents:
+            busy.wait_admitted(end, self._learning_since_ns)
+
     def restart_switch(self, host: str) -> None:
         self.lab.host(host).restart_vswitchd()
         self._pass_switches()
         self.start_agents()
 
     def rest(self, seconds: int) -> None:
-        residents = [self.ends["near"], self.ends["routed"]] if self.lab.settings.fast_path else []
-        for end in residents:
-            if end.host.agent is not None:
+        for end in self._residents:
+            if end.host.agent is not None and not self.is_in_kernel:
                 wait_until(partial(ageing.has_introduced_all, end), "the tracker knows all connections")
         self._pass_switches()
-        for end in residents:
-            ageing.age_fast_path(end, seconds)
+        for end in self._residents:
+            (busy.rest if self.is_in_kernel else ageing.age_fast_path)(end, seconds)
         if seconds > _SHORTEST_TIMEOUT_S:
             self.expire(seconds)
 

@@ -39,3 +39,22 @@ WRITTEN = {
     "half_closed_early_by_the_client": _half_closed_early("across", "client", "server"),
     "half_closed_early_by_the_server": _half_closed_early("near", "server", "client"),
 }
+
+BUSY = "learn; chat 130; admit; chat 10;"
+"""All open connections take the fast path of the kernel's datapath. A period may end in the first chat."""
+
+_THREE = f"""open a client 0 service 80; backend routed; open b client 1 service 80 v6
+    open c client 2 across 81 wrap; {BUSY}"""
+_PUSH = "rest 3600; send a server 1; send b server 1; send c server 1;"
+
+WRITTEN_FOR_KERNEL = {
+    "rest": f"{_THREE} {_PUSH} {_PUSH} {BUSY} {_PUSH}",
+    "rest_without_agents": f"{_THREE} kill_agent h1; kill_agent h2; {_PUSH} chat 10; start_agents; {_PUSH}",
+    "rest_after_the_agents_have_stopped": f"{_THREE} stop_agent h1; stop_agent h2; chat 3; {_PUSH} {_PUSH}",
+    "rest_after_a_restart_of_the_switch": f"{_THREE} restart_switch h1; {BUSY} {_PUSH}",
+    "reused_after_a_reset": f"open a client 0 service 80; {BUSY} reset a client;" * 2 + _THREE + _PUSH,
+    "reused_after_a_close": f"open a client 0 service 80; {BUSY} shut a client; shut a server;"
+    + _THREE
+    + _PUSH,
+    "own_backend": f"open a near 0 service 80; {BUSY} rest 3600; send a server 1; {BUSY} reset a server",
+}

@@ -19,7 +19,7 @@ ANY_PORT = bytes(2)
 _MAPPED = bytes(10) + b"\xff\xff"
 _FLOW, _WAY = Struct("=I16s16s2s2sI"), Struct("=QQQQQ44sIIIIIBBBBB3x64s")
 _BEGINNING = Struct("=QQQQQ")  # the fields of a `FlowActions` up to its MAC
-_OPENING, _KIND, _TOTAL = Struct("=QIBB2x"), Struct("=QI4x"), Struct("=QQI4x")
+_OPENING, _KIND, _TOTAL = Struct("=QIBB2x"), Struct("=QI2s2x16s"), Struct("=QQI4x")
 _VXLAN = b"\x08\0\0\0"
 """The flags of a header with a VNI (RFC 7348, section 5)."""
 _LOWER_PORT = 0xBFFF
@@ -95,16 +95,18 @@ class Opening(NamedTuple):
 
 
 class ConnectionClass(NamedTuple):
-    """Connections that are counted together: the MAC to which the first end sends, and their number."""
+    """Connections that are counted together: the MAC to which the first end sends, and their real server."""
 
     mac: int
     number: int
+    backend_port: bytes
+    backend: bytes
 
     @classmethod
     def unpack(cls, entry: bytes) -> Self:
-        words, number = _KIND.unpack(entry)
+        words, *rest = _KIND.unpack(entry)
         mac = b"".join((words >> bits & 0xFFFF).to_bytes(2, sys.byteorder) for bits in (32, 16, 0))
-        return cls(int.from_bytes(mac, "big"), number)
+        return cls(int.from_bytes(mac, "big"), *rest)
 
 
 class ClassTotal(NamedTuple):

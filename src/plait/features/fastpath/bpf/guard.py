@@ -20,7 +20,6 @@ each pair of addresses. Complete datagrams in fragments are no first packets. A 
 one.
 """
 
-import errno
 import socket
 import time
 from collections import Counter
@@ -80,10 +79,7 @@ class Guard:
 
     def attach(self, device: int, *, is_kernel: bool) -> None:
         """Give a device the programs, in place of an earlier agent's."""
-        self._programs.attach(device, "guard_answers", *_ANSWERS)
-        # The qdisc `ingress` takes the place of `clsact`, and runs the filters of both directions as its own.
-        if detach(device, Direction.INGRESS, _ANSWERS[1]):
-            raise OSError(errno.EBUSY, "another program has given it the qdisc ingress")
+        self._programs.attach_egress(device, "guard_answers", _ANSWERS[1])
         if is_kernel:
             self._programs.attach(device, "guard", *_FRAMES)
 

@@ -113,13 +113,20 @@ class Map:
 
     def items(self, most: int = 1 << 20) -> Iterator[tuple[bytes, bytes]]:
         """Yield a limited number of entries. Entries that change meanwhile may be skipped or repeated."""
+        for key in self._keys(most):
+            if (value := self.get(key)) is not None:
+                yield key, value
+
+    def all_keys(self, most: int = 1 << 20) -> set[bytes]:
+        return set(self._keys(most))
+
+    def _keys(self, most: int) -> Iterator[bytes]:
         key, following = None, ctypes.create_string_buffer(self._key_bytes)
         for _ in range(most):
             if self._library.bpf_map_get_next_key(self._descriptor, key, following) != 0:
                 return
             key = following.raw
-            if (value := self.get(key)) is not None:
-                yield key, value
+            yield key
 
     def close(self) -> None:
         """Close a map that `left_maps` returned."""
@@ -196,6 +203,13 @@ class BpfObject:
         options = _Filter(ctypes.sizeof(_Filter), self.descriptor(program), _REPLACE, 0, _HANDLE, priority)
         _checked(self._library.bpf_tc_attach(ctypes.byref(hook), ctypes.byref(options)))
 
+    def attach_egress(self, ifindex: int, program: str, priority: int) -> None:
+        """As `attach`, for a device that may have another program's qdisc."""
+        self.attach(ifindex, program, Direction.EGRESS, priority)
+        # The qdisc `ingress` takes the place of `clsact`, and runs the filters of both directions as its own.
+        if detach(ifindex, Direction.INGRESS, priority):
+            raise OSError(errno.EBUSY, "another program has given it the qdisc ingress")
+
 
 def left_maps(
     ifindex: int, direction: Direction = Direction.INGRESS, priority: int = PRIORITY
@@ -205,6 +219,7 @@ def left_maps(
     Raises OSError (ENOENT: there is none).
     """
     library = ctypes.CDLL(LIBRARY, use_errno=True)
+    library.libbpf_set_print(None)
     hook = _Hook(ctypes.sizeof(_Hook), ifindex, direction, 0)
     options = _Filter(ctypes.sizeof(_Filter), 0, 0, 0, _HANDLE, priority)
     _checked(library.bpf_tc_query(ctypes.byref(hook), ctypes.byref(options)))

@@ -1,4 +1,4 @@
-"""The fast path's programs and maps on this host. See fastpath.bpf.c, whose structures are packed here.
+"""The fast path's programs beside the userspace datapath; see fastpath.bpf.c.
 
 Calls take microseconds. They are for the host's network namespace, and raise OSError.
 """
@@ -9,108 +9,62 @@ import re
 import struct
 import time
 from collections.abc import Iterator
-from functools import cache, lru_cache
+from functools import lru_cache
 from pathlib import Path
-
-import msgspec
 
 from plait.features.fastpath.bpf import entries
 from plait.features.fastpath.bpf.entries import (
-    ANY_PORT,
     WIRE,
-    ClassTotal,
-    ConnectionClass,
     Flow,
     Opening,
     opening_frame,
-    unmapped,
 )
 from plait.features.fastpath.bpf.guard import Guard
 from plait.features.fastpath.bpf.libbpf import OBJECT, BpfObject, Direction, Map, left_maps
+from plait.features.fastpath.bpf.ways import WayMaps
 
 LEASE_MS = 20_000
 """How long an entry is valid without the switch. After half of it, one packet revalidates the entry."""
 
 _FIRST_SETTINGS = struct.Struct("=QQII")
 """The same in all versions, so that each can stop another one's programs."""
-_PORT = struct.Struct("=QQQQIIIBBBBQII")
-_PORT_FIELDS = (
-    *("sent_packets", "sent_bytes", "received_packets", "received_bytes"),
-    *("other", "vni", "mtu", "learns", "is_near", "is_marked", "dscp", "since_ns", "opened", "is_on_wire"),
-)
-_SETTINGS = struct.Struct("=QQIIIII4s2sB5x")
-"""Grace, openings, generation, learns, underlay, cutter, lease, address, port, and what the kernel can do."""
-_NUMBER, _COUNT, _BULK = struct.Struct("=I"), struct.Struct("=Q"), struct.Struct("=QQ")
-_COUNTS = ("numbers", "sent", "received", "slow", "learned", "cut", "copied")
+_NUMBER, _BULK = struct.Struct("=I"), struct.Struct("=QQ")
 _GIVEN_UP_S = 10.0
 """The timeout for a connection that gets no answer, or that the switch does not admit."""
 _OPENINGS_AT_ONCE = 2500
-_KINDS = 16384
-"""The maximum number of kinds of connections that are counted."""
-_PROTOCOLS = {6: "tcp", 17: "udp"}
-
-
-class OffloadedFlow(msgspec.Struct, frozen=True, kw_only=True):
-    """A flow that goes past the switch, with what was counted.
-
-    `source` and `destination` are "ADDRESS PORT". `to`: the other host's address; None: it ends here.
-    `devices`: those of this host's endpoints at its two ends. `sender`: the first, if it is here.
-    """
-
-    protocol: str
-    source: str
-    destination: str
-    to: str | None
-    devices: tuple[int, ...]
-    sender: int | None
-    packets: int
-    bytes: int
-
 
 OLDEST_KERNEL = (5, 12)
 """The first with an atomic addition that returns the former value (BPF_FETCH)."""
 
 
-def too_old(release: str) -> str:
+def too_old(release: str, oldest: tuple[int, int] = OLDEST_KERNEL) -> str:
     """Return why a kernel, such as "5.10.0-28-amd64", can't load the programs; "" if it is new enough."""
-    if tuple(map(int, re.findall(r"\d+", release)[:2])) >= OLDEST_KERNEL:
+    if tuple(map(int, re.findall(r"\d+", release)[:2])) >= oldest:
         return ""
-    return f"it needs Linux {'.'.join(map(str, OLDEST_KERNEL))} or newer, and this host has {release}"
+    return f"it needs Linux {'.'.join(map(str, oldest))} or newer, and this host has {release}"
 
 
-class Programs:
+class Programs(WayMaps):
     """Newly loaded programs. An earlier agent's programs keep running until their devices get these."""
 
     def __init__(self, path: Path = OBJECT) -> None:
         try:
-            self._object = BpfObject(path)
+            loaded = BpfObject(path)
         except OSError as error:
             raise OSError(error.errno, too_old(os.uname().release) or error.strerror or str(error)) from None
-        self._ways, self._ports = self._object.map("ways"), self._object.map("ports")
-        self._settings, self._counts = self._object.map("settings"), self._object.map("counts")
+        super().__init__(loaded, LEASE_MS)
         self._openings = self._object.map("openings")
-        self._kinds, self._totals = self._object.map("kinds"), self._object.map("totals")
         self._mtus, self._bulks = self._object.map("mtus"), self._object.map("bulks")
         self.guard = Guard(self._object)
-        self._generation = 1
-        self._learns = False
-        self._grace_until_ns = self._opens_until_ns = 0
         self._attended_since_ns = time.monotonic_ns()
         """The time without a working agent does not count towards `_GIVEN_UP_S`."""
-        self._underlay = self._cutter = 0
-        self._address, self._vxlan_port = bytes(4), bytes(2)
-        self._write_settings()
-
-    def close(self) -> None:
-        """Release the programs and maps that no device uses."""
-        self._object.close()
 
     # -- devices
 
     def lead(self, device: int, to_switch: int) -> None:
         """Pair an endpoint's device with the one towards the switch. Nothing is learned yet."""
         for this, other in ((device, to_switch), (to_switch, device)):
-            self._change(this, other=other)
+            self.change_device(this, other=other)
         self._object.attach(to_switch, "to_endpoint")
         self._object.attach(device, "from_endpoint")
 
@@ -122,17 +76,12 @@ class Programs:
         `is_on_wire`: whether its network is a physical one, without a tag.
         """
         for each in (device, to_switch):
-            self._change(each, **changes)
-
-    def counters(self, device: int) -> dict[str, int]:
-        """Return what an endpoint has sent and received past the switch: packets and bytes."""
-        found = _PORT.unpack(self._ports.get(_NUMBER.pack(device)) or bytes(_PORT.size))
-        return dict(zip(_PORT_FIELDS[:4], found, strict=False))
+            self.change_device(each, **changes)
 
     def part(self, *devices: int) -> None:
         """Forget devices that are gone."""
         for device in devices:
-            self._ports.remove(_NUMBER.pack(device))
+            self.remove_device(device)
             self._bulks.remove(_NUMBER.pack(device))
 
     def bulk(self) -> Iterator[tuple[int, float, float]]:
@@ -161,7 +110,7 @@ class Programs:
 
     def use_uplink(self, device: int, mtu_bytes: int) -> None:
         """Use the fast path for egress to a physical network through `device`."""
-        self._change(device, mtu=mtu_bytes, learns=True)
+        self.change_device(device, mtu=mtu_bytes, learns=True)
         self._follow(device)
 
     def _follow(self, wire: int) -> None:
@@ -176,20 +125,6 @@ class Programs:
     def set_mtu(self, vni: int, mtu_bytes: int) -> None:
         """Note the MTU of a network that may use tunnels."""
         self._mtus.put(_NUMBER.pack(vni), _NUMBER.pack(mtu_bytes))
-
-    # -- learning
-
-    def forget(self, *, learns: bool, grace_ms: float = 0) -> None:
-        """Send every flow through the switch again. With `learns` False, its decisions are not learned.
-
-        With `grace_ms`, flows keep forwarding for that long while one packet of each is revalidated. This is
-        for changes that remove nothing; a stream would otherwise send all its packets in flight through the
-        switch.
-        """
-        self._generation = self._generation % 0xFFFFFFFF + 1
-        self._grace_until_ns = time.monotonic_ns() + int(grace_ms * 1e6) if grace_ms else 0
-        self._learns = learns
-        self._write_settings()
 
     # -- connections that open past the switch
 
@@ -265,63 +200,6 @@ class Programs:
         port = int.from_bytes(self._vxlan_port, "big")
         return opening_frame(flow, way, None if back is None else entries.FlowActions.unpack(back), port)
 
-    # -- reporting
-
-    def ways(self) -> Iterator[OffloadedFlow]:
-        """Yield the flows that go past the switch."""
-        now = time.monotonic_ns()
-        for key, value in self._ways.items():
-            flow, way = Flow.unpack(key), entries.FlowActions.unpack(value)
-            if not way.device or way.generation != self._generation or way.until_ns < now:
-                continue
-            if ANY_PORT in (flow.source_port, flow.destination_port):
-                continue
-            sender = None if flow.at & WIRE else flow.at
-            yield OffloadedFlow(
-                protocol=_PROTOCOLS[flow.protocol],
-                source=_end(flow.source, flow.source_port),
-                destination=_end(flow.destination, flow.destination_port),
-                to=str(ipaddress.IPv4Address(way.headers[30:34])) if way.is_remote else None,
-                devices=(*(() if sender is None else (sender,)), *(() if way.is_remote else (way.device,))),
-                sender=sender,
-                packets=way.packets,
-                bytes=way.size,
-            )
-
-    def kinds(self) -> Iterator[tuple[Flow, int, ClassTotal]]:
-        """Yield the counters of each kind: the first end's flow (from port 0), and its destination MAC."""
-        for key, value in dict(self._kinds.items()).items():
-            kind = ConnectionClass.unpack(value)
-            found = self._totals.get(_NUMBER.pack(kind.number % _KINDS))
-            if found is not None and (total := ClassTotal.unpack(found)).number == kind.number:
-                yield Flow.unpack(key), kind.mac, total
-
-    @property
-    def counts(self) -> dict[str, int]:
-        """Return the packet counts by outcome. A packet of up to 64 KiB counts once."""
-        found = (self._counts.get(_NUMBER.pack(index)) for index in range(len(_COUNTS)))
-        return {name: _COUNT.unpack(value or bytes(8))[0] for name, value in zip(_COUNTS, found, strict=True)}
-
-    def _change(self, device: int, **changes: int) -> None:
-        key = _NUMBER.pack(device)
-        found = self._ports.get(key)
-        before = dict(zip(_PORT_FIELDS, _PORT.unpack(found or bytes(_PORT.size)), strict=True))
-        # Programs may read an entry while it is replaced: leave those alone that stay the same.
-        if found is None or before | changes != before:
-            self._ports.put(key, _PORT.pack(*(before | changes).values()))
-
-    def _write_settings(self) -> None:
-        numbers = self._generation, self._learns, self._underlay, self._cutter, LEASE_MS
-        values = (
-            self._grace_until_ns,
-            self._opens_until_ns,
-            *numbers,
-            self._address,
-            self._vxlan_port,
-            _unwraps_v6(),
-        )
-        self._settings.put(bytes(4), _SETTINGS.pack(*values))
-
 
 def stop_left(device: int) -> None:
     """Permanently stop an earlier agent's programs, so that all packets pass the switch.
@@ -346,14 +224,3 @@ def is_taken_by_kernel() -> bool:
     except OSError:
         return False
     return True
-
-
-@cache
-def _unwraps_v6() -> bool:
-    """Return whether the kernel has BPF_F_ADJ_ROOM_DECAP_L3_IPV6."""
-    major, minor = re.match(r"(\d+)\.(\d+)", os.uname().release).groups()  # type: ignore[union-attr]
-    return (int(major), int(minor)) >= (6, 3)
-
-
-def _end(address: bytes, port: bytes) -> str:
-    return f"{ipaddress.ip_address(unmapped(address))} {int.from_bytes(port, 'big')}"

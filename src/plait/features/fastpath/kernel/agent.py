@@ -1,0 +1,236 @@
+"""The part that runs the fast path beside the kernel's datapath.
+
+    flows were confirmed, or a device has changed --> all that was learned is forgotten at once
+    every second: the datapath's cache follows the flows --> devices get the programs, which learn again
+                  busy connections are admitted, and idle ones handed back
+
+Rule 1: a port learns nothing while a part has a reason against it (`SwitchOnly`).
+Rule 2: an agent that stops leaves neither programs nor pinned entries, so any version can follow it.
+Rule 3: if the kernel refuses anything, packets pass the switch, and `state` has the reason.
+"""
+
+import asyncio
+import socket
+import time
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+import structlog
+
+from plait.agent.driver import Driver
+from plait.agent.part import CachePart, ConnectionPart, DevicePart, Turn
+from plait.features.fastpath.bpf import veth
+from plait.features.fastpath.bpf.entries import WIRE, Flow
+from plait.features.fastpath.kernel.connections import Connection
+from plait.features.fastpath.kernel.programs import KernelPrograms, remove_all
+from plait.flows.zones import nat_zone
+from plait.model.entities import LiveHost, Network, Port, Transport
+from plait.model.view.records import Attachment, DirectHere, Tunnels
+from plait.model.view.view import SHARED_ZONE
+from plait.net import links
+from plait.net.appctl import AppctlError, revalidated
+from plait.net.stream import Unreachable
+from plait.net.threads import to_its_end
+
+log = structlog.get_logger("plait.fastpath")
+
+TICK_S = 1.0
+ADMISSIONS_PER_TICK = 256
+
+
+class KernelFastPath(CachePart, ConnectionPart, DevicePart):
+    """Idle until `start`. The file `marker` exists while devices may have the programs."""
+
+    turn = Turn.DATAPATH
+
+    def __init__(self, driver: Driver, marker: Path) -> None:
+        self.programs: KernelPrograms | None = None
+        self.ports: Mapping[int, str] = {}
+        """The ports (ids) by the index of their device."""
+        self.state = ""
+        self._driver, self._view = driver, driver.engine.view
+        self._marker = marker
+        self._devices: dict[str, str] = {}
+        self._attached: dict[str, int] = {}
+        self._current: dict[str, str] = {}
+        """The devices that have not changed since they got the programs, or refused them for this reason."""
+        self._sent = 0
+        self._is_behind = True
+        self._has_started = asyncio.Event()
+
+    def start(self) -> None:
+        """Remove an earlier agent's programs, and load new ones if the options ask for them."""
+        self._remove_programs()
+        config = self._driver.config
+        if not config.has_kernel_fast_path:
+            return
+        if config.offload:
+            self.state = "off: option offload leaves the devices' filters to Open vSwitch"
+            return
+        try:
+            self._marker.touch()
+            self.programs, self.state = KernelPrograms(), "on"
+            self._has_started.set()
+        except OSError as error:
+            self._give_up(error)
+
+    async def leave(self, *, for_good: bool) -> None:
+        self._remove_programs()
+
+    def _remove_programs(self) -> None:
+        try:
+            if self._marker.exists():
+                remove_all()
+                self._marker.unlink()
+        except OSError as error:
+            log.warning("connections of the fast path may stay in the tracker", reason=str(error))
+
+    def _give_up(self, error: OSError) -> None:
+        self.state = f"off: {error.strerror or error}"
+        log.warning("no fast path, all packets pass the switch", reason=self.state)
+        self._remove_programs()
+        self.programs = None
+
+    def counters(self, port: str) -> dict[str, int] | None:
+        """Return what a port has sent and received past the switch; None if it can't."""
+        device = self._attached.get(self._devices.get(port, ""))
+        return None if self.programs is None or device is None else self.programs.counters(device)
+
+    # -- forgetting
+
+    def use_ports(self, devices: Mapping[str, str | None]) -> None:
+        present = {port: device for port, device in {**self._devices, **devices}.items() if device}
+        if present != self._devices:
+            self._devices = present
+            self._forget()
+
+    def confirmed(self) -> None:
+        if self._sent != self._driver.switch.sent:
+            self._sent = self._driver.switch.sent
+            self._forget()
+
+    def switch_connected(self) -> None:
+        self._current.clear()  # A new switch may have replaced the devices' qdiscs.
+        self._forget()
+
+    def connections_deleted(self) -> None:
+        self._forget()
+
+    def _forget(self) -> None:
+        self._is_behind = True
+        if self.programs is not None:
+            self.programs.forget(learns=False)
+
+    def _read_notices(self, notices: socket.socket) -> None:
+        try:
+            changed = links.changed_names(notices)
+        except OSError:  # The kernel has dropped notices.
+            changed = set(self._current)
+        for device in changed & self._current.keys():
+            del self._current[device]
+            self._forget()
+
+    # -- learning
+
+    async def run(self) -> None:
+        await self._has_started.wait()
+        await self._driver.engine.gate.opened()
+        with links.subscribe() as notices:
+            while (programs := self.programs) is not None:
+                state = self.state
+                try:
+                    self._read_notices(notices)
+                    if self._is_behind and self._is_in_step():
+                        await self._learn_again(programs)
+                    if not programs.tracker.is_full:
+                        await self._sweep(programs)
+                except OSError as error:
+                    self._give_up(error)
+                if self.state != state:
+                    self._driver.appear_again()
+                await asyncio.sleep(TICK_S)
+
+    def _is_in_step(self) -> bool:
+        return self._driver.switch.connection is not None and self._driver.engine.is_in_step
+
+    async def _learn_again(self, programs: KernelPrograms) -> None:
+        self._is_behind = False
+        await self._follow_devices(programs)
+        try:
+            await revalidated(self._driver.config.ovs_rundir)
+        except (AppctlError, Unreachable):
+            self._is_behind = True
+        self._is_behind |= not self._is_in_step()
+        if self._is_behind:
+            return
+        for device, id in self.ports.items():
+            port = self._view.get(Port, id)
+            network = None if port is None else self._view.get(Network, port.network)
+            if port is None or network is None:
+                programs.change_device(device, learns=False)
+                continue
+            is_free = not any(each.applies(self._view, port) for each in self._driver.parts.switch_only)
+            programs.change_device(device, vni=network.vni, learns=is_free)
+        programs.forget(learns=True)
+
+    async def _follow_devices(self, programs: KernelPrograms) -> None:
+        wanted = dict.fromkeys(self._devices.values(), "port") | dict.fromkeys(self._tunnels(), "tunnel")
+        self._current = {device: reason for device, reason in self._current.items() if device in wanted}
+        for device in self._attached.keys() - wanted.keys():
+            await to_its_end(partial(programs.detach, self._attached.pop(device)))
+        for device in wanted.keys() - self._current.keys():
+            self._current[device] = await to_its_end(partial(self._attach, programs, device, wanted[device]))
+        attached = self._attached
+        self.ports = {attached[device]: id for id, device in self._devices.items() if device in attached}
+        refusals = [f"device {device}: {reason}" for device, reason in self._current.items() if reason]
+        self.state = f"on, but not at {min(refusals)}" if refusals else "on"
+
+    def _attach(self, programs: KernelPrograms, device: str, kind: str) -> str:
+        """Give a device the programs; return why it has refused them, or "". Blocks."""
+        state, former = links.state(device), self._attached.pop(device, None)
+        if former is not None and (state is None or state.index != former):
+            programs.detach(former)
+        if state is None or state.kind not in (*veth.KINDS, "vxlan"):
+            return ""
+        try:
+            programs.attach(state.index, kind)
+            programs.change_device(state.index, is_near=not state.leads_away, learns=kind == "tunnel")
+        except OSError as error:
+            programs.detach(state.index)
+            return error.strerror or str(error) if links.exists(device) else ""
+        self._attached[device] = state.index
+        return ""
+
+    def _tunnels(self) -> list[str]:
+        """Return the datapath's VXLAN devices, unless each packet may take the direct transport instead."""
+        here, tunnels = self._view.get(LiveHost, self._view.host), self._view.get(Tunnels, "") or Tunnels()
+        if here is None or self._view.get(DirectHere, "") is not None:
+            return []
+        others = [
+            port for transport, port, ofport in tunnels.others if transport is Transport.VXLAN and ofport
+        ]
+        return [f"vxlan_sys_{port}" for port in (here.vxlan_port, *others)]
+
+    async def _sweep(self, programs: KernelPrograms) -> None:
+        """It runs in no thread, because packets would be held while that waits for the interpreter."""
+        left = ADMISSIONS_PER_TICK
+        for connection in programs.connections:
+            if connection.is_over(time.monotonic_ns()):
+                programs.connections.hand_back(connection)
+            elif left and connection.wants_admission and (zones := self._zones(connection)):
+                left -= 1
+                shared = [zone.number for zone in self._view.numbers(SHARED_ZONE)]
+                programs.connections.admit(connection, zones, shared)
+            await asyncio.sleep(0)
+
+    def _zones(self, connection: Connection) -> list[int]:
+        """Return the zones of a connection's ports; none if a port has gone."""
+        zones = []
+        for flow in map(Flow.unpack, connection.streams):
+            if flow.at & WIRE:
+                continue
+            if (attachment := self._view.get(Attachment, self.ports.get(flow.at, ""))) is None:
+                return []
+            zones += [attachment.ofport, nat_zone(attachment.ofport)]
+        return zones

@@ -1,0 +1,77 @@
+"""The programs of bpf/kernel.bpf.c on the switch's devices, which are indexes. Calls raise OSError."""
+
+import errno
+import os
+import socket
+from contextlib import ExitStack, closing, suppress
+
+from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, detach, left_maps
+from plait.features.fastpath.bpf.programs import too_old
+from plait.features.fastpath.bpf.ways import WayMaps
+from plait.features.fastpath.kernel.connections import LEASE_MS, Connections
+from plait.net.conntrack_entries import Tracker
+
+KERNEL_OBJECT = OBJECT.with_name("kernel.bpf.o")
+OLDEST_KERNEL = (6, 1)
+"""The first long-term kernel that shows both addresses of a tunnel to a program."""
+ENTERING, LEAVING = (Direction.INGRESS, PRIORITY - 1), (Direction.EGRESS, PRIORITY - 2)
+"""The places on a device, before those of the guard. They are the same in all versions."""
+
+
+class KernelPrograms(WayMaps):
+    """Newly loaded programs, which learn nothing yet."""
+
+    def __init__(self) -> None:
+        if reason := too_old(os.uname().release, OLDEST_KERNEL):
+            raise OSError(errno.ENOSYS, reason)
+        with closing(Tracker()) as tracker:
+            tracker.check()
+        super().__init__(BpfObject(KERNEL_OBJECT), LEASE_MS)
+        self.tracker = Tracker()
+        maps = {name: self._object.map(name) for name in ("streams", "admissions", "ways")}
+        self.connections = Connections(maps, self.tracker)
+
+    def close(self) -> None:
+        self.tracker.close()
+        super().close()
+
+    def attach(self, device: int, kind: str) -> None:
+        """Give the programs to the device of a "port" or of a "tunnel"."""
+        self.change_device(device)
+        self._object.attach_egress(device, f"to_{kind}", LEAVING[1])
+        self._object.attach(device, f"from_{kind}", *ENTERING)
+
+    def detach(self, device: int) -> None:
+        self.remove_device(device)
+        _detach(device)
+
+    @property
+    def counts(self) -> dict[str, int]:
+        """Add up the ports' counters, because all processors would contend for a common one."""
+        ports = [self.counters(device) for device in self.devices]
+        return super().counts | {
+            outcome: sum(port[f"{outcome}_packets"] for port in ports) for outcome in ("sent", "received")
+        }
+
+
+def remove_all() -> None:
+    """Hand all connections back, and remove this agent's or an earlier one's programs from all devices."""
+    devices = [index for index, _ in socket.if_nameindex()]
+    for device in devices:
+        try:
+            maps = left_maps(device, *ENTERING)
+        except OSError:
+            continue
+        with ExitStack() as stack:
+            for each in maps.values():
+                stack.callback(each.close)
+            for each_device in devices:
+                stack.callback(_detach, each_device)
+            Connections(maps, stack.enter_context(closing(Tracker()))).hand_back_all()
+        return
+
+
+def _detach(device: int) -> None:
+    with suppress(OSError):  # The device is gone.
+        detach(device, *ENTERING)
+        detach(device, *LEAVING)
