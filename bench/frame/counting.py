@@ -92,7 +92,11 @@ def take_turns(lab: Lab, program: str, load: Load, among: Mapping[str, Contender
         _, at_rest = turns[next(iter(among))]  # The peer leaves no flows in the switches.
         for who, (traffic, expiry) in turns.items():
             costs[who].append((traffic + max(0, expiry - at_rest)) / load.units)
-    print(json.dumps({"kernel": platform.release(), "what": load.what, "costs": costs}), flush=True)
+    report(load.what, costs)
+
+
+def report(what: str, costs: Mapping[str, Sequence[float]]) -> None:
+    print(json.dumps({"kernel": platform.release(), "what": what, "costs": costs}), flush=True)
 
 
 def emulate(record: Record, suite: str, script: str, runs: int) -> None:
@@ -101,7 +105,8 @@ def emulate(record: Record, suite: str, script: str, runs: int) -> None:
     subprocess.run([sys.executable, "-m", "compileall", "-q", "src", "bench"], check=True)
     with tempfile.TemporaryDirectory() as folder:
         program = f"{folder}/exchanges"
-        subprocess.run(["gcc", "-O2", "-pthread", "-o", program, FRAME / "exchanges.c"], check=True)
+        for source in FRAME.glob("*.c"):
+            subprocess.run(["gcc", "-O2", "-pthread", "-o", f"{folder}/{source.stem}", source], check=True)
         command = FRAME / "emulated", suite, sys.executable, script, "--inside", program, "--runs", str(runs)
         with subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True

@@ -18,23 +18,11 @@
 #include <time.h>
 #include <unistd.h>
 
-#define MUST(call) ({ long result = (call); if (result < 0) err(1, #call); result; })
+#include "counted.h"
+
 enum { CHUNK_BYTES = 128000, ANSWER_BYTES = 64, TIMEOUT_S = 60 };
 static struct sockaddr_in address = {.sin_family = AF_INET};
 static long request_bytes;
-
-static long busy_ns(void) {
-    FILE *timers = fopen("/proc/timer_list", "r");
-    long idle_ns;
-    for (char line[200]; timers && fgets(line, sizeof line, timers);)
-        if (sscanf(line, " .idle_sleeptime : %ld", &idle_ns) == 1) {
-            struct timespec now;
-            clock_gettime(CLOCK_MONOTONIC, &now);
-            fclose(timers);
-            return now.tv_sec * 1000000000 + now.tv_nsec - idle_ns;
-        }
-    errx(1, "/proc/timer_list has no idle time");
-}
 
 static void *serve(void *listener) {
     static char data[CHUNK_BYTES];

@@ -29,6 +29,7 @@ def route_over_wireguard(engines: Sequence[Engine], stack: ExitStack) -> None:
         mtu = f"com.docker.network.driver.mtu={MTU_BYTES}"
         engine.docker("network", "create", "--subnet", _SUBNET.format(host.index), "--opt", mtu, NETWORK)
         host.run("iptables", "-I", "DOCKER-USER", "-i", device, "-j", "ACCEPT")
+        host.run("iptables", "-t", "raw", "-I", "PREROUTING", "-i", device, "-j", "ACCEPT")  # Docker 28
         host.run("iptables", "-t", "nat", "-I", "POSTROUTING", "-o", device, "-j", "RETURN")
     connect([engine.host for engine in engines], stack)
 
