@@ -152,3 +152,14 @@ def test_observe_shows_a_fast_connection(lab: Lab, pair: Pair) -> None:
         observer = Observer(lab, "--to port:db", stack)
         wait_fast(lab, pair)
         wait_until(lambda: any(" db 5432: " in flow for flow in observer.flows), "the connection is shown")
+
+
+def test_a_reset_arrives_after_a_change_of_the_transport(lab: Lab, pair: Pair) -> None:
+    do(lab, "network set web --transport geneve", "rule add db --name barrier --protocol icmp --wait")
+    try:
+        wait_until(partial(lab.find_endpoint("far").reaches, lab.find_endpoint("db").v4), "Geneve works")
+        pair.reset(pair.server)
+        with pytest.raises(ConnectionResetError):
+            pair.client.recv(1)
+    finally:
+        do(lab, "network set web --transport vxlan", "rule remove db barrier --wait")

@@ -5,11 +5,13 @@
 The router has a stateful firewall and a service address, in one zone. Tests run in its namespace.
 """
 
+import fcntl
 import os
 import re
 import socket
 import struct
 import subprocess
+import termios
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -18,6 +20,7 @@ from pathlib import Path
 from tests.lab.fast_path.histories.busy import age_connections
 
 from plait.features.fastpath.kernel.programs import KernelPrograms
+from plait.lab.waiting import wait_until
 from plait.net.namespaces import inside
 
 ZONE, VNI = 7, 42
@@ -120,9 +123,9 @@ class Router:
         assert pair.is_fast()
         return pair
 
-    def sweep(self, now_ns: int = 0) -> None:
+    def sweep(self, after_s: int = 0) -> None:
         for each in (connections := self.programs.connections):
-            if each.is_over(now_ns or time.monotonic_ns()):
+            if each.is_over(time.monotonic_ns() + after_s * 10**9):
                 connections.hand_back(each)
             elif each.wants_admission:
                 connections.admit(each, [ZONE], [])
@@ -148,7 +151,11 @@ class Pair:
         """Whether most packets go past the router."""
         before = passed()
         self.chat(100)
+        wait_until(self._is_acknowledged, "the delayed acknowledgement has arrived")
         return passed() - before < 50
+
+    def _is_acknowledged(self) -> bool:
+        return not any(fcntl.ioctl(self.server, termios.TIOCOUTQ, bytes(4)))
 
     def delivers(self, sender: socket.socket, size: int = 20) -> bool:
         receiver = self.server if sender is self.client else self.client

@@ -136,3 +136,12 @@ async def test_a_kernel_that_can_t_replace_entries_gets_no_programs(
     monkeypatch.setattr(Tracker, "replace", refuse)
     (part := Host(tmp_path).part).start()
     assert (part.state, part.programs) == ("off: Device or resource busy", None)
+
+
+async def test_connections_are_handed_back_after_the_devices_have_lost_the_programs(
+    host: Host, pair: Pair
+) -> None:
+    host.task.cancel()
+    sh("tc qdisc del dev server clsact; tc qdisc del dev client clsact")
+    await host.part.leave(for_good=False)
+    assert pair.tracked[0] <= 432_000

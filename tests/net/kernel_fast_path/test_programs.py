@@ -1,5 +1,6 @@
 """The programs and the tracker's entries, with real connections; see router.py."""
 
+import errno
 import re
 import socket
 import threading
@@ -13,6 +14,7 @@ from plait.features.fastpath.kernel.connections import ADMISSION, LONGEST_NS, ST
 from plait.features.fastpath.kernel.programs import remove_all
 from plait.lab.waiting import wait_until
 from plait.net import conntrack
+from plait.net.namespaces import inside
 from plait.wire.openflow.mods import FlushConnections
 
 ESTABLISHED_S = range(431_000, 432_001)
@@ -28,8 +30,7 @@ def test_a_resting_connection_keeps_its_entry(router: Router, version: int, snat
     pair = router.open_fast(version)
     left_s, entry = pair.tracked
     assert left_s > max(ESTABLISHED_S)
-    router.age(11)
-    router.sweep()
+    router.sweep(after_s=11)
     assert router.map("streams").is_empty
     assert pair.tracked[0] in ESTABLISHED_S
     assert pair.tracked[1] == entry
@@ -59,8 +60,7 @@ def test_a_reset_arrives_after_half_of_all_sequence_numbers(router: Router, side
     pair.reset(sender)
     with pytest.raises(ConnectionResetError):
         receiver.recv(1)
-    router.age(3)
-    router.sweep()
+    router.sweep(after_s=3)
     assert pair.tracked[0] <= 10
 
 
@@ -75,8 +75,7 @@ def test_the_tracker_sees_a_connection_close(router: Router) -> None:
     assert passed() >= before + 20
     pair.server.close()
     wait_until(lambda: "TIME_WAIT" in pair.tracked[1], "the entry is closed")
-    router.age(3)
-    router.sweep()
+    router.sweep(after_s=3)
     assert pair.tracked[0] in range(60, 121)
 
 
@@ -132,6 +131,8 @@ def test_a_packet_from_another_host_s_tunnel_meets_the_rules(router: Router) -> 
         "server", "ip address add 10.0.3.3/24 dev eth0; ip link set tunnel type vxlan local 10.0.3.3"
     )
     assert not pair.delivers(pair.server)
+    pair.reset(pair.server)
+    assert [each.is_reset for each in router.programs.connections] == [False]
 
 
 @pytest.mark.parametrize("device", ["client", "server", None])
@@ -197,7 +198,7 @@ def test_the_next_agent_removes_programs_and_pins(router: Router) -> None:
 def test_a_full_map_only_sends_packets_through_the_switch(router: Router) -> None:
     first, streams = router.open_fast(), router.map("streams")
     for number in range(1, 8191):
-        streams.put(number.to_bytes(44), STREAM.pack(*[2**62] * 2, bytes(44), 0, 0, False, False))
+        streams.put(number.to_bytes(44), STREAM.pack(*[2**62] * 3, bytes(44), 0, 0, False, False))
     second = router.open()
     second.chat(130)
     first.chat(1)
@@ -210,5 +211,26 @@ def test_the_maps_take_at_most_10_mb_and_keep_their_layout(router: Router) -> No
     maps = [router.map(name) for name, _ in router.programs._object._all("map")]
     about = "".join(Path(f"/proc/self/fdinfo/{each._descriptor}").read_text() for each in maps)
     assert 10**6 < sum(map(int, re.findall(r"memlock:\s+(\d+)", about))) <= 10**7
-    assert router.map("streams").sizes == (44, STREAM.size) == (44, 72)
-    assert router.map("admissions").sizes == (44, ADMISSION.size) == (44, 48)
+    assert router.map("streams").sizes == (44, STREAM.size) == (44, 80)
+    assert router.map("admissions").sizes == (44, ADMISSION.size) == (44, 32)
+
+
+def test_no_entry_of_a_shared_zone_is_pinned(router: Router) -> None:
+    (pair := router.open()).chat(130)
+    (connection,) = router.programs.connections
+    router.programs.connections.admit(connection, [ZONE + 1], [ZONE])
+    assert pair.tracked[0] <= max(ESTABLISHED_S)
+    assert not pair.is_fast()
+
+
+def test_an_unanswered_syn_does_not_revive_a_reset_connection(router: Router) -> None:
+    pair = router.open_fast()
+    own, service = pair.client.getsockname(), pair.client.getpeername()
+    pair.reset(pair.client)
+    rule("drop")
+    with inside(router.ends["client"], socket.socket) as again:
+        again.bind(own)
+        again.setblocking(False)
+        assert again.connect_ex(service) == errno.EINPROGRESS
+    router.sweep(after_s=3)
+    assert pair.tracked[0] <= 10

@@ -107,8 +107,9 @@ async def _delete_in_kernel(gone: Gone) -> None:
         # Reading a large table takes long. A backend that has returned meanwhile has new connections in it.
         still = gone()
         names = [name for name, matched in entries.items() if not still.isdisjoint(matched)]
-        if not names or not await asyncio.to_thread(conntrack.delete, names):
+        if not names:
             return
+        await asyncio.to_thread(conntrack.delete, names)
         await asyncio.sleep(KERNEL_PAUSE_S)
 
 

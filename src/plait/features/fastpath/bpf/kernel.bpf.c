@@ -10,7 +10,7 @@
 // Rule 1: a way is what the switch did to a packet. It lasts for one lease, within that packet's generation, and only for
 //         packets of the same DSCP that are no larger than one that has passed.
 // Rule 2: only a stream that the agent has admitted gets a way. The agent has then pinned its entries in the tracker.
-// Rule 3: SYN, FIN and RST pass the switch. A SYN, a FIN, or another path through the switch ends the admission.
+// Rule 3: SYN, FIN and RST pass the switch. A SYN, a FIN, or learning another path ends the admission.
 // Rule 4: the RST of an admitted stream passes the switch as an ACK, because the tracker would judge it by old numbers.
 // Rule 5: no packet enters the switch while the agent replaces its entries, because it could get another backend.
 #define STREAMS 8192
@@ -28,6 +28,7 @@
    structure are the same in all versions: by them the next agent unpins the entries of one that was killed. */
 struct stream {
     __u64 entered_ns, left_ns; /* when a packet last entered the switch; when one last left it by a path that may learn */
+    __u64 remote;              /* from where that one came; see `enter` */
     struct flow back;          /* the other direction, as it enters */
     __u32 epoch;               /* grows when an admission ends */
     __u32 generation;
@@ -38,7 +39,7 @@ struct stream {
 struct admission {
     __u64 since_ns, held_until_ns;
     __u32 epoch, generation;
-    __u16 zones[12];
+    __u16 zones[4];
 };
 
 struct tunnel { __u32 source, destination, vni; } __attribute__((packed, aligned(2)));
@@ -168,19 +169,23 @@ static __always_inline int forward(struct __sk_buff *skb, struct packet *p, stru
 /* Forwards a packet by its way, if that is valid at the time `now`. Returns TC_ACT_UNSPEC if it is not. */
 static __always_inline int repeat(struct __sk_buff *skb, struct packet *p, struct settings *s, __u64 hash, __u64 remote, __u64 now) {
     struct way *way = bpf_map_lookup_elem(&ways, &p->flow);
-    if (!suits(way, p, now) || way->generation != s->generation || way->dscp != p->tos >> 2) return TC_ACT_UNSPEC;
-    if (remote && remote != *origin_of(way)) return TC_ACT_UNSPEC;
+    if (!suits(way, p, now) || way->generation != s->generation || !s->learns) return TC_ACT_UNSPEC;
+    if (way->dscp != p->tos >> 2 || (remote && remote != *origin_of(way))) return TC_ACT_UNSPEC;
     int verdict = forward(skb, p, way, remote);
     /* Another processor may have removed the way meanwhile, and given its memory to another flow. */
     return way->owner == hash ? verdict : TC_ACT_SHOT;
 }
 
-/* Notes a packet that enters the switch; see rules 3 and 4. */
-static __always_inline void follow(struct __sk_buff *skb, struct packet *p, struct stream *stream, int is_admitted, __u64 now) {
+/* Notes a packet that enters the switch, for the timeout of the entries that the agent hands back. */
+static __always_inline void note_last(struct __sk_buff *skb, struct packet *p, struct stream *stream, __u64 now) {
     stream->entered_ns = now;
-    stream->is_reset = p->is_reset;
+    if (!p->is_opening) stream->is_reset = p->is_reset; /* a SYN may stay unanswered */
     /* A shorter frame may be padded. */
     stream->has_data = skb->len > ETH_ZLEN && skb->len > tcp_offset(p) + (tcp_end_of(skb, p).length >> 4) * 4;
+}
+
+/* Keeps rules 3 and 4. */
+static __always_inline void follow(struct __sk_buff *skb, struct packet *p, struct stream *stream, int is_admitted) {
     if (p->tcp_flags & (TCP_SYN | TCP_FIN)) end_admission(&p->flow, stream);
     else if (p->is_reset && is_admitted) {
         end_ways(&p->flow, stream);
@@ -205,7 +210,8 @@ static __always_inline int enter(struct __sk_buff *skb, struct passing *asked, _
             if (is_plain(&p) || p.is_reset) verdict = repeat(skb, &p, s, hash, remote, 0);
             return verdict == TC_ACT_UNSPEC ? TC_ACT_SHOT : verdict;
         }
-        follow(skb, &p, stream, admission && admission->epoch == stream->epoch, now);
+        if (remote == stream->remote) note_last(skb, &p, stream, now); /* the switch may refuse another host */
+        follow(skb, &p, stream, admission && admission->epoch == stream->epoch);
     }
     if (stream ? !is_plain(&p) : !is_busy(meter, &p, now)) return TC_ACT_UNSPEC;
     note(&asked->q, &p, s->learns ? s->generation : 0, now, 0);
@@ -218,6 +224,8 @@ static __always_inline int enter(struct __sk_buff *skb, struct passing *asked, _
 /* Notes in `way` where a packet leaves the switch. Returns whether later ones may go there directly. */
 static __always_inline int note_output(struct __sk_buff *skb, struct way *way, __u64 remote, const int is_tunnel) {
     way->device = skb->ifindex;
+    struct port *receiver = bpf_map_lookup_elem(&ports, &way->device);
+    if (!receiver || !receiver->learns) return 0;
     bpf_skb_load_bytes(skb, 0, way->headers + OUTER, ETH_HLEN);
     if (is_tunnel) {
         struct bpf_tunnel_key key = {}; /* it names the addresses as the receiver would */
@@ -226,11 +234,9 @@ static __always_inline int note_output(struct __sk_buff *skb, struct way *way, _
         way->is_remote = 1;
         return 1;
     }
-    struct port *receiver = bpf_map_lookup_elem(&ports, &way->device);
-    if (!receiver) return 0;
     way->is_near = receiver->is_near;
     *origin_of(way) = remote;
-    return receiver->learns;
+    return 1;
 }
 
 /* Returns the stream of a flow, which is created if the map has space. */
@@ -250,7 +256,8 @@ static __always_inline int note_stream(struct passing *asked, struct flow *back)
         end_admission(&q->flow, stream);
         stream->back = *back;
     }
-    stream->left_ns = q->at_ns;
+    stream->entered_ns = stream->left_ns = q->at_ns;
+    stream->remote = asked->remote;
     if (!stream_of(back, &q->flow, q->at_ns) || !q->generation) return 0;
     stream->generation = q->generation;
     struct admission *admission = bpf_map_lookup_elem(&admissions, &q->flow);

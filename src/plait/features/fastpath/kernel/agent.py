@@ -37,6 +37,11 @@ log = structlog.get_logger("plait.fastpath")
 
 TICK_S = 1.0
 ADMISSIONS_PER_TICK = 256
+_TUNNEL_DEVICES = {
+    Transport.VXLAN: "vxlan_sys_{}",
+    Transport.GENEVE: "genev_sys_{}",
+    Transport.GRE: "gre_sys",
+}
 
 
 class KernelFastPath(CachePart, ConnectionPart, DevicePart):
@@ -80,6 +85,8 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
 
     def _remove_programs(self) -> None:
         try:
+            if self.programs is not None:  # Its devices may be gone.
+                self.programs.connections.hand_back_all()
             if self._marker.exists():
                 remove_all()
                 self._marker.unlink()
@@ -172,6 +179,13 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
                 continue
             is_free = not any(each.applies(self._view, port) for each in self._driver.parts.switch_only)
             programs.change_device(device, vni=network.vni, learns=is_free)
+        # With the direct transport, the switch chooses between that and the tunnel for each packet.
+        has_direct = self._view.get(DirectHere, "") is not None
+        for name, transport in self._tunnels().items():
+            if name in self._attached:
+                programs.change_device(
+                    self._attached[name], learns=transport is Transport.VXLAN and not has_direct
+                )
         programs.forget(learns=True)
 
     async def _follow_devices(self, programs: KernelPrograms) -> None:
@@ -191,26 +205,25 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         state, former = links.state(device), self._attached.pop(device, None)
         if former is not None and (state is None or state.index != former):
             programs.detach(former)
-        if state is None or state.kind not in (*veth.KINDS, "vxlan"):
+        if state is None or (kind == "port" and state.kind not in veth.KINDS):
             return ""
         try:
             programs.attach(state.index, kind)
-            programs.change_device(state.index, is_near=not state.leads_away, learns=kind == "tunnel")
+            programs.change_device(state.index, is_near=not state.leads_away)
         except OSError as error:
             programs.detach(state.index)
             return error.strerror or str(error) if links.exists(device) else ""
         self._attached[device] = state.index
         return ""
 
-    def _tunnels(self) -> list[str]:
-        """Return the datapath's VXLAN devices, unless each packet may take the direct transport instead."""
+    def _tunnels(self) -> dict[str, Transport]:
+        """Return the datapath's devices of all tunnels, because a disguised reset may leave by any."""
         here, tunnels = self._view.get(LiveHost, self._view.host), self._view.get(Tunnels, "") or Tunnels()
-        if here is None or self._view.get(DirectHere, "") is not None:
-            return []
-        others = [
-            port for transport, port, ofport in tunnels.others if transport is Transport.VXLAN and ofport
-        ]
-        return [f"vxlan_sys_{port}" for port in (here.vxlan_port, *others)]
+        ports = (
+            [] if here is None else [(transport, here.port(transport)) for transport, _ in tunnels.ofports]
+        )
+        ports += [(transport, port) for transport, port, ofport in tunnels.others if ofport]
+        return {_TUNNEL_DEVICES[transport].format(port): transport for transport, port in ports}
 
     async def _sweep(self, programs: KernelPrograms) -> None:
         """It runs in no thread, because packets would be held while that waits for the interpreter."""

@@ -6,14 +6,19 @@
 Rule 1: the maps name all pinned entries at any moment, so that another agent can finish the work.
 """
 
+import random
 import time
 from collections.abc import Collection, Iterator, Mapping
 from struct import Struct
 from typing import NamedTuple, Self
 
+import structlog
+
 from plait.features.fastpath.bpf.entries import Flow, unmapped
 from plait.features.fastpath.bpf.libbpf import Map
 from plait.net.conntrack_entries import Ends, Tracker
+
+log = structlog.get_logger("plait.fastpath")
 
 LEASE_MS = 1000
 """After this time, one packet passes the switch again. That also keeps the datapath's own flows cached."""
@@ -24,8 +29,8 @@ LONGEST_NS = 86_400 * 10**9
 """A pin can't be renewed, so a connection is handed back after this time, and admitted again."""
 _HOLD_NS = 10**9
 """It ends the hold of an agent that was killed."""
-_ZONES, _NO_EPOCH = 12, 0xFFFFFFFF
-STREAM, ADMISSION = Struct("=QQ44sII??2x"), Struct(f"=QQII{_ZONES}H")
+_ZONES, _NO_EPOCH = 4, 0xFFFFFFFF
+STREAM, ADMISSION = Struct("=QQQ44sII??2x"), Struct(f"=QQII{_ZONES}H")
 
 
 class Stream(NamedTuple):
@@ -33,6 +38,7 @@ class Stream(NamedTuple):
 
     entered_ns: int
     left_ns: int
+    remote: int
     back: bytes
     epoch: int
     generation: int
@@ -116,7 +122,9 @@ class Connections:
     def __iter__(self) -> Iterator[Connection]:
         """Yield each as it is at that moment. A single direction waits while its entries are another's."""
         done: set[bytes] = set()
-        for key in self._streams.all_keys():
+        keys = list(self._streams.all_keys())
+        random.shuffle(keys)  # Those that can't be admitted must not always come first.
+        for key in keys:
             if key not in done and (connection := self._read(key)) is not None:
                 done.update(connection.streams)
                 yield connection
@@ -124,10 +132,13 @@ class Connections:
     def admit(
         self, connection: Connection, own_zones: Collection[int], shared_zones: Collection[int]
     ) -> None:
-        """Admit a connection if it is established. `own_zones`: those of its ports."""
+        """Admit a connection if it is established. `own_zones`: those of its ports.
+
+        It is refused if a shared zone has such an entry, because that may be another tenant's.
+        """
         entries = self._tracker.find(connection.forms, {*own_zones, *shared_zones})
-        zones = tuple({*own_zones, *(entry.zone for entry in entries)})
-        if len(zones) > _ZONES or not all(entry.is_established for entry in entries):
+        zones = tuple(own_zones)
+        if not all(entry.is_established and entry.zone in zones for entry in entries):
             return
         new = Admission(time.monotonic_ns())
         noted = {key: connection.admissions.get(key, new)._replace(zones=zones) for key in connection.streams}
@@ -136,8 +147,8 @@ class Connections:
         try:
             for entry in entries:
                 self._tracker.pin(entry)
-        except FileNotFoundError:
-            return  # It was flushed meanwhile.
+        except OSError:
+            return  # It was flushed or reopened meanwhile.
         for key, stream in connection.streams.items():
             admitted = noted[key]._replace(epoch=stream.epoch, generation=stream.generation)
             self._admissions.put(key, admitted.pack())
@@ -163,8 +174,12 @@ class Connections:
             self._admissions.put(key, held.pack())
         for entry in self._tracker.find(connection.forms, admission.zones):
             # The tracker may have picked the connection up again, and has then missed packets, too.
-            if entry.is_pinned or (connection.is_whole and entry.is_established):
+            if not entry.is_pinned and not (connection.is_whole and entry.is_established):
+                continue
+            try:
                 self._tracker.replace(entry, is_reset=connection.is_reset, unanswered=connection.unanswered)
+            except OSError as error:
+                log.warning("a connection may have lost its entry", zone=entry.zone, reason=str(error))
 
     def _read(self, key: bytes) -> Connection | None:
         if (stream := self._stream(key)) is None:
