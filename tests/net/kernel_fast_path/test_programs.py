@@ -30,6 +30,8 @@ def test_a_resting_connection_keeps_its_entry(router: Router, version: int, snat
     pair = router.open_fast(version)
     left_s, entry = pair.tracked
     assert left_s > max(ESTABLISHED_S)
+    router.age(2)
+    assert len(list(router.programs.ways())) == 2
     router.sweep(after_s=11)
     assert router.map("streams").is_empty
     assert pair.tracked[0] in ESTABLISHED_S

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 import click
 
+from plait.model.entities import KERNEL_FORWARDS
 from plait.model.messages import Message
 from plait.operations.lists import filter_option, sort_option
 from plait.operations.operation import (
@@ -144,17 +145,20 @@ async def _call(context: Context, what: str, host: str | None) -> dict[str, Any]
     """Return the answer of this host's agent, which must be that of `host`. Raises ClickException."""
     from plait.agent.api.calls import CallFailed, NoAgent
 
+    is_in_store = what == "flows"
     try:
         answer: dict[str, Any] = await context.call(what)
     except NoAgent as error:
-        message = Message.quoting(error).or_else("'plait flows --from-store --host HOST'")
+        message = Message.quoting(error)
+        if is_in_store:
+            message = message.or_else("'plait flows --from-store --host HOST'")
         raise CommandError(message.problem, message.remedy) from None
     except CallFailed as error:
         raise click.ClickException(str(error)) from None
     if host not in (None, answer["host"]):
         raise CommandError(
             f"the agent here is that of host {answer['host']!r}",
-            f"--from-store shows what {host!r} should have",
+            f"--from-store shows what {host!r} should have" if is_in_store else f"run this on {host!r}",
         )
     return answer
 
@@ -165,18 +169,26 @@ async def _ways(context: Context, host: str | None, port: str | None, network: s
     if answer["state"].startswith("off"):
         raise CommandError(
             f"the fast path of host {answer['host']!r} is {answer['state']}",
-            "see the agent's option fast_path",
+            "set the agent's option fast_path = 'on'"
+            if answer["state"] in ("off", KERNEL_FORWARDS)
+            else "see the agent's option fast_path",
         )
     intent = context.intent
     ports = {each.id: each for each in await intent.ports.list(network=network)}
     wanted = ports.keys() if port is None else {each.id for each in await intent.lookup.ports(port)}
-    ways: list[FastRow] = answer["ways"]
+    ways: list[FastRow] = sorted(answer["ways"], key=_by_client_port)
     names = {id: each.name for id, each in ports.items()}
     return [
         {**way, "ports": [names.get(id, id) for id in way["ports"]]}
         for way in ways
         if (port, network) == (None, None) or wanted & set(way["ports"])
     ]
+
+
+def _by_client_port(way: FastRow) -> tuple[int, int]:
+    """Keep the two directions of a connection together, the client's first."""
+    source, destination = (int(end.rpartition(" ")[2]) for end in (way["source"], way["destination"]))
+    return max(source, destination), destination
 
 
 def _of_fast_path(ways: list[FastRow]) -> Result[list[FastRow]]:

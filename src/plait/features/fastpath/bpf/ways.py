@@ -51,6 +51,9 @@ class OffloadedFlow(msgspec.Struct, frozen=True, kw_only=True):
 class WayMaps:
     """The learned flows, ports and counters of loaded programs. An entry is valid for `lease_ms`."""
 
+    listed_after_ns = 0
+    """A flow still counts as fast for so long after its lease."""
+
     def __init__(self, loaded: BpfObject, lease_ms: int) -> None:
         self._object = loaded
         self._lease_ms = lease_ms
@@ -87,10 +90,10 @@ class WayMaps:
 
     def ways(self) -> Iterator[OffloadedFlow]:
         """Yield the flows that go past the switch."""
-        now = time.monotonic_ns()
+        oldest_ns = time.monotonic_ns() - self.listed_after_ns
         for key, value in self._ways.items():
             flow, way = Flow.unpack(key), entries.FlowActions.unpack(value)
-            if not way.device or way.generation != self._generation or way.until_ns < now:
+            if not way.device or way.generation != self._generation or way.until_ns < oldest_ns:
                 continue
             if ANY_PORT in (flow.source_port, flow.destination_port):
                 continue

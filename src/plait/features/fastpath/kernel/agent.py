@@ -77,6 +77,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
             self._marker.touch()
             self.programs, self.state = KernelPrograms(), "on"
             self._has_started.set()
+            log.info("fast path started")
         except OSError as error:
             self._give_up(error)
 
@@ -90,6 +91,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
             if self._marker.exists():
                 remove_all()
                 self._marker.unlink()
+                log.info("fast path removed, its connections pass the switch")
         except OSError as error:
             log.warning("connections of the fast path may stay in the tracker", reason=str(error))
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, suppress
 from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, detach, left_maps
 from plait.features.fastpath.bpf.programs import too_old
 from plait.features.fastpath.bpf.ways import WayMaps
-from plait.features.fastpath.kernel.connections import LEASE_MS, Connections
+from plait.features.fastpath.kernel.connections import IDLE_NS, LEASE_MS, Connections
 from plait.net.conntrack_entries import Tracker
 
 KERNEL_OBJECT = OBJECT.with_name("kernel.bpf.o")
@@ -20,6 +20,8 @@ ENTERING, LEAVING = (Direction.INGRESS, PRIORITY - 1), (Direction.EGRESS, PRIORI
 
 class KernelPrograms(WayMaps):
     """Newly loaded programs, which learn nothing yet."""
+
+    listed_after_ns = IDLE_NS
 
     def __init__(self) -> None:
         if reason := too_old(os.uname().release, OLDEST_KERNEL):
