@@ -135,6 +135,7 @@ def costs_of(lab: Lab, contender: Contender, program: str, runs: int, *, is_fast
         with agents_stopped(lab):
             for conversation in conversations * runs:
                 costs[conversation.application.what].append(conversation.count(replay))
+    time.sleep(SETTLE_S)  # The agents hand these connections back.
     costs[CONNECTION.what] = [
         count(lab, program, CONNECTION, contender)[0] / CONNECTION.units for _ in range(runs)
     ]

@@ -34,6 +34,8 @@ def test_a_resting_connection_keeps_its_entry(router: Router, version: int, snat
     assert len(list(router.programs.ways())) == 2
     router.sweep(after_s=11)
     assert router.map("streams").is_empty
+    created = {place: meter[:4] for place, meter in router.map("meters").items()}
+    assert created == dict(router.map("removed").items())
     assert pair.tracked[0] in ESTABLISHED_S
     assert pair.tracked[1] == entry
     rule("ct label and 3 != 3 drop")
@@ -200,7 +202,7 @@ def test_the_next_agent_removes_programs_and_pins(router: Router) -> None:
 def test_a_full_map_only_sends_packets_through_the_switch(router: Router) -> None:
     first, streams = router.open_fast(), router.map("streams")
     for number in range(1, 8191):
-        streams.put(number.to_bytes(44), STREAM.pack(*[2**62] * 3, bytes(44), 0, 0, False, False))
+        streams.put(number.to_bytes(44), STREAM.pack(*[2**62] * 3, bytes(44), 0, 0, False, False, 0))
     second = router.open()
     second.chat(130)
     first.chat(1)

@@ -1,6 +1,7 @@
 """A rest without waiting: a host's entries become as old as they would be afterwards."""
 
 import asyncio
+import ctypes
 import re
 import socket
 import struct
@@ -52,7 +53,8 @@ def age(table: Map, offsets: tuple[int, ...], seconds: int) -> None:
         for offset in offsets:
             (at_ns,) = struct.unpack_from("=Q", value, offset)
             struct.pack_into("=Q", aged, offset, max(0, at_ns - seconds * 10**9))
-        table.put(key, bytes(aged))
+        # BPF_EXIST, because the agent may have removed the entry meanwhile.
+        table._library.bpf_map_update_elem(table._descriptor, key, bytes(aged), ctypes.c_uint64(2))
 
 
 def has_introduced_all(beside: Endpoint) -> bool:

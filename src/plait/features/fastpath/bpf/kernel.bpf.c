@@ -32,7 +32,8 @@ struct stream {
     struct flow back;          /* the other direction, as it enters */
     __u32 epoch;               /* grows when an admission ends */
     __u32 generation;
-    __u8 is_reset, has_data, rest[2]; /* of the last packet that entered the switch */
+    __u8 is_reset, has_data; /* of the last packet that entered the switch */
+    __u16 meter;
 };
 
 /* Only the agent writes it. */
@@ -51,14 +52,15 @@ struct passing {
     __u32 device, outputs;
 };
 
-/* Flows with the same hash share it, and are then taken for busy a little early. None of them has a way after
-   `fast_until_ns`, which spares short connections a lookup. */
-struct meter { __u64 fast_until_ns; __u32 period, packets; };
+/* Flows with the same hash share it, and are then taken for busy a little early. None of them has a stream if the
+   agent has removed as many as were `created`, which spares short connections all lookups by their flow. */
+struct meter { __u32 created, period, packets; };
 
 MAP(streams, BPF_MAP_TYPE_HASH, struct flow, struct stream, STREAMS);
 MAP(admissions, BPF_MAP_TYPE_HASH, struct flow, struct admission, STREAMS);
 MAP(passing, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct passing, 1);
 MAP(meters, BPF_MAP_TYPE_ARRAY, __u32, struct meter, 1 << METER_BITS);
+MAP(removed, BPF_MAP_TYPE_ARRAY, __u32, __u32, 1 << METER_BITS); /* only the agent writes it */
 
 static __always_inline struct passing *now_passing(void) {
     __u32 zero = 0;
@@ -119,9 +121,8 @@ static __always_inline __u64 hash_of(struct flow *flow) {
     return (addresses * GOLDEN + ((__u64)flow->at << 32 | ports_of(flow))) * GOLDEN;
 }
 
-static __always_inline struct meter *meter_of(__u64 hash) {
-    __u32 place = hash >> (64 - METER_BITS);
-    return bpf_map_lookup_elem(&meters, &place);
+static __always_inline __u32 meter_of(__u64 hash) {
+    return hash >> (64 - METER_BITS);
 }
 
 /* Counts a packet of a flow that has no stream. */
@@ -199,11 +200,13 @@ static __always_inline int enter(struct __sk_buff *skb, struct passing *asked, _
     struct settings *s = current_settings();
     if (!s || !parse_tcp(skb, at, &p)) return TC_ACT_UNSPEC;
     __u64 now = bpf_ktime_get_coarse_ns(), hash = hash_of(&p.flow);
-    struct meter *meter = meter_of(hash);
-    if (!meter) return TC_ACT_UNSPEC;
-    int verdict = is_plain(&p) && now <= meter->fast_until_ns ? repeat(skb, &p, s, hash, remote, now) : TC_ACT_UNSPEC;
+    __u32 place = meter_of(hash), *removals = bpf_map_lookup_elem(&removed, &place);
+    struct meter *meter = bpf_map_lookup_elem(&meters, &place);
+    if (!meter || !removals) return TC_ACT_UNSPEC;
+    int may_be_known = meter->created != *removals;
+    int verdict = may_be_known && is_plain(&p) ? repeat(skb, &p, s, hash, remote, now) : TC_ACT_UNSPEC;
     if (verdict != TC_ACT_UNSPEC) return verdict;
-    struct stream *stream = bpf_map_lookup_elem(&streams, &p.flow);
+    struct stream *stream = may_be_known ? bpf_map_lookup_elem(&streams, &p.flow) : 0;
     if (stream) {
         struct admission *admission = bpf_map_lookup_elem(&admissions, &p.flow);
         if (admission && now < admission->held_until_ns) { /* rule 5; nobody would repeat a RST */
@@ -243,7 +246,9 @@ static __always_inline int note_output(struct __sk_buff *skb, struct way *way, _
 static __always_inline struct stream *stream_of(struct flow *flow, struct flow *back, __u64 now) {
     struct stream *stream = bpf_map_lookup_elem(&streams, flow), first = {.entered_ns = now, .back = *back};
     if (stream) return stream;
-    bpf_map_update_elem(&streams, flow, &first, BPF_NOEXIST);
+    __u32 place = first.meter = meter_of(hash_of(flow));
+    struct meter *meter = bpf_map_lookup_elem(&meters, &place);
+    if (meter && !bpf_map_update_elem(&streams, flow, &first, BPF_NOEXIST)) __sync_fetch_and_add(&meter->created, 1);
     return bpf_map_lookup_elem(&streams, flow);
 }
 
@@ -289,8 +294,6 @@ static __always_inline void leave(struct __sk_buff *skb, const int is_tunnel) {
     way->kind = kind_of(q, &p, way, sender->vni);
     way->until_ns = q->at_ns + s->lease_ms * 1000000ull;
     way->owner = hash_of(&q->flow);
-    struct meter *meter = meter_of(way->owner);
-    if (meter) meter->fast_until_ns = way->until_ns;
     bpf_map_update_elem(&ways, &q->flow, way, BPF_ANY);
     count(LEARNED);
 }

@@ -30,7 +30,8 @@ LONGEST_NS = 86_400 * 10**9
 _HOLD_NS = 10**9
 """It ends the hold of an agent that was killed."""
 _ZONES, _NO_EPOCH = 4, 0xFFFFFFFF
-STREAM, ADMISSION = Struct("=QQQ44sII??2x"), Struct(f"=QQII{_ZONES}H")
+_NUMBER = Struct("=I")
+STREAM, ADMISSION = Struct("=QQQ44sII??H"), Struct(f"=QQII{_ZONES}H")
 
 
 class Stream(NamedTuple):
@@ -44,6 +45,7 @@ class Stream(NamedTuple):
     generation: int
     is_reset: bool
     has_data: bool
+    meter: int
 
 
 class Admission(NamedTuple):
@@ -117,6 +119,7 @@ class Connections:
 
     def __init__(self, maps: Mapping[str, Map], tracker: Tracker) -> None:
         self._streams, self._admissions, self._ways = maps["streams"], maps["admissions"], maps["ways"]
+        self._removed = maps["removed"]
         self._tracker = tracker
 
     def __iter__(self) -> Iterator[Connection]:
@@ -160,6 +163,9 @@ class Connections:
         for table in (self._admissions, self._streams, self._ways):
             for key in connection.streams:
                 table.remove(key)
+        for meter in (_NUMBER.pack(stream.meter) for stream in connection.streams.values()):
+            (count,) = _NUMBER.unpack(self._removed.get(meter) or bytes(_NUMBER.size))
+            self._removed.put(meter, _NUMBER.pack((count + 1) % 2**32))
 
     def hand_back_all(self) -> None:
         for _ in ("whole connections", "the single directions that have waited for them"):

@@ -30,7 +30,7 @@ class KernelPrograms(WayMaps):
             tracker.check()
         super().__init__(BpfObject(KERNEL_OBJECT), LEASE_MS)
         self.tracker = Tracker()
-        maps = {name: self._object.map(name) for name in ("streams", "admissions", "ways")}
+        maps = {name: self._object.map(name) for name in ("streams", "admissions", "ways", "removed")}
         self.connections = Connections(maps, self.tracker)
 
     def close(self) -> None:
