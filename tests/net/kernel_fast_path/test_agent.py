@@ -47,6 +47,10 @@ class Host:
         self.part.confirmed()
 
 
+def refuse(*arguments, **options) -> None:
+    raise OSError(errno.EBUSY, "Device or resource busy")
+
+
 async def until(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(30):
         while True:
@@ -130,9 +134,6 @@ async def test_nothing_stays_after_the_fast_path_is_turned_off(host: Host, pair:
 async def test_a_kernel_that_can_t_replace_entries_gets_no_programs(
     bare_router, tmp_path, monkeypatch
 ) -> None:
-    def refuse(*entry, **options) -> None:
-        raise OSError(errno.EBUSY, "Device or resource busy")
-
     monkeypatch.setattr(Tracker, "replace", refuse)
     (part := Host(tmp_path).part).start()
     assert (part.state, part.programs) == ("off: Device or resource busy", None)
@@ -145,3 +146,18 @@ async def test_connections_are_handed_back_after_the_devices_have_lost_the_progr
     sh("tc qdisc del dev server clsact; tc qdisc del dev client clsact")
     await host.part.leave(for_good=False)
     assert pair.tracked[0] <= 432_000
+
+
+async def test_an_entry_that_can_t_be_replaced_is_reported(host: Host, pair: Pair, monkeypatch) -> None:
+    monkeypatch.setattr(Tracker, "replace", refuse)
+    host.part.programs.connections.hand_back_all()
+    await until(lambda: host.part.state.endswith("its entry in the tracker: Device or resource busy"))
+
+
+async def test_connections_that_an_agent_has_left_pinned_are_reported(
+    bare_router, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setattr(agent, "remove_all", refuse)
+    (host := Host(tmp_path)).marker.touch()
+    host.part.start()
+    assert host.part.state == "off: its connections can't be handed back (Device or resource busy)"

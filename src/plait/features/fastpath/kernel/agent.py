@@ -68,7 +68,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         """Remove an earlier agent's programs, and load new ones if the options ask for them."""
         self._remove_programs()
         config = self._driver.config
-        if not config.has_kernel_fast_path:
+        if self.state or not config.has_kernel_fast_path:
             return
         if config.offload:
             self.state = "off: option offload leaves the devices' filters to Open vSwitch"
@@ -93,6 +93,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
                 self._marker.unlink()
                 log.info("fast path removed, its connections pass the switch")
         except OSError as error:
+            self.state = f"off: its connections can't be handed back ({error.strerror or error})"
             log.warning("connections of the fast path may stay in the tracker", reason=str(error))
 
     def _give_up(self, error: OSError) -> None:
@@ -154,6 +155,8 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
                         await self._learn_again(programs)
                     if not programs.tracker.is_full:
                         await self._sweep(programs)
+                    if refusal := programs.connections.refusal:
+                        self.state = f"on, but a connection may have lost its entry in the tracker: {refusal}"
                 except OSError as error:
                     self._give_up(error)
                 if self.state != state:

@@ -121,6 +121,8 @@ class Connections:
         self._streams, self._admissions, self._ways = maps["streams"], maps["admissions"], maps["ways"]
         self._removed = maps["removed"]
         self._tracker = tracker
+        self.refusal = ""
+        """The kernel's last reason for not replacing an entry."""
 
     def __iter__(self) -> Iterator[Connection]:
         """Yield each as it is at that moment. A single direction waits while its entries are another's."""
@@ -185,6 +187,7 @@ class Connections:
             try:
                 self._tracker.replace(entry, is_reset=connection.is_reset, unanswered=connection.unanswered)
             except OSError as error:
+                self.refusal = error.strerror or str(error)
                 log.warning("a connection may have lost its entry", zone=entry.zone, reason=str(error))
 
     def _read(self, key: bytes) -> Connection | None:
