@@ -1,6 +1,8 @@
-"""The optional features, one folder each, and the hooks by which they attach to the core.
+"""The features around the core, one folder each, and the hooks by which they attach to it.
 
-The agent's parts that build on each other, such as DNS and per-port limits, use no hook: see `wiring.py`.
+A feature is a unit of the source, and no option: every host has all of them. `FEATURES` lists those that
+use hooks. Encryption, DNS, the fast path and per-port limits build on each other, and use none: `wiring.py`
+constructs them.
 
 Rule 1: the core imports this module, and nothing from a feature's folder; this module imports no layer.
 Rule 2: a feature exists because `FEATURES` names it; importing a module registers nothing.
