@@ -263,7 +263,7 @@ async def test_plane_takes_the_valid_routes_of_a_neighbour_that_also_sends_inval
         assert (neighbour["received"], neighbour["refused"]) == (5, 1)
     assert {found.mac[-1] for found in listener.known.values() if found.host == "a"} == set("1245")
     assert plane.refusals.count > 1
-    assert [entry["event"] for entry in logs].count("record refused, the rest goes on") == 2
+    assert [entry["event"] for entry in logs].count("record refused, skipping it") == 2
 
 
 async def test_tenants_may_have_the_same_macs_and_addresses_even_on_one_host(pair: Pair, listen) -> None:

@@ -127,7 +127,7 @@ class _Reports:
             (), [Put(key, encode(report), self._term.lease) if problems else Delete(key)]
         )
         for refusal in sorted(refusals - self._reported):
-            log.info("object is not in force", object=str(refusal.subject), reason=refusal.text)
+            log.info("object can't be applied", object=str(refusal.subject), reason=refusal.text)
             try:
                 await self._api.report(refusal)
             except ApiFailed as error:  # A namespace that is being deleted takes no Events.

@@ -37,5 +37,5 @@ async def until_outdated(files: Files) -> None:
     while True:
         await asyncio.sleep(CHECK_EVERY_S)
         if file := next(outdated(files, time.time()), None):
-            log.info("a mounted file is outdated, ending for a new container", file=str(file))
+            log.info("a mounted file is outdated, exiting so that the container restarts", file=str(file))
             return

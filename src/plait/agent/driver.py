@@ -348,7 +348,7 @@ class Driver:
                 self._read_own_records()
             return
         if not self.engine.gate.is_open and self._has_last_view:
-            log.warning("store can't be reached, going on with the last view", reason=reason)
+            log.warning("store can't be reached, using the state cache", reason=reason)
             if not self.engine.faults.state(NAME):
                 # The name was this host's at the last run, and gossip carries endpoints without the store.
                 self.reporting.allow_announcements()

@@ -55,7 +55,7 @@ def from_disk(records: Mapping[str, bytes]) -> Iterator[Change]:
                 raise Invalid(f"unknown record {prefix!r}")
             yield Change(_KINDS[prefix], id, _decode(_KINDS[prefix], value))
         except (Invalid, msgspec.DecodeError) as error:
-            log.warning("record of the last view is unreadable and left out", record=key, reason=str(error))
+            log.warning("record in the state cache is unreadable, skipping it", record=key, reason=str(error))
 
 
 def is_own(key: str) -> bool:
@@ -76,7 +76,7 @@ def known_from_disk(records: Mapping[str, bytes]) -> FollowedStore | None:
     try:
         return None if value is None else msgspec.json.decode(value, type=FollowedStore)
     except msgspec.DecodeError as error:
-        log.warning("the store of the last view is unreadable", reason=str(error))
+        log.warning("store's identity in the state cache is unreadable, ignoring it", reason=str(error))
         return None
 
 
@@ -154,7 +154,7 @@ class RecalledView(Part):
         self._is_recalled = True
         self._is_whole = any(isinstance(change.value, Entity) for change in changes)
         if changes:
-            log.info("last view read", records=len(changes), ports=self.engine.view.count(Port))
+            log.info("state cache loaded", records=len(changes), ports=self.engine.view.count(Port))
         return self._is_whole
 
     async def run(self) -> None:

@@ -84,7 +84,7 @@ class DiskView:
             return
         self._owed.clear()
         if self.problem is not None:
-            log.info("last view is saved again", path=str(self.path))
+            log.info("state cache can be written again", path=str(self.path))
             self.problem = None
         self._rewrite_if_large()
 
@@ -125,7 +125,7 @@ class DiskView:
             state, good = replay(data)
             if good < len(data):
                 log.info(
-                    "end of the last view is torn and dropped",
+                    "state cache ends with an incomplete write, dropping that write",
                     path=str(self.path),
                     dropped_bytes=len(data) - good,
                 )
@@ -172,7 +172,11 @@ class DiskView:
             _write_all(rewriting.target, tail, rewriting.size)
             os.rename(rewriting.path, self.path)
         except OSError as error:
-            log.warning("last view can't be made smaller, going on", path=str(self.path), reason=str(error))
+            log.warning(
+                "state cache can't be compacted, keeping the larger file",
+                path=str(self.path),
+                reason=str(error),
+            )
             rewriting.discard()
             self._limit = 2 * self._size
             return
@@ -183,7 +187,10 @@ class DiskView:
     def _move_aside(self, reason: str) -> None:
         aside = self.path.with_name(self.path.name + ".corrupt")
         log.warning(
-            "last view is unreadable and moved aside", path=str(self.path), to=str(aside), reason=reason
+            "state cache is unreadable, renaming it and starting without it",
+            path=str(self.path),
+            to=str(aside),
+            reason=reason,
         )
         os.replace(self.path, aside)
 
@@ -191,7 +198,7 @@ class DiskView:
         reason = error.strerror or str(error)
         if self.problem != reason:
             log.warning(
-                "last view can't be kept on disk, going on without", path=str(self.path), reason=reason
+                "state cache can't be written, continuing without it", path=str(self.path), reason=reason
             )
         self.problem = reason
 

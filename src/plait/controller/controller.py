@@ -89,7 +89,7 @@ class ControllerProcess:
                 tenures = {name: tenure for name, (_, tenure) in self._held.items()}
                 lost = [name for name, (tenure, _) in self._drivers.items() if tenures.get(name) != tenure]
                 if lost:
-                    log.info("hosts let go", hosts=",".join(lost))
+                    log.info("hosts released", hosts=",".join(lost))
                     ending = [self._drivers.pop(name)[1] for name in lost]
                     for task in ending:
                         task.cancel()

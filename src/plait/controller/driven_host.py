@@ -83,7 +83,10 @@ class DrivenHost:
             try:
                 await self._drive()
             except Exception:
-                log.exception("driver failed, traffic goes on, beginning anew", in_s=AFTER_FAILURE_S)
+                log.exception(
+                    "a host's driver failed, keeping the flows and restarting the driver",
+                    in_s=AFTER_FAILURE_S,
+                )
                 await retry.pause()
 
     async def _drive(self) -> None:

@@ -129,7 +129,11 @@ class HostListener:
         if tls.selected_alpn_protocol() == PROTOCOL:
             serve = self._serve_relay
         for former in [call for call, (of, by) in self._calls.items() if of is line and by == serve]:
-            log.warning("host calls again, or two machines have its key", host=host, at=peer)
+            log.warning(
+                "host has reconnected, or two machines have its key: closing the older connection",
+                host=host,
+                at=peer,
+            )
             former.cancel()
         notice_silence(transport)
         transport.pause_reading()
@@ -151,7 +155,7 @@ class HostListener:
             connection = await OpenFlowConnection.over(transport, peer, probe_s=PROBE_S)
             await connection.stand_by()
         except (SwitchUnavailable, SwitchRefused) as error:
-            log.warning("call by OpenFlow failed", host=line.host, reason=str(error))
+            log.warning("OpenFlow connection from a host failed", host=line.host, reason=str(error))
             return
         line.bridge = connection
         try:

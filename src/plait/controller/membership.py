@@ -114,7 +114,9 @@ class Membership:
                     raise
                 except StoreError as error:
                     log.log(
-                        retry.level, "the pool can't be followed, hosts stay as they are", reason=str(error)
+                        retry.level,
+                        "controller pool can't be updated in the store, keeping the hosts' assignments",
+                        reason=str(error),
                     )
                     if isinstance(error, LeaseLost):
                         self._lease.forget()
@@ -186,6 +188,6 @@ class Membership:
             if isinstance(
                 await self._store.commit([claim, pool.as_read(keys.agentless(host))], removed), Committed
             ):
-                log.warning("host calls no controller, and counts as dead", host=host)
+                log.warning("host is connected to no controller, marking it as dead", host=host)
                 await note_silence(self._store, host, time.time() - self._grace_s)
                 self._dead_at[host] = None

@@ -58,7 +58,7 @@ class Refusals:
         self.count += 1
         if key not in self._logged and len(self._logged) < _REMEMBERED:
             self._logged.add(key)
-            log.warning("record refused, the rest goes on", key=_escaped(key), reason=_escaped(reason))
+            log.warning("record refused, skipping it", key=_escaped(key), reason=_escaped(reason))
 
     def report(self, key: str, reason: str) -> None:
         """Report the record under `key` until it is decoded or forgotten."""

@@ -76,9 +76,9 @@ def test_a_silent_host_stays_while_its_agent_denies(cluster: Lab) -> None:
     def is_settled() -> bool:
         logs = {name: host.agent_log.read_text() for name, host in cluster.hosts.items()}
         records = [status_of(cluster, name).state.live for name in cluster.hosts]
-        is_missed = all("answers no probes" in logs[name] for name in ("h1", "h2"))
+        is_missed = all("does not reply to probes" in logs[name] for name in ("h1", "h2"))
         is_denied = is_missed and all(
-            f'"{name}"' in logs["h3"].partition("denying")[2] for name in ("h1", "h2")
+            f'"{name}"' in logs["h3"].partition("objecting")[2] for name in ("h1", "h2")
         )
         return is_denied and all(each and not each.misses and not each.denies for each in records)
 

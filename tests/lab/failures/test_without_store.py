@@ -83,7 +83,7 @@ def test_withdrawn_endpoints_stay_withdrawn_through_an_outage_and_a_restart(pair
 
 
 def is_kept(lab: Lab) -> bool:
-    return "keeping it while its switch answers" in lab.host("h1").agent_log.read_text()
+    return "keeping its endpoints while its switch replies" in lab.host("h1").agent_log.read_text()
 
 
 @pytest.mark.slow

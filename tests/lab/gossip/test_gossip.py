@@ -185,7 +185,7 @@ def test_noise_forgeries_replays_and_lies_are_refused_counted_and_logged_once(cl
         "unsigned": 1,
     }
     events = [json.loads(line) for line in cluster.host("h2").agent_log.read_text().splitlines()]
-    assert len([each for each in events if each["event"].startswith("gossip refused")]) == 5
+    assert len([each for each in events if each["event"].startswith("gossip message refused")]) == 5
     assert pings.wait_answered(20)
     assert pings.stop(wait_s=5).lost == 0
     assert not any(cluster.host(name).ask("gossip")["refused"].get("unsigned") for name in ("h1", "h3"))

@@ -56,7 +56,7 @@ def test_no_request_fails_even_if_the_tracker_keeps_its_size() -> None:
         assert not any(failed for _, failed in results.values())
         # wrk reports no error for a connection that waits for ever.
         assert all(answered > 0.8 * PER_S * SECONDS for answered, _ in results.values())
-        assert "too many connections" not in lab.host("h1").agent_log.read_text()
+        assert "exceed their connection limit" not in lab.host("h1").agent_log.read_text()
         assert side.entries() < 0.6 * STOCK_ENTRIES
         assert netns.inside(proxy, port_range.read_text).split() == SOURCE_PORTS.split()
         # No meter can limit these loads at a higher rate, because their packets pass none.

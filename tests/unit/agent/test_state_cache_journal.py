@@ -97,7 +97,9 @@ def test_a_corrupt_file_is_moved_aside_logged_and_replaced(path: Path, content: 
     path.write_bytes(content)
     with capture_logs() as events:
         assert loaded(path) == {}
-    assert [event["event"] for event in events] == ["last view is unreadable and moved aside"]
+    assert [event["event"] for event in events] == [
+        "state cache is unreadable, renaming it and starting without it"
+    ]
     assert path.with_name("view.corrupt").read_bytes() == content
     saved(path, {"a": b"1"})
     assert loaded(path) == {"a": b"1"}

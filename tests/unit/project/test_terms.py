@@ -1,4 +1,4 @@
-"""Help texts, messages, comments and the manual use the field's terms, which an operator can search for."""
+"""Help texts, messages, log events, comments and the manual use the terms that an operator searches for."""
 
 import re
 from collections.abc import Iterator
@@ -32,8 +32,8 @@ TERMS = {
 """Patterns of private phrases that have no other use here, and the terms to write instead."""
 
 _PHRASE = re.compile(r"\b(?:" + "|".join(f"({each})" for each in TERMS) + r")\b")
-_NAMES = re.compile(r'log\.\w+\(\s*"[^"]*"|"floating address"')
-"""Names that programs match, and that therefore stay: log events, and a kind of object in JSON."""
+_NAMES = re.compile(r'"floating address"')
+"""A name that programs match, and that therefore stays: a kind of object in JSON."""
 _LINE_BREAK = re.compile(r'"\n *f?"|\n *(?:#|//)? *')
 
 
@@ -63,7 +63,7 @@ def test_source_and_manual_have_no_private_phrases() -> None:
         ('"it has no way "\n    f"out by {host}"', 1),
         ("# The router has a way\n    # out, to mend the page.", 3),
         ('way_out, kind = recommend(), "floating address"', 0),
-        ('log.info("floating address announced")', 0),
+        ('log.info("floating address announced")', 1),
     ],
 )
 def test_phrases_are_found_across_lines_but_not_in_names(text: str, count: int) -> None:

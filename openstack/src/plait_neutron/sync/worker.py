@@ -135,7 +135,7 @@ class Worker:
         try:
             failures = await settler.settle(taken)
         except Exception as error:
-            log.log(outage.level, "%d things wait for a store or database: %s", len(taken), reason(error))
+            log.log(outage.level, "%d changes wait for a store or database: %s", len(taken), reason(error))
             await self._note_outage(settler, "changes", error)
             self._queue.postpone(taken, clock() + outage.next_delay_s())
         else:
@@ -195,7 +195,7 @@ class Worker:
             await self._note_outage(settler, "audit", None)
             level = logging.INFO if differing else logging.DEBUG
             log.log(
-                level, "%d things differ between Neutron and Plait (%.1f s)", len(differing), clock() - begun
+                level, "%d objects differ between Neutron and Plait (%.1f s)", len(differing), clock() - begun
             )
             self._add(differing)
             self._add(ref for ref, _ in noted.items() ^ audit.left_out.items() if ref.kind != _SERVER)

@@ -64,7 +64,7 @@ def read_notes(file: Path) -> _Notes:
     try:
         return formats.decode(_Notes, read_secret(file) or b"{}", file)
     except (ValueError, msgspec.DecodeError) as error:
-        log.info("the notes of an outage are left out", reason=str(error))
+        log.info("saved state of a store outage can't be read, ignoring it", reason=str(error))
         return _Notes()
 
 

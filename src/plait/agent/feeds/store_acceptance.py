@@ -72,7 +72,7 @@ class StoreAcceptance(Part):
         async for _ in Retry(first_s=self._check_every_s, last_s=self._check_every_s):
             if await self._may_follow():
                 break
-        log.info("the store is known or accepted, the agent begins anew")
+        log.info("store is recognized or accepted, restarting the agent")
         self._restart()
 
     async def _may_follow(self) -> bool:

@@ -131,9 +131,9 @@ class HostProbes(Part):
         if (misses, denies) == self._testimony:
             return
         for host in sorted({*misses} - {*self._testimony[0]}):
-            log.warning("the switch of a host answers no probes, reporting it", host=host)
+            log.warning("a host's switch does not reply to probes, reporting it as unreachable", host=host)
         if new := sorted({*denies} - {*self._testimony[1]}):
-            log.warning("other hosts get no answers from this switch, denying that it is lost", hosts=new)
+            log.warning("other hosts report this host as unreachable, objecting to their reports", hosts=new)
         self._testimony = misses, denies
         self._testify(misses, denies)
 
@@ -142,7 +142,11 @@ class HostProbes(Part):
             witnesses = self._losses.lost_by(host)
             if witnesses and host not in self._lost:
                 self._lost.add(host)
-                log.warning("host is lost, withdrawing it unless it denies", host=host, missed_by=witnesses)
+                log.warning(
+                    "host is unreachable, withdrawing its endpoints unless its agent objects",
+                    host=host,
+                    missed_by=witnesses,
+                )
             elif not witnesses and host in self._lost:
                 self._lost.remove(host)
                 if host in self._losses.records:

@@ -164,15 +164,21 @@ class UnattendedHosts(Part):
                 return
             if is_up != was_up:
                 self._silent_cached ^= {host.name}
-                log.info("host of the last view probed", host=host.name, answers=is_up)
+                log.info("host from the state cache was probed", host=host.name, answers=is_up)
                 self._publish(HostUp(host) if is_up else HostDown(host.name))
             await asyncio.sleep(REST_S)
 
     def _log_liveness(self, host: LiveHost, is_up: bool) -> None:
         if is_up:
-            log.warning("the agent of a host is silent, keeping it while its switch answers", host=host.name)
+            log.warning(
+                "a host's agent is down, keeping its endpoints while its switch replies to probes",
+                host=host.name,
+            )
         else:
-            log.warning("the switch of an unattended host is silent, withdrawing it", host=host.name)
+            log.warning(
+                "a host's agent is down and its switch does not reply, withdrawing its endpoints",
+                host=host.name,
+            )
 
     async def _has_left(self, name: str) -> bool:
         """Whether the host has left on purpose. False while the store is unavailable."""

@@ -389,7 +389,7 @@ class HostUplink(DevicePart):
             self._state = state
             self._engine.faults.set_state("host uplink", state)
             if self._fault or self._ports.refused:
-                log.warning("host uplink is not as desired, trying again", reason=state)
+                log.warning("host uplink can't be configured, trying again", reason=state)
         if wanted is None:
             self._engine.faults.set("firewall")
         addresses = ((), ()) if wanted is None else (self._kernel.addresses, self._kernel.link_local)

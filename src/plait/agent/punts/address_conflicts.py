@@ -84,7 +84,11 @@ class AddressConflicts(Part):
         self._wake.set()
         known = self._engine.view.get(WithheldAddress, _id(where))
         if known is None or known.holder is None:
-            log.warning("address is another machine's, withholding it", **where._asdict(), mac=sender.mac)
+            log.warning(
+                "address is in use by another machine, not using it until it is free",
+                **where._asdict(),
+                mac=sender.mac,
+            )
             self._engine.change(
                 [Change(WithheldAddress, _id(where), WithheldAddress(*where, holder=sender.mac))]
             )

@@ -68,7 +68,9 @@ class Claims:
             return
         if any(isinstance(endpoint, Endpoint) and address in endpoint.ips for endpoint in endpoints):
             return
-        log.info("endpoint speaks from an address", port=port.id, address=address)
+        log.info(
+            "endpoint uses an unclaimed address, assigning it to its port", port=port.id, address=address
+        )
         self._engine.change([_claim_change(port.id, self._claimed(port.id) | {address})])
 
     def _on_dirty(self, dirty: set[Key]) -> None:
@@ -168,7 +170,7 @@ class RefusedSenders:
             return
         logged.add(kind)
         log.warning(
-            "endpoint sends as an address that is not its own, which is dropped",
+            "endpoint sends from an address that is not its own, dropping these packets",
             port=port.id,
             name=port.name,
             address=origin.mac if kind == "MAC" else origin.address,

@@ -223,7 +223,11 @@ class Learning(Part):
                             log.info("address has moved to another endpoint", port=id, address=address)
                             yield id, address
                     elif port is not None and self._must_yield(port, address, mac, key):
-                        log.warning("learned address is another's", port=id, address=address)
+                        log.warning(
+                            "learned address belongs to another endpoint, removing it",
+                            port=id,
+                            address=address,
+                        )
                         yield id, address
 
     def _refresh_index(self, dirty: set[Key]) -> None:

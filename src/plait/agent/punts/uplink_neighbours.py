@@ -150,11 +150,13 @@ class UplinkNeighbours(Part):
         for action in output:
             match action:
                 case Learned(where, mac):
-                    log.info("neighbour outside", network=where.network, address=where.address, mac=mac)
+                    log.info(
+                        "external neighbour learned", network=where.network, address=where.address, mac=mac
+                    )
                     record = Neighbour(where.network, where.address, mac)
                     changes.append(Change(Neighbour, record.id, record))
                 case Forgotten(where):
-                    log.info("neighbour outside is gone", network=where.network, address=where.address)
+                    log.info("external neighbour removed", network=where.network, address=where.address)
                     changes.append(Change(Neighbour, f"{where.network}/{where.address}", None))
         if changes:
             self._engine.change(changes)

@@ -116,7 +116,7 @@ class HostFailures(Part):
             try:
                 await note_silence(self._store, host, since, is_unattended=is_unattended)
             except StoreError as error:
-                log.info("death of a host was not noted", host=host, reason=str(error))
+                log.info("failure of a host can't be recorded in the store", host=host, reason=str(error))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         view = self._engine.view

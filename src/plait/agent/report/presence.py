@@ -156,7 +156,11 @@ class Presence(Part):
             except _NameTaken as error:
                 self._report_taken(Message.quoting(error))
             except StoreError as error:
-                log.log(retry.level, "presence can't be kept, trying again", reason=str(error))
+                log.log(
+                    retry.level,
+                    "this host's registration in the store can't be renewed, trying again",
+                    reason=str(error),
+                )
             if clock() - entered_at > self._ttl_s:
                 retry.succeeded()
 

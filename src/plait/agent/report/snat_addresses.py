@@ -82,9 +82,7 @@ class SnatAddresses(Part):
                     problems = await self._reconcile_claims()
                     break
                 except StoreError as error:
-                    log.log(
-                        retry.level, "addresses outside can't be claimed, trying again", reason=str(error)
-                    )
+                    log.log(retry.level, "SNAT addresses can't be claimed, trying again", reason=str(error))
             if self._physicals:
                 self._engine.faults.set_component("addresses outside", problems)
             await wait_at_most(self._wake, AGAIN_S if problems else None)
@@ -125,7 +123,7 @@ class SnatAddresses(Part):
                 problems.append(claimed.problem)
         for problem in problems:
             if problem not in self._problems:
-                log.warning("this host lacks an address outside", reason=problem)
+                log.warning("this host lacks an SNAT address on an external network", reason=problem)
         self._problems = problems
         return [*problems, *(_conflict_text(self._engine.view, conflict) for conflict in self._conflicts)]
 
@@ -145,7 +143,7 @@ class SnatAddresses(Part):
             for exit in await exits_of_host(self._store, host):
                 if not await self._is_mapped(exit.network):
                     addresses = [fixed.address for fixed in exit.addresses]
-                    log.info("addresses outside given back", network=exit.network, addresses=addresses)
+                    log.info("SNAT addresses released", network=exit.network, addresses=addresses)
                     await give_back_exit(self._store, host, exit.network)
         except (IntentError, Invalid) as error:
             problems.append(Message.quoting(error))

@@ -73,7 +73,10 @@ class Conntrack:
                 self._parts.notify(CachePart, lambda part: part.connections_deleted())
                 return ()
             except OSError as error:
-                log.warning("the kernel deletes no connections, so Open vSwitch does", reason=str(error))
+                log.warning(
+                    "conntrack entries can't be deleted by netlink, using Open vSwitch instead",
+                    reason=str(error),
+                )
         async with self._access.briefly() as connection:
             try:
                 return await _delete_in_switch(connection, gone)

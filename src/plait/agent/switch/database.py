@@ -255,7 +255,10 @@ class SwitchDatabase(Part):
         if self._configured_io is PortIo.PACKET:
             return "ok"
         if not self._is_userspace:
-            log.warning("port_io is ignored, the kernel reads the devices", port_io=self._configured_io)
+            log.warning(
+                "option port_io is ignored, because the switch uses the kernel's datapath",
+                port_io=self._configured_io,
+            )
             return "ok"
         if not vswitch.can_read_by(self._configured_io):
             missing = self._configured_io.interface_type
@@ -520,7 +523,11 @@ class SwitchDatabase(Part):
             if all(map(is_sealed, devices)):
                 return
         for device, reason in (await asyncio.to_thread(seal, devices)).items():
-            log.error("device is not sealed, its endpoint may reach this host", device=device, reason=reason)
+            log.error(
+                "device can't be isolated from the host's kernel, its endpoint may reach this host",
+                device=device,
+                reason=reason,
+            )
 
     def _wanted_request(self, id: str) -> PlugRequest | None:
         """An own or expected port that names a device, whose MTU waits for its network; or a subport."""

@@ -93,7 +93,10 @@ class CachedFlows(UnderlayPart):
                 await appctl(self._target, "revalidator/purge")
             except (AppctlError, Unreachable) as error:
                 if reconnect.is_new(str(error)):
-                    log.warning("cached flows may be behind, trying again", reason=str(error))
+                    log.warning(
+                        "datapath's flow cache can't be purged and may be stale, trying again",
+                        reason=str(error),
+                    )
                 self._wake.set()
                 await reconnect.pause()
                 continue
@@ -158,7 +161,7 @@ class SwitchSockets(UnderlayPart):
             except OSError as error:
                 if not self.problem:
                     log.warning(
-                        "the switch's packet sockets keep the room that net.core.rmem_default gives",
+                        "switch's socket buffers can't be enlarged, so net.core.rmem_default applies",
                         reason=str(error),
                     )
                 problem = str(error)

@@ -223,7 +223,7 @@ class FlowProgramming(Part):
                 case PacketIn():
                     await self._parts.punts.take(connection, event)
                 case MonitorResumed() | EventsLost():
-                    log.warning("changes by others came faster than they were heard, comparing everything")
+                    log.warning("flow monitor missed changes by another program, resynchronizing the switch")
                     self._compare_again()
                 case _:
                     pass

@@ -56,11 +56,13 @@ class HostServicesPlace(Part):
             except NamespaceUnusable as error:
                 self._engine.faults.set_state("host services", str(error))
                 if self._is_there.is_set():
-                    log.warning("host services can't be repaired, trying again", reason=str(error))
+                    log.warning(
+                        "namespace for host services can't be repaired, trying again", reason=str(error)
+                    )
                 return None
             if is_made:
                 self.repairs += 1
-                log.info("host services have their namespace", namespace=self.place.namespace)
+                log.info("namespace for host services is set up", namespace=self.place.namespace)
                 self._leave_namespace()
                 if self._is_there.is_set():
                     self.next_repair.set()

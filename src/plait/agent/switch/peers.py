@@ -49,7 +49,7 @@ class Peers(DevicePart):
         down = vswitch.peers_met().union(before.down or ()) - up
         self._states = PeerStates(tuple(sorted(up)), leads_out, tuple(sorted(down)))
         for host in sorted({*before.up} ^ {*up}):
-            log.info("host lives" if host in up else "host does not answer any more", host=host)
+            log.info("host is reachable" if host in up else "host does not answer any more", host=host)
         self._wake.set()  # Recreate a port that another program removed.
         ports = PeerPorts(tuple((host, *numbers) for host, numbers in sorted(ofports.items())))
         return [Change(PeerPorts, "", ports), Change(PeerStates, "", self._states)]

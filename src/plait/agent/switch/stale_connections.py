@@ -82,7 +82,10 @@ class Mappings(Part):
                 try:
                     await self._flush_connections(gone)
                 except SwitchUnavailable as error:
-                    log.warning("translations can't be forgotten, trying again", reason=str(error))
+                    log.warning(
+                        "conntrack entries of removed NAT mappings can't be flushed, trying again",
+                        reason=str(error),
+                    )
                     self._gone.update(mapping for mapping in gone if mapping not in self._translations)
                     await reconnect.pause()
                     continue
@@ -150,11 +153,16 @@ class Mappings(Part):
 
         refused = await self._conntrack.delete(still_gone)
         for error in refused:
-            log.warning("connections of a translation can't be flushed", reason=error.text)
+            log.warning(
+                "switch refuses to flush the conntrack entries of a removed NAT mapping", reason=error.text
+            )
             self._engine.faults.set("translations", fault_kinds.STALE_NAT(error=error.text))
         if not refused:
             self._engine.faults.clear("translations")
-            log.info("translations forgotten", mappings=sorted(mapping.owner for mapping in gone))
+            log.info(
+                "conntrack entries of removed NAT mappings flushed",
+                mappings=sorted(mapping.owner for mapping in gone),
+            )
         forgotten = [
             mapping for mapping in gone if mapping not in self._translations and mapping not in self._gone
         ]
@@ -165,7 +173,7 @@ def _decode_mapping(text: str) -> Mapping | None:
     try:
         return mapping_of(text)
     except msgspec.DecodeError as error:
-        log.warning("translation on disk is unreadable and left out", reason=str(error))
+        log.warning("saved NAT mapping is unreadable, skipping it", reason=str(error))
         return None
 
 
@@ -207,7 +215,10 @@ class RemovedBackends(Part):
                 try:
                     await self._flush_connections()
                 except SwitchUnavailable as error:
-                    log.warning("connections can't be forgotten, trying again", reason=str(error))
+                    log.warning(
+                        "conntrack entries of removed backends can't be flushed, trying again",
+                        reason=str(error),
+                    )
                     await reconnect.pause()
                     continue
                 reconnect.connected()
@@ -267,9 +278,11 @@ class RemovedBackends(Part):
         self._engine.faults.clear("removed backends")
         try:
             for error in await self._conntrack.delete(lambda: self._flushing):
-                log.warning("connections to a backend can't be forgotten", reason=error.text)
+                log.warning(
+                    "switch refuses to flush the conntrack entries of a removed backend", reason=error.text
+                )
                 self._engine.faults.set("removed backends", fault_kinds.STALE_BACKEND(error=error.text))
-            log.info("backends abandoned", connections=len(self._flushing))
+            log.info("conntrack entries of removed backends flushed", connections=len(self._flushing))
         except SwitchUnavailable:
             self._gone |= self._flushing
             raise

@@ -189,7 +189,8 @@ class TunnelPorts(DevicePart):
         if arrival != self._arrival:
             self._arrival = arrival
             log.info(
-                "tunnels arrive", **{f"{transport}_port": port for transport, port in arrival.items() if port}
+                "UDP ports for incoming tunnels are set",
+                **{f"{transport}_port": port for transport, port in arrival.items() if port},
             )
             self._on_arrival(arrival)
         own_tunnels = {Tunnel(transport, port) for transport, port in arrival.items()}
@@ -222,7 +223,7 @@ class TunnelPorts(DevicePart):
         if state != self._state:
             self._state = state
             if state != "ok":
-                log.warning("tunnels can't be as they should", reason=state)
+                log.warning("tunnel ports can't be configured", reason=state)
         self._engine.faults.set_state("tunnels", state)
 
 

@@ -166,7 +166,9 @@ async def _probe(device: str) -> None:
     try:
         neighbours = msgspec.json.decode(listed or "[]", type=list[_Neighbour])
     except msgspec.DecodeError as error:
-        log.warning("ip neigh says what is no list of neighbours", reason=str(error))
+        log.warning(
+            "output of 'ip neigh' can't be parsed, so underlay neighbours are not probed", reason=str(error)
+        )
         return
     lines = [
         f"neigh replace {neighbour.dst} lladdr {neighbour.lladdr} dev {device} nud probe"

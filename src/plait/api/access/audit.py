@@ -125,7 +125,7 @@ class AuditLog:
                 with os.fdopen(descriptor, "ab") as file:
                     file.write(line.encode() + b"\n")
             except OSError as error:
-                log.error("audit log can't be written: make room", reason=error.strerror, entry=line)
+                log.error("audit log can't be written: free disk space", reason=error.strerror, entry=line)
 
 
 def _line(entry: AuditEntry, failure: str | None) -> str:

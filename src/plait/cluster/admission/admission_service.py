@@ -102,7 +102,7 @@ class Manager:
         server = await asyncio.start_server(
             self._serve, port=port, ssl=context, limit=join_protocol.MAX_BYTES, ssl_handshake_timeout=10.0
         )
-        log.info("serves hosts that join", port=port)
+        log.info("admission service listens for joining hosts", port=port)
         Notifier().ready()
         own = self._members.own
         async with server, asyncio.TaskGroup() as tasks:
@@ -165,7 +165,7 @@ class Manager:
             case AskForAuthority(secret=secret):
                 host = _authenticated_host(writer)
                 await admission.promote(member.store, host, secret, time.time())
-                log.info("gave the authority to a manager", host=host, at=address)
+                log.info("sent the CA's key to a manager", host=host, at=address)
                 return Authority(self._files.authority.key.read_text())
             case AskToDelete(host=host):
                 await admission.delete(member.store, host, asked_by=_authenticated_host(writer))

@@ -55,14 +55,14 @@ class RemovedHosts:
 
     async def disconnect(self, host: str, address: str) -> None:
         """End the present connections of a host. Later ones are harmless, because its user is deleted."""
-        log.info("shuts out a host", host=host, at=address)
+        log.info("closing a removed host's connections to etcd", host=host, at=address)
         before = await self._connections(address)
         done = await self._ss(address, "--kill")
         if remaining := before & await self._connections(address):
             self._remaining[host, address] = remaining
         if remaining or done.returncode:
             why = done.stderr.strip() or "the kernel does not support it"
-            log.warning("could not end its connections", host=host, why=why)
+            log.warning("a removed host's connections to etcd can't be closed", host=host, why=why)
 
     async def run(self) -> None:
         """Report the remaining connections, until cancelled."""
@@ -148,7 +148,9 @@ class Users:
         try:
             member = decode(Admission, record.value)
         except Invalid as error:
-            log.warning("admission is unreadable, the host's rights stay", host=host, reason=str(error))
+            log.warning(
+                "admission record is unreadable, keeping the host's permissions", host=host, reason=str(error)
+            )
             return
         self._addresses[host] = member.address
         user, wanted = certificates.HOST + host, roles.of(member)

@@ -123,7 +123,7 @@ class Relay:
 
     async def _serve(self, channel: Channel, target: str) -> None:
         async def ask_here() -> None:
-            log.info("controller serves Docker", at=target)
+            log.info("relay is connected, and passes Docker's calls to the controller", at=target)
             self._driving, self._waits_until = channel, inf
             self._has_driver.set()
 

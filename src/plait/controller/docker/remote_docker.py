@@ -113,7 +113,10 @@ class RemoteDocker(Part):
             try:
                 await self._serve(relay)
             except* OSError as errors:
-                log.warning("Docker's relay is lost", reason=str(errors.exceptions[0]))
+                log.warning(
+                    "connection to a host's relay for Docker was lost, waiting for a new one",
+                    reason=str(errors.exceptions[0]),
+                )
             finally:
                 # The relay then asks whichever controller drives the host next.
                 relay.close()

@@ -344,7 +344,11 @@ class ContainerFollower:
             try:
                 await self._networks.keep_in(docker)
             except IntentError as error:
-                log.warning("internal network leads out", network=docker.id[:12], reason=str(error))
+                log.warning(
+                    "internal network has egress that can't be removed",
+                    network=docker.id[:12],
+                    reason=str(error),
+                )
                 leaks.append(
                     fault_kinds.INTERNAL_EGRESS(
                         network=docker.id[:12], reason=error.problem, remedy=error.way_out

@@ -206,7 +206,11 @@ class PlacementGuard:
 
     async def _stop(self, container: Container, projects: list[str]) -> None:
         hosts = refusal.hosts if (refusal := self._refusal(container.origin, projects)) else ""
-        log.info("another host's service is stopped", container=container.name, hosts=hosts)
+        log.info(
+            "stopping a container whose service belongs to another host",
+            container=container.name,
+            hosts=hosts,
+        )
         self._stopped[container.id] = projects
         with suppress(HttpError):  # A relay passes no such request on.
             await self._engine.stop(container.id)

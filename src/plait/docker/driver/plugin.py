@@ -206,7 +206,7 @@ class DockerPlugin(Part):
             reply = await call(request := decode(kind, path, body))
         except (IntentError, Invalid, LinkUnusable, StoreError) as error:
             reason = self._refuse(path, request, error)
-            log.info("refused", call=path[1:], reason=reason)
+            log.info("Docker's request refused", call=path[1:], reason=reason)
             reply = refusal(path, reason)
         except Exception:
             log.exception("call failed, the agent goes on", call=path[1:])
@@ -215,7 +215,7 @@ class DockerPlugin(Part):
         if _is_of_leader(path, request):
             self.swarm.allocator.requests += 1
             self.swarm.survey_soon()
-        log.debug("answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
+        log.debug("Docker's request answered", call=path[1:], took_ms=round(1000 * (monotonic() - began), 1))
         return encoded(reply)
 
     def _refuse(self, path: str, request: EndpointRequest | None, error: Exception) -> str:

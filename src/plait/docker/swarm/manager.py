@@ -131,7 +131,7 @@ class SwarmManager:
             for name in self._drivers:
                 await self._engine.disable_plugin(name)
                 await self._engine.enable_plugin(name)
-        log.info("swarm repeats its allocations", waiting=len(self._waiting_since))
+        log.info("swarm was made to retry its address allocations", waiting=len(self._waiting_since))
         self._requests_at_retry = self._allocator.requests
         self._allocator.begin_round()
         await self._engine.create_idle_service(RETRY_SERVICE)

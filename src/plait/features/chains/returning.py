@@ -99,7 +99,9 @@ class ReturningMembers(Part):
                         await Functions(self._store, function.project).put_back(
                             function.id, each, (ingress, egress)
                         )
-                        log.info("container returned", container=each.name, function=function.name)
+                        log.info(
+                            "container has rejoined its function", container=each.name, function=function.name
+                        )
                     except (IntentError, Invalid) as error:
                         faults.append(NOT_RETURNED(container=each.name, function=function.name, error=error))
         return faults

@@ -104,7 +104,7 @@ class LinkPresence(ConnectionPart):
         if known is None or answer.mac is None or (answer.address, answer.mac) in known.gateway_macs:
             return
         if any(each.gateway == answer.address for each in known.link.ranges):
-            log.info("gateway of direct ranges", address=answer.address, mac=answer.mac)
+            log.info("MAC of the direct ranges' gateway learned", address=answer.address, mac=answer.mac)
             macs = dict(known.gateway_macs) | {answer.address: answer.mac}
             found = replace(known, gateway_macs=tuple(sorted(macs.items())))
             self._engine.change([Change(DirectHere, "", found)])

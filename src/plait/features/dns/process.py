@@ -136,7 +136,7 @@ async def _run(namespace: str, path: Path, sockets: _Sockets, handover: socket.s
     pid_file = pid_file_of(path)
     ProcessId.of_child(os.getpid()).write(pid_file)
     try:
-        log.info("resolver answers", namespace=namespace)
+        log.info("resolver is ready", namespace=namespace)
         serving = asyncio.create_task(serve())
         await agent_link.listen(control, path)
         serving.cancel()
@@ -151,7 +151,7 @@ async def _run(namespace: str, path: Path, sockets: _Sockets, handover: socket.s
 
 
 def _reexec(sockets: _Sockets, servers: SandboxServers) -> None:
-    log.info("resolver runs its program again")
+    log.info("resolver re-executes itself to load updated code")
     control = sockets.control.fileno()
     udp, tcp = ([opened.fileno() for opened in kind] for kind in (sockets.udp, sockets.tcp))
     sandboxes = [*sockets.sandboxes, *servers.descriptors()]
@@ -254,7 +254,7 @@ class AgentLink:
         """Log upstream servers that do not answer. They do not affect the host's health."""
         silent = frozenset(self._resolver.forwarding.silent)
         for server in sorted(silent - self._silent):
-            log.warning("upstream server is silent, others are asked before it", server=server)
+            log.warning("upstream DNS server does not reply, querying the others first", server=server)
         for server in sorted(self._silent - silent):
             log.info("upstream server answers again, or is not asked any more", server=server)
         self._silent = silent
@@ -307,7 +307,7 @@ class AgentLink:
                     self._portions = None
                     self._resolver.asking.is_connected = True
                     self.has_names.set()
-                    log.info("names are known", entries=len(self._resolver.index))
+                    log.info("resolver has loaded its DNS records", entries=len(self._resolver.index))
             case Changes(entries):
                 self._resolver.apply(list(entries))
             case LookupResult():

@@ -114,7 +114,10 @@ class ResolverSupervisor(CachePart):
                 try:
                     await self._feed(reader, writer, retry)
                 except (NoResolver, OSError, MalformedMessage) as error:
-                    log.warning("resolver is lost, looking for another", reason=str(error))
+                    log.warning(
+                        "connection to the resolver was lost, reconnecting or starting a new one",
+                        reason=str(error),
+                    )
                     self._engine.faults.set_state(COMPONENT, f"no resolver: {error}")
                 finally:
                     self._writer = None
@@ -149,7 +152,7 @@ class ResolverSupervisor(CachePart):
         hello = await _hello(reader, decoder)
         self._silent_checks = 0
         if (reason := self._mismatch(hello)) is not None:
-            log.info("another resolver is needed", reason=reason)
+            log.info("running resolver does not match this agent, replacing it", reason=reason)
             writer.write(encode(End()))
             with suppress(TimeoutError):
                 async with asyncio.timeout(ANSWERS_WITHIN_S):

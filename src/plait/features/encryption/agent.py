@@ -53,7 +53,10 @@ class Migration(Part):
             try:
                 if not (obstacle := await self._obstacle()):
                     self._vtep.settings.write_stage(following)
-                    log.info("the migration into the mesh goes on, beginning anew", stage=str(following))
+                    log.info(
+                        "migration into the mesh enters its next stage, restarting the agent",
+                        stage=str(following),
+                    )
                     self._driver.restart()
                     return
             except (StoreError, OSError) as error:

@@ -198,7 +198,7 @@ class Contacts:
     async def _move(self, there: MeshHost, at: str | None, *, is_relayed: bool) -> None:
         self._liveness.change(there.public_key, time(), is_relayed=is_relayed)
         if at is not None:
-            log.info("a host does not answer, trying another way", host=there.name, endpoint=at)
+            log.info("a mesh peer does not reply, trying another endpoint", host=there.name, endpoint=at)
             # The packet that keeps a NAT open also keeps a relay running.
             keepalive_s = KEEPALIVE_S if self._mesh.here.is_hidden or is_relayed else 0
             await self._mesh.meet_anew(there.public_key, Peer(there.address, at, keepalive_s))
@@ -312,7 +312,7 @@ class Relays:
             descriptors=[number],
         )
         ProcessId.of_child(child.pid).write(self._folder / f"relay-{port}", *pair)
-        log.info("two hosts speak by a relay on this one", port=port)
+        log.info("relay between two hosts started on this host", port=port)
         return port
 
 

@@ -61,7 +61,7 @@ def public_key(key_file: Path) -> str:
         if kept is not None:
             return _public(X25519PrivateKey.from_private_bytes(_decoded(kept)))
     except ValueError:
-        log.warning("this host's key of the mesh is damaged, making another", path=str(key_file))
+        log.warning("this host's WireGuard key is damaged, generating a new one", path=str(key_file))
     made = X25519PrivateKey.generate()
     write_secret(key_file, _encoded(made.private_bytes_raw()) + b"\n")
     return _public(made)
@@ -86,7 +86,7 @@ def remembered(file: Path) -> Membership | None:
     try:
         return None if kept is None else formats.decode(Membership, kept, file)
     except (msgspec.DecodeError, formats.NewerFormat) as error:
-        log.warning("what this host knew of the mesh is damaged, asking the store", reason=str(error))
+        log.warning("saved mesh membership is damaged, reading it from the store", reason=str(error))
         return None
 
 

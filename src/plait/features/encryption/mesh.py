@@ -212,7 +212,12 @@ class Mesh(UnderlayPart):
             missing = await to_its_end(partial(self._inspect, path, mtu_bytes))
             if missing or self._existing is None:
                 await self._make(path, mtu_bytes)
-                log.info("the way into the mesh is there", by=self.kind, mtu=mtu_bytes, missing=missing)
+                log.info(
+                    "WireGuard device and routes of the mesh are set up",
+                    by=self.kind,
+                    mtu=mtu_bytes,
+                    missing=missing,
+                )
             await self._set_peers(path)
             if self.kind == wireguard.KERNEL and self._may_be_threaded and self._on_device:
                 await self._turn_threads_off(path)
@@ -379,7 +384,7 @@ class Mesh(UnderlayPart):
             self._is_unsaved = False
         except OSError as error:
             if not self._is_unsaved:
-                log.warning("what this host knows of the mesh can't be kept, trying again", reason=str(error))
+                log.warning("mesh membership can't be saved to disk, trying again", reason=str(error))
             self._is_unsaved = True
 
     def _report(self, problem: str) -> None:
@@ -411,7 +416,7 @@ class Mesh(UnderlayPart):
                     reason = " ".join(str(error).split())
                 log.log(
                     retry.level,
-                    "the switch has no route of its own into the mesh, trying again",
+                    "switch's route into the mesh can't be set, trying again",
                     reason=reason,
                 )
                 remedy = "check that ovs-vswitchd runs, and that option ovs_rundir is its folder"
@@ -435,7 +440,7 @@ class Mesh(UnderlayPart):
                     retry.succeeded()
                 except (*UNUSABLE, *SwitchTrouble) as error:
                     if retry.is_new(reason := str(error)):
-                        log.warning("the mesh can't be as it should, trying again", reason=reason)
+                        log.warning("mesh can't be configured, trying again", reason=reason)
                     self._report(Message.quoting(error))
                     await retry.pause()
 
@@ -526,7 +531,7 @@ class Mesh(UnderlayPart):
                         self.contacts.run(), self._rotation.run(self._store, self._here.name)
                     )
             except OSError as error:
-                log.log(retry.level, "other hosts can't ask this one, trying again", reason=str(error))
+                log.log(retry.level, "control socket for mesh peers failed, trying again", reason=str(error))
 
     async def _publish(self) -> None:
         """Write this host's record whenever the store has another one."""
@@ -543,7 +548,7 @@ class Mesh(UnderlayPart):
             self._name_problem = ""
             if here.address != self.address:
                 log.warning(
-                    "another host has this host's address in the mesh, beginning anew", now=here.address
+                    "another host has this host's mesh address, restarting with a new one", now=here.address
                 )
                 self._here = here
                 self._remember()
@@ -560,7 +565,7 @@ class Mesh(UnderlayPart):
         here = with_successor(self._here, successor)
         remember(self._settings.file, Membership(here, tuple(self.members)))
         successor.replace(self._settings.key_file)
-        log.info("this host has a new key of the mesh", public_key=here.public_key)
+        log.info("this host's WireGuard key was rotated", public_key=here.public_key)
         self._change(here)
         return written
 
@@ -586,7 +591,7 @@ class Mesh(UnderlayPart):
     def announce_detour(self, key: str, detour_key: str) -> None:
         """Publish that the public `key` is to change, unless it has."""
         if self._here.public_key == key:
-            log.info("this host's key of the mesh is about to change")
+            log.info("this host's WireGuard key is about to be rotated")
             self._change(replace(self._here, detour_key=detour_key))
 
     def replace_key(self, key: str) -> None:
@@ -627,7 +632,7 @@ class Mesh(UnderlayPart):
         """Move a peer's session to another endpoint."""
         async with self._arranging:
             if self._path is not None and key in self._on_device:
-                log.info("a host answers by a better path", endpoint=at)
+                log.info("a mesh peer replies on a better path, switching to it", endpoint=at)
                 with suppress(*UNUSABLE):
                     await self._at_device(partial(wireguard.set_endpoints, self._path.device, {key: at}))
 
@@ -639,7 +644,9 @@ class Mesh(UnderlayPart):
         """Take note of the endpoint at which another host sees this one."""
         seen_at = "" if seen in self._here.endpoints else seen
         if seen_at != self._here.seen_at:
-            log.info("this host is behind a NAT" if seen_at else "no NAT is before this host", seen_at=seen)
+            log.info(
+                "this host is behind a NAT" if seen_at else "this host is not behind a NAT", seen_at=seen
+            )
             self._change(replace(self._here, seen_at=seen_at))
             self._driver.appear_again()
 

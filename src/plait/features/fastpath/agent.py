@@ -180,7 +180,10 @@ class FastPath(CachePart, ConnectionPart, UnderlayPart):
                 self.links.programs.forget(learns=learns, grace_ms=grace_ms if learns else 0)
                 self.openings.flows_changed()
             except OSError as error:  # The kernel is out of memory. Entries expire with their lease anyway.
-                log.error("the fast path can't be changed", reason=str(error))
+                log.error(
+                    "fast path's entries can't be invalidated, so they stay until they expire",
+                    reason=str(error),
+                )
 
     # -- reporting
 

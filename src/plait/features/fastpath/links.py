@@ -192,7 +192,7 @@ class FastPathLinks(DevicePart):
                     self._engine.faults.clear("fast path links")
                     await self._follow_all(changes)
             except OSError as error:
-                log.warning("devices can't be followed, trying again", reason=str(error))
+                log.warning("network devices can't be monitored, trying again", reason=str(error))
                 self._engine.faults.set("fast path links", UNFOLLOWED(error=error))
 
     async def _follow_all(self, changes: socket.socket) -> None:
@@ -247,7 +247,7 @@ class FastPathLinks(DevicePart):
             elif failures := await self._join(self.programs, {device: state}):
                 raise LinkUnusable(failures[device])
         except (OSError, LinkUnusable) as error:
-            log.warning("device can't be led to the switch", device=device, reason=str(error))
+            log.warning("device can't be connected to the switch", device=device, reason=str(error))
             if links.exists(device):
                 self._engine.faults.set(f"fast path link {device}", UNCONNECTED(device=device, error=error))
 

@@ -79,7 +79,9 @@ class Observations(Part):
                     await self._report_all()
                 except StoreError as error:
                     if not isinstance(error, LeaseLost):
-                        log.warning("observers get no report, trying again", reason=str(error))
+                        log.warning(
+                            "report for 'plait observe' can't be written, trying again", reason=str(error)
+                        )
                     await retry.pause()
 
     def receive(self, packet: PacketIn) -> None:

@@ -351,7 +351,7 @@ class Inquiries(Part):
                     retry.succeeded()
                     continue
             except StoreError as error:
-                log.debug("the store can't be asked", question=question.id, reason=str(error))
+                log.debug("on-demand lookup in the store failed", question=question.id, reason=str(error))
             if not inquiry.is_answered and not self._is_needed(question):
                 break
             inquiry.settled.set()

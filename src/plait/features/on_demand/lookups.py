@@ -163,7 +163,11 @@ class AddressListing(Part):
                     self._wake.set()
                     break
                 except StoreError as error:
-                    log.log(retry.level, "addresses can't be listed, trying again", reason=str(error))
+                    log.log(
+                        retry.level,
+                        "addresses can't be published for on-demand lookup, trying again",
+                        reason=str(error),
+                    )
             interval_s = min(self._lease.interval_s, _RENEWED_EVERY_S)
             await wait_at_most(self._wake, interval_s if self._written else None)
 

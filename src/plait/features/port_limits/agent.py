@@ -105,7 +105,10 @@ class ConnectionLimits(Part):
             except (AppctlError, Unreachable, OSError) as error:
                 self._engine.faults.set("connections", UNCOUNTED(error=error))
                 if problem != (problem := str(error)):
-                    log.warning("connections can't be counted, so ports have no share", reason=problem)
+                    log.warning(
+                        "connections can't be counted, so per-port connection limits are not enforced",
+                        reason=problem,
+                    )
             await next_tick(pause_s(spare))
 
     def _is_userspace(self) -> bool:
@@ -170,7 +173,9 @@ class ConnectionLimits(Part):
     def _close(self, ports: Set[str]) -> None:
         if closed := ports - self._throttled.crowded:
             log.warning(
-                "ports hold too many connections, and open no more", port=min(closed), ports=len(closed)
+                "ports exceed their connection limit, blocking their new connections",
+                port=min(closed),
+                ports=len(closed),
             )
         if opened := self._throttled.crowded - ports:
             log.info("ports open connections again", port=min(opened), ports=len(opened))

@@ -123,7 +123,7 @@ class FrameLimits:
             self.shares.bound(device, prefixes, port.limited_as, is_running=id in self._running)
             self._faults.clear("budgets")
         except OSError as error:
-            log.warning("the frames of a port have no bound", port=id, reason=str(error))
+            log.warning("a port's packet rate limits can't be applied", port=id, reason=str(error))
             self._faults.set("budgets", UNLIMITED(port=port.name, error=error))
             self.shares.release(device)
         self._running.discard(id)
@@ -179,7 +179,9 @@ class FrameGuards(DevicePart, UnderlayPart):
             loaded.shares.set_rates(self._rates, is_kernel=is_kernel)
         except OSError as error:
             self._state = f"off: eBPF can't be loaded ({error.strerror or error})"
-            log.warning("frames have no budgets, so a flood can slow other ports", reason=self._state)
+            log.warning(
+                "per-port packet rate limits are off, so a flood can slow other ports", reason=self._state
+            )
             return
         self._state, self._guard, self.limits.shares = "on", loaded, loaded.shares
 
@@ -275,7 +277,9 @@ class FrameGuards(DevicePart, UnderlayPart):
         except OSError as error:
             if links.exists(device):
                 self._problems[port] = f"device {device}: {error.strerror or error}"
-                log.warning("the frames of a port have no bound", port=port, reason=self._problems[port])
+                log.warning(
+                    "a port's packet rate limits can't be applied", port=port, reason=self._problems[port]
+                )
             return
         if index is not None:
             self._guarded[port] = _Guarded(device, index)

@@ -214,7 +214,7 @@ class EvpnReach:
             except GobgpError as error:
                 if state != str(error):
                     state = str(error)
-                    log.warning("GoBGP is away, keeping its routes", reason=state)
+                    log.warning("GoBGP is unavailable, keeping its routes", reason=state)
                     self._on_state(state)
             finally:
                 self._gobgp = None

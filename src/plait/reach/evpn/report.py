@@ -78,7 +78,7 @@ def log_unused_routes(table: Table, importers: Mapping[str, Segment | Learner]) 
     unused = [route for route in table if taken.isdisjoint(route.targets)]
     if unused:
         target = min(unused[0].targets, default="none")
-        log.info("routes that no network of this host takes", routes=len(unused), target=target)
+        log.info("some EVPN routes match no import target of this host", routes=len(unused), target=target)
 
 
 def _address(route: Route) -> str | None:

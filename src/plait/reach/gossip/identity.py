@@ -28,7 +28,7 @@ def identity(path: Path | None) -> Ed25519Signer:
             write_secret(path, secret)
         except OSError as error:
             log.warning(
-                "this host's key for gossip can't be kept: after a restart the store has to vouch for it",
+                "this host's gossip key can't be saved: after a restart, peers need the store to verify it",
                 path=str(path),
                 reason=str(error),
             )

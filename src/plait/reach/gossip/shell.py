@@ -173,7 +173,7 @@ class Gossip:
         if (kind, source) not in self._logged and len(self._logged) < _MOST_LOGGED:
             self._logged.add((kind, source))
             log.warning(
-                "gossip refused, the rest goes on",
+                "gossip message refused, ignoring it",
                 source=ascii(source)[1:-1],
                 reason=ascii(reason)[1:-1][:200],
             )

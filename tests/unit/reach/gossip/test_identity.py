@@ -34,4 +34,4 @@ def test_a_host_without_a_disk_to_write_to_signs_nevertheless(tmp_path: Path) ->
     with capture_logs() as logs:
         signer = identity(tmp_path / "file" / "identity")
     assert signer.has_signed(signer.public, b"words", signer.sign(b"words"))
-    assert "can't be kept" in logs[0]["event"]
+    assert "can't be saved" in logs[0]["event"]

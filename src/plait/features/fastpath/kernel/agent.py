@@ -94,7 +94,10 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
                 log.info("fast path removed, its connections pass the switch")
         except OSError as error:
             self.state = f"off: its connections can't be handed back ({error.strerror or error})"
-            log.warning("connections of the fast path may stay in the tracker", reason=str(error))
+            log.warning(
+                "fast path can't hand its connections back, so their conntrack entries may remain",
+                reason=str(error),
+            )
 
     def _give_up(self, error: OSError) -> None:
         self.state = f"off: {error.strerror or error}"

@@ -188,7 +188,11 @@ class Connections:
                 self._tracker.replace(entry, is_reset=connection.is_reset, unanswered=connection.unanswered)
             except OSError as error:
                 self.refusal = error.strerror or str(error)
-                log.warning("a connection may have lost its entry", zone=entry.zone, reason=str(error))
+                log.warning(
+                    "a fast path connection may have lost its conntrack entry",
+                    zone=entry.zone,
+                    reason=str(error),
+                )
 
     def _read(self, key: bytes) -> Connection | None:
         if (stream := self._stream(key)) is None:

@@ -184,7 +184,7 @@ class Proxy:
                     self._report(ports=problem)
                 if not problem:
                     break
-                log.log(retry.level, "proxy is not as desired, trying again", reason=problem)
+                log.log(retry.level, "proxy's ports can't be set up, trying again", reason=problem)
             await self._store_changed.wait()
 
     async def _wire(self, settings: ProxySettings) -> str:
