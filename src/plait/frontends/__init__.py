@@ -1,11 +1,20 @@
-"""Frontends: the parts of the agent that turn the calls of container engines into intent, and answer them.
+"""Frontends: the parts of the agent that attach this host's endpoints at the request of another program.
 
-    attachments     endpoints of this host, plugged into networks and removed: all other frontends use it
-    plugging        the same for any program, by the agent's socket
-    host_networks   the host itself in networks, so that its own programs reach the endpoints there
-    cni/            podman, containerd, Kubernetes
-    connectivity/   endpoints and checks of `plait connectivity-test`
+The frontends. Docker's is large, so it has the package `plait.docker`, which builds on this one.
+    netavark          podman's network plugin
+    cni/              the CNI plugin, for podman, containerd and Kubernetes
+    plugging          `plait port plug`, and any program that uses the agent's socket
+    host_networks     the host itself in networks, so that its own programs reach the endpoints there
+    connectivity/     the endpoints and checks of `plait connectivity-test`
 
-A frontend creates a port, waits until it is up, and answers. The ports of containers are facts of the host,
-which the store learns afterwards (`agent/replica`). Those of virtual machines and pods are intent.
+The code that they share
+    engines/          networks, labels and services of containers, for Docker, podman and CNI
+    attachments       plugs an endpoint into a network, and removes it
+    attachment_spec   the request for an attachment, and its result
+    endpoint_config   the addresses and routes of an endpoint's interface
+    former_addresses  the addresses of removed ports
+    publishing        a container's published ports
+
+A frontend creates a port, waits until it is up, and replies. The host owns the ports of its containers, and
+writes them to the store afterwards (`agent/replica`). The ports of virtual machines and pods are intent.
 """

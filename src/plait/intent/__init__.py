@@ -1,6 +1,6 @@
-"""The intent API of all frontends: it checks a request, claims names and addresses, and commits once.
+"""The API for changes of intent: it checks a request, claims names and addresses, and commits once.
 
-intent.py  all operations as one object; frontends call it
+intent.py  all operations as one object, which is the public interface
 
 connectivity.py  the objects of a connectivity test
 paging.py        one page of a list, read from an index

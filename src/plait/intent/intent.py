@@ -1,4 +1,7 @@
-"""All operations on intent, as one object over a store. Frontends call it and nothing below it.
+"""All operations on intent, as one object over a store.
+
+It is the public interface, for programs outside of Plait. Plait's own layers also import the modules
+below it, above all `lookup/` to read objects and `commit/` to plan transactions of their own.
 
 Each part is imported at its first use: a command needs one or two of the twenty, and all of them take longer
 to import than the command takes to answer.

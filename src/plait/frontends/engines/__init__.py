@@ -2,6 +2,7 @@
 
 options       options of `network create -o`
 provisioning  the network in Plait for an engine's network, with its prefixes and routers
+kept_networks a network that an operator has built on, and that survives `docker compose down`
 labels        settings in a container's labels
 podman        labels of podman's containers, which its plugins don't get; bolt: its older database
 containers    the record of a container, and the plan that follows from it
