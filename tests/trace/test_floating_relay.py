@@ -1,6 +1,9 @@
 """The gateway host h2 relays the floating IPs of c, whose host h1 has no working uplink."""
 
+from ipaddress import IPv4Address
+
 import pytest
+from msgspec.structs import replace
 from tests.trace.scenes.outside_scene import (
     CLIENT,
     FLOATING,
@@ -14,8 +17,10 @@ from tests.trace.scenes.outside_scene import (
     Hosts,
     Inside,
     of,
+    the_end,
     view_of,
 )
+from tests.trace.scenes.scene import known
 
 from plait.apps.published import mark_of
 from plait.compile import Compiler, compile_all
@@ -23,14 +28,14 @@ from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
 from plait.flows.punt import Punt
-from plait.flows.trace import Answered
-from plait.model.entities import Endpoint, LiveHost
+from plait.flows.trace import Answered, Dropped, Sent
+from plait.model.entities import Endpoint, LiveHost, Port
 from plait.model.grants import Confinement, NetworkGrant
 from plait.model.uplinks import PROBES_GATEWAYS, RELAYS_FLOATING
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Uplinks
 
-from .test_gateway_hosts import OWN, OWN_MAC, router, watching, world
+from .test_gateway_hosts import OTHER, OWN, OWN_MAC, router, watching, world
 from .test_outside import (
     address,
     arrived,
@@ -116,6 +121,27 @@ def test_a_confined_host_sends_only_from_the_floating_ips_of_its_endpoints() -> 
     out(hosts.sent("h1", 2, request)[1])
     hosts.switches["h2"] = cloud("missing", confined, Change(Endpoint, "c", None)).switches["h2"]
     assert reason_of(hosts.sent("h1", 2, request)[1]) is Punt.SCREENED
+
+
+@both
+@pytest.mark.parametrize("first", VTEPS)
+def test_two_relays_whose_views_differ_do_not_relay_a_packet_twice(first: str, version: int) -> None:
+    """Each host believes that c is on the other one, and that the other one has no uplink."""
+    on_h2 = (Change(Port, "c", None), *known(replace(C, host="h2", ofport=None)))
+    hosts = world(
+        router("h1", "h2"),
+        h1=(*watching("h1"), host("h1", "works"), host("h2", "missing"), *on_h2),
+        h2=(*watching("h2"), host("h2", "works"), host("h1", "missing")),
+    )
+    request = from_outside(FLOATING_MAC[version], tcp(of(version, CLIENT), 4000, of(version, FLOATING), 22))
+    sent = the_end(hosts.switches[first].trace(request, UPLINK))
+    assert isinstance(sent, Sent)
+    assert sent.vtep == int(IPv4Address(VTEPS[OTHER[first]]))
+    second, source = hosts.switches[OTHER[first]], int(IPv4Address(VTEPS[first]))
+    # TRANSPORT would drop it, too. But a relay first checks the TTL and the size, and may send an ICMP error.
+    for packet in (sent.packet, changed(sent.packet, nw_ttl=1), Packet(sent.packet.fields, 1500)):
+        end = the_end(second.trace(packet, sent.ofport, tun_id=sent.tun_id, tun_src=source))
+        assert isinstance(end, Dropped)
 
 
 def test_a_silent_gateway_host_leaves_its_router_to_the_next() -> None:

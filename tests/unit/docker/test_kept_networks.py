@@ -101,6 +101,16 @@ async def test_internal_always_applies_and_ends_with_the_files(app, addition):
     assert bool((await app.intent.routers.state(app.own)).asked) == (addition == "peering")
 
 
+async def test_a_network_that_a_command_made_internal_stays_internal(app):
+    await app.up()
+    await app.build("sharing")
+    await app.intent.interfaces.remove(app.own, SUBNET)
+    await app.intent.networks.set("app", is_internal=True)
+    await app.down()
+    await app.up()
+    assert (app.network.is_internal, await app.routers()) == (True, {})
+
+
 @pytest.mark.parametrize("opening", [{"router": "core"}, {"external": "office"}])
 async def test_options_begin_and_end_with_the_files_and_those_of_commands_stay(app, opening):
     await app.intent.networks.create("office", physical="office")

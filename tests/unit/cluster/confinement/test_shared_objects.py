@@ -301,3 +301,17 @@ async def test_only_the_host_of_a_renamed_service_takes_over_the_data_of_its_for
     only_former = replace(taken, data_copies=(*ServiceData(taken, "db").copies, *renamed.copies))
     for after in (taken, only_former):
         assert (await verdict(after, given=[renamed.application]) == ACCEPTED) == (host == "h2")
+
+
+@pytest.mark.parametrize(("volumes", "is_accepted"), [(1, False), (2, True)])
+async def test_a_host_takes_over_the_data_of_a_former_name_only_with_all_its_volumes(volumes, is_accepted):
+    services = ApplicationService(name="db", hosts=("m1",)), ApplicationService(name="pg", hosts=("h2",))
+    mounts = DataMount(path="/data", source="orders"), DataMount(path="/wal", source="journal")
+    shop = Application(
+        id="abcdef01", name="shop", services=services, data_copies=(DATA_THERE.with_mounts(mounts),)
+    )
+    renamed = ServiceData(shop, "pg").succeeding(ServiceData(shop, "db"), mounts[:volumes])
+    taken = renamed.handed_to(DATA_HERE.machine, now=1, term=0).application
+    assert await verdict(taken, given=[renamed.application]) == ACCEPTED
+    with_former = ServiceData(taken, "db").handed_to(DATA_HERE.machine, now=1, term=0).application
+    assert (await verdict(with_former, given=[renamed.application]) == ACCEPTED) == is_accepted

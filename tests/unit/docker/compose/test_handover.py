@@ -149,6 +149,28 @@ async def test_only_a_copy_has_the_same_digest(tmp_path, size_bytes):
     assert not await is_copy()
 
 
+@pytest.mark.parametrize("obstacle", ["an unreadable folder", "too many files"])
+async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch, obstacle):
+    """With a digest it could count as an exact copy, although the unread files differ."""
+
+    def scandir(path, real=os.scandir):  # Root can read a folder of any mode.
+        if path == f"{tmp_path}/private":
+            raise PermissionError(path)
+        return real(path)
+
+    (tmp_path / "private").mkdir()
+    for name in ("rows", "private/rows"):
+        (tmp_path / name).write_bytes(b"\0")
+    whole = await read_contents(config_of(), str(tmp_path), None)
+    assert (whole.files, whole.is_partial, bool(whole.digest)) == (2, False, True)
+    if obstacle == "too many files":
+        monkeypatch.setattr("plait.docker.compose.contents._MOST_FILES", 1)
+    else:
+        monkeypatch.setattr(os, "scandir", scandir)
+    partly = await read_contents(config_of(), str(tmp_path), None)
+    assert (partly.files, partly.is_partial, partly.digest) == (1, True, "")
+
+
 def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):
     world.hosts["h1"].move("app")
     world.config = config_of(app={}, db=mounting("./data:/data"))
