@@ -3,7 +3,9 @@
 from collections.abc import Iterable, Iterator
 
 from plait.flows.flow import Flow
-from plait.flows.pipeline import ASIDE, DECLARATIONS, Table
+from plait.flows.pipeline import ASIDE, Table
+from plait.flows.priority import MISS
+from plait.flows.tables import DECLARATIONS, priorities_of
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.oxm import decode_match
 from plait.wire.openflow.parsed import Action, ApplyActions, Clone, Ct, GotoTable, Resubmit
@@ -14,16 +16,19 @@ class Undeclared(ValueError):
 
 
 def check(flow: Flow) -> None:
-    """Raises `Undeclared` for a flow with a match field or a next table that its table does not declare."""
+    """Raises `Undeclared` for a flow whose priority, match field or next table is not declared."""
     declaration = DECLARATIONS.get(flow.table)
     if declaration is None:
         raise Undeclared(f"{flow}: table {flow.table} is not declared")
-    undeclared = decode_match(flow.match).keys() - declaration.matches
+    if flow.priority != MISS and not any(flow.priority in each.numbers for each in priorities_of(flow.table)):
+        raise Undeclared(f"{flow}: {declaration.table.name} has no priority {flow.priority}")
+    undeclared = decode_match(flow.match).keys() - declaration.matches.split()
     if undeclared:
         raise Undeclared(f"{flow}: {declaration.table.name} does not match {', '.join(sorted(undeclared))}")
+    allowed = {*declaration.next_tables, *(back.table for back in declaration.returns)}
     for table in _leads_to(flow):
         is_for_all = flow.table < table and table in (Table.OBSERVE, *ASIDE)
-        if table not in declaration.leads_to and not is_for_all:
+        if table not in allowed and not is_for_all:
             raise Undeclared(f"{flow}: {declaration.table.name} does not lead to table {table}")
 
 

@@ -6,9 +6,9 @@ from tests.trace.scenes import routed_scene, scene
 from tests.trace.scenes.scene import A, B, R, S
 
 from plait.compile import compile_all
+from plait.features.devices.priorities import CONFINED
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
-from plait.flows.reasons import CONFINED
 from plait.flows.trace import Dropped
 from plait.model.addresses import HOST_MACS
 from plait.model.entities import DEVICE_LINK_PREFIX, Endpoint, Network, Port

@@ -21,11 +21,13 @@ from plait.apps.host_services import meter_of_checks, to_services
 from plait.flows.actions import set_address
 from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.alias import check_source, outside_alias
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import OUTSIDE_CHECK_METERS
 from plait.flows.registers import NETWORK, ROUTER
+from plait.flows.tables.admission import HostTable
+from plait.flows.tables.dnat import EnterBackendTable
 from plait.model.entities import Network
 from plait.model.routers import Router
 from plait.model.services import Backend, Service
@@ -112,10 +114,10 @@ def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
                 ct(set_field("ct_mark", _OF_CHECK), snat, commit=True, zone=path.zone, table=Table.LEAVE),
             )
             sent = {**prefix_match(source, "src"), **prefix_match(alias, "dst")}
-            yield flow(Table.HOST, 100, match(**sent), out)
+            yield HostTable.EXTERNAL_CHECK.flow(match(**sent), out)
             answer = match(ct_mark=_OF_CHECK, **prefix_match(source, "dst"))
             back = apply(to_services(services, alias))
             yield (own := meter_of_checks(OUTSIDE_CHECK_METERS[path.number], [check]))
-            yield flow(
-                Table.ENTER_BACKEND, 400, answer, instructions(meter(own.id), back, goto(Table.DELIVER))
+            yield EnterBackendTable.EXTERNAL_CHECK_REPLY.flow(
+                answer, instructions(meter(own.id), back, goto(Table.DELIVER))
             )

@@ -12,10 +12,11 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 from zlib import crc32
 
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import CLIENTS, LINK
+from plait.flows.tables.load_balancer import AffinityTable, RememberTable
 from plait.model.services import Affinity, Backend, Service, ServicePort
 from plait.wire.openflow.actions import Bits, apply, resubmit
 from plait.wire.openflow.learning import DELETE_LEARNED, learn, learned_load, learned_match
@@ -59,13 +60,14 @@ class ClientTable(NamedTuple):
             learned_load(slot, slot),
             learned_load(clients, 0),
             table=Table.AFFINITY,
+            priority=AffinityTable.LEARNED_CLIENT.number,
             cookie=self.number,
             idle_timeout_s=self.timeout_s,
             flags=DELETE_LEARNED,
             limit=MAX_CLIENTS,
         )
         chosen = match(eth_type=ETH_TYPES[version], **CLIENTS.is_(self.number))
-        yield flow(Table.REMEMBER, 100, chosen, apply(learned))
+        yield RememberTable.NEW_CLIENT.flow(chosen, apply(learned))
 
 
 def client_table(

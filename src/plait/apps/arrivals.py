@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 from plait.flows.address_numbers import mac_number
-from plait.flows.flow import Flow, Meter, flow
-from plait.flows.pipeline import Table
+from plait.flows.flow import Flow, Meter
 from plait.flows.punt import UNDERLAY, Punt, packets_per_s, punt
 from plait.flows.registers import NETWORK
+from plait.flows.tables.admission import ClassifyTable
 from plait.model.view.lens import Lens
 from plait.model.view.records import Arrival
 from plait.wire.openflow.actions import apply
@@ -24,6 +24,6 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     to_agent = apply(NETWORK.set(UNDERLAY), punt(Punt.ARRIVAL, _HEADER_BYTES, meter=_METER))
     for port, arrival in sorted(expected.items()):
         if isinstance(arrival, Arrival) and lens.port(port) is None and (ofport := lens.ofport(port)):
-            yield flow(
-                Table.CLASSIFY, 50, match(in_port=ofport, eth_src=mac_number(arrival.port.mac)), to_agent
+            yield ClassifyTable.MIGRATED_MACHINE.flow(
+                match(in_port=ofport, eth_src=mac_number(arrival.port.mac)), to_agent
             )

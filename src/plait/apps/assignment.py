@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ALL_NODES, ipv4_number, ipv6_number, mac_number
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
@@ -17,9 +17,9 @@ from plait.flows.matches import (
     TO_DHCP_SERVER,
     Fields,
 )
-from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import NETWORK
+from plait.flows.tables.local_replies import ResolveTable
 from plait.model.entities import Ipv6Mode
 from plait.model.view.lens import Lens
 from plait.wire.dhcp import MAX_MESSAGE_BYTES
@@ -53,13 +53,13 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     modes = {subnet.ipv6_mode for subnet in subnets if subnet.version == 6}
     here = NETWORK.is_(network.vni)
     if any(subnet.dhcp for subnet in subnets if subnet.version == 4):
-        yield flow(Table.RESOLVE, 60, match(**here, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES))
+        yield ResolveTable.DHCP.flow(match(**here, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES))
     if modes & {Ipv6Mode.STATEFUL, Ipv6Mode.STATELESS}:
-        yield flow(Table.RESOLVE, 60, match(**here, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
+        yield ResolveTable.DHCP.flow(match(**here, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
     # On a physical network the routers there are asked, too (`physical.py`).
     if modes - {Ipv6Mode.OFF} and network.physical is None:
         asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
-        yield flow(Table.RESOLVE, 60, match(**here, **ROUTER_SOLICITATION), asked)
+        yield ResolveTable.ROUTER_SOLICITATION.flow(match(**here, **ROUTER_SOLICITATION), asked)
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -79,13 +79,15 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             number = ipv4_number(address)
             arp = {**sender, **ARP, "arp_spa": number}
             # RFC 5227, section 2.3: an announcement asks for the address that it comes from.
-            yield flow(Table.RESOLVE, 120, match(**arp, arp_tpa=number), claim)
+            yield ResolveTable.PAIR_ANNOUNCEMENT.flow(match(**arp, arp_tpa=number), claim)
             # Section 2.1.1: a probe comes from no address, and that is answered.
-            yield flow(Table.RESOLVE, 120, match(**arp, arp_op=ARP_REPLY, arp_tpa=0), claim)
+            yield ResolveTable.PAIR_ANNOUNCEMENT.flow(match(**arp, arp_op=ARP_REPLY, arp_tpa=0), claim)
         elif bits == "128":
             number = ipv6_number(address)
             advertised = {**ADVERTISEMENT, "nd_target": number}
-            yield flow(Table.RESOLVE, 120, match(**sender, **advertised, ipv6_dst=ALL_NODES), claim)
+            yield ResolveTable.PAIR_ANNOUNCEMENT.flow(
+                match(**sender, **advertised, ipv6_dst=ALL_NODES), claim
+            )
             # Drop the probe: if the present owner answered it, the endpoint would not take over the address.
             probed = {**ANY_SOLICITATION, "nd_target": number}
-            yield flow(Table.RESOLVE, 120, match(**sender, **probed, ipv6_src=0), b"")
+            yield ResolveTable.PAIR_DAD.flow(match(**sender, **probed, ipv6_src=0), b"")

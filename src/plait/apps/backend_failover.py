@@ -11,10 +11,12 @@ Other hosts can't see the link. They avoid all backends of a host whose agent is
 from collections.abc import Mapping, Sequence
 
 from plait.apps.multicast import FORK
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.matches import ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, SERVICE
+from plait.flows.tables.dnat import EnterOtherSlotTable
+from plait.flows.tables.load_balancer import OtherBackendTable
 from plait.model.services import Backend
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, group, resubmit
@@ -26,6 +28,10 @@ _GROUPS = {
     (Table.OTHER_BACKEND, 6): 0xA0000000,
     (Table.ENTER_OTHER_SLOT, 4): 0xB0000000,
     (Table.ENTER_OTHER_SLOT, 6): 0xC0000000,
+}
+_FAILOVER = {
+    Table.OTHER_BACKEND: OtherBackendTable.FAILOVER,
+    Table.ENTER_OTHER_SLOT: EnterOtherSlotTable.FAILOVER,
 }
 _NUMBER_BITS, _SLOT_BITS = 16, 12
 """The rest of a group's id. A service beyond these has no groups."""
@@ -62,7 +68,7 @@ def with_failover(
     final = {slot: LINK.set(_FINAL | slot) + resubmit(slots) for slot in (*local, *others)}
     for slot in final:
         chosen = match(eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(_FINAL | slot))
-        entries.append(flow(slots, 100, chosen, paths[slot]))
+        entries.append(_FAILOVER[slots].flow(chosen, paths[slot]))
     for index, own in enumerate(local):
         in_turn = (local[index:] + local[:index])[:_WATCHED]
         buckets = [bucket(final[slot], watch_port=ofports[slot]) for slot in in_turn]

@@ -39,24 +39,27 @@ from plait.apps.backend_choice import first_choice, hashed, select_group
 from plait.apps.backend_failover import with_failover
 from plait.apps.nat_exceptions import link_of
 from plait.apps.resolve import answering
-from plait.apps.service_connections import (
-    KNOWN_PRIORITY,
-    NEW_PRIORITY,
-    TURNED,
-    networks_of_clients,
-)
+from plait.apps.service_connections import TURNED, networks_of_clients
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, Group, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_balanced_port, priority_of, version_of
+from plait.flows.flow import Flow, Group
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_balanced_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, MAY_MIGRATE, NETWORK, ROUTER, SERVICE
+from plait.flows.tables.load_balancer import (
+    BackendTable,
+    HairpinTable,
+    OtherBackendTable,
+    ServiceTable,
+    SlotTable,
+)
+from plait.flows.tables.routing import GatewayTable
 from plait.model.host_uplink import addresses_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
-from plait.model.services import Backend, BackendHealth, Service, ServicePort, passed_over
+from plait.model.services import ANY_PORT, Backend, BackendHealth, Service, ServicePort, passed_over
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_UDP
@@ -218,13 +221,14 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
     for port, number, _ in ports:
         way = apply(SERVICE.set(number), look_up)
         asked = match(**here, **WHOLE, **at_balanced_port(port.protocol, "dst", port.number))
-        yield flow(Table.SERVICE, priority_of(port.number, 110), asked, way)
+        priority = ServiceTable.ANY_PORT if port.number == ANY_PORT else ServiceTable.PORT
+        yield priority.flow(asked, way)
         if port.protocol is Protocol.UDP and len(_of_udp(ports)) > 1:
             known = match(**here, **LINK.is_(link_of(PROTO_UDP, port.number)))
-            yield flow(Table.SERVICE, 120, known, way)
+            yield ServiceTable.FRAGMENT_WITH_PORT.flow(known, way)
     # Fragments, errors, pings, what a client answers to itself, and ports that the service does not have.
     unknown = SERVICE.set(ports[0].number | OF_ITS_FIRST_PORT)
-    yield flow(Table.SERVICE, 100, match(**here), apply(unknown, look_up))
+    yield ServiceTable.OTHER.flow(match(**here), apply(unknown, look_up))
 
 
 def _chosen(
@@ -256,31 +260,29 @@ def _chosen(
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
     new = {**ip, **NEW, **SERVICE.is_(number)}
     chosen = instructions(apply(first_choice(service, port, by_slot), clients.recall()), goto(Table.SLOT))
-    yield flow(Table.BACKEND, NEW_PRIORITY, match(**new), chosen)
+    yield BackendTable.NEW.flow(match(**new), chosen)
     select = select_group(
         lens, service, port, by_slot, slots=Table.SLOT, number=number, version=version_of(address)
     )
     if select is not None:
         yield select
-        yield flow(
-            Table.BACKEND, NEW_PRIORITY + 1, match(**new, **MAY_MIGRATE.is_(0)), apply(group(select.id))
-        )
+        yield BackendTable.NEW_BY_GROUP.flow(match(**new, **MAY_MIGRATE.is_(0)), apply(group(select.id)))
     for slot, target in enumerate(by_slot):
         if target is not None:
             of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-            yield flow(Table.SLOT, 100, of_slot, paths[target.slot])
+            yield SlotTable.ACTIVE_SLOT.flow(of_slot, paths[target.slot])
     others, other_slots = second_choice(service, port, by_slot), match(**ip, **SERVICE.is_(number))
     # A remembered slot may be a higher one, which is gone.
     if None not in by_slot and not clients.number:
         if select is not None:
-            yield flow(Table.SLOT, 50, other_slots, paths[others[0].slot])
+            yield SlotTable.INACTIVE_SLOT.flow(other_slots, paths[others[0].slot])
         return
     choose = hashed(service, port, len(others), basis=1)
     again = instructions(apply(choose, clients.choose_anew()), goto(Table.OTHER_BACKEND))
-    yield flow(Table.SLOT, 50, other_slots, again)
+    yield SlotTable.INACTIVE_SLOT.flow(other_slots, again)
     for slot, target in enumerate(others):
         of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-        yield flow(Table.OTHER_BACKEND, 100, of_slot, paths[target.slot])
+        yield OtherBackendTable.SECOND_CHOICE.flow(of_slot, paths[target.slot])
 
 
 def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
@@ -311,13 +313,15 @@ def _in_fragments(
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
     for each in served:
         put_together = match(**new, **WHOLE, **at_balanced_port(Protocol.UDP, "dst", each.port.number))
-        yield flow(Table.BACKEND, priority_of(each.port.number, NEW_PRIORITY), put_together, known(each))
+        is_any_port = each.port.number == ANY_PORT
+        priority = BackendTable.NEW_REASSEMBLED_ANY_PORT if is_any_port else BackendTable.NEW_REASSEMBLED
+        yield priority.flow(put_together, known(each))
     fragment = {**new, **FRAGMENT, "ct_nw_proto": PROTO_UDP}
     if is_certain:
-        yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment), known(served[0]))
+        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment), known(served[0]))
     else:
         asked = to_agent(Punt.FRAGMENT)
-        yield flow(Table.BACKEND, NEW_PRIORITY, match(**fragment, **LINK.is_(0)), asked)
+        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment, **LINK.is_(0)), asked)
 
 
 def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:
@@ -351,7 +355,7 @@ def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: 
     for own, ofport in here:
         for number in numbers if version_of(own) == version_of(address) else ():
             itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(own, "dst"))
-            yield flow(Table.HAIRPIN, KNOWN_PRIORITY, itself, turned)
+            yield HairpinTable.OWN_BACKEND.flow(itself, turned)
 
 
 def service_address(lens: Lens, id: str) -> Iterator[Flow]:
@@ -371,12 +375,12 @@ def service_address(lens: Lens, id: str) -> Iterator[Flow]:
         if (version := span(prefix).version) in versions:
             inside = match(**to_mac, **prefix_match(prefix, "dst"))
             onward = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
-            yield flow(Table.GATEWAY, 100 + span(prefix).bits, inside, onward)
+            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(inside, onward)
     for prefix, router in _ways(lens, service).items():
         if prefix not in on_link and span(prefix).version in versions:
             route = instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
             beyond = match(**to_mac, **prefix_match(prefix, "dst"))
-            yield flow(Table.GATEWAY, 100 + span(prefix).bits, beyond, route)
+            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(beyond, route)
 
 
 def _ways(lens: Lens, service: Service) -> dict[str, Router]:

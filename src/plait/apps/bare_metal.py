@@ -20,11 +20,14 @@ from plait.apps.assignment import DHCPV6, DISCOVERY_BYTES
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import mac_number
 from plait.flows.alias import SERVICES_MAC
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ROUTER_SOLICITATION, TO_DHCP_SERVER
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
+from plait.flows.tables.admission import ClassifyTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.switching import L2Table
 from plait.flows.trunk import trunk_end
 from plait.model.addresses import dhcp_server_mac, mac_of
 from plait.model.view.lens import Lens
@@ -46,26 +49,30 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     sent = {"in_port": uplink, "vlan_vid": 0, "eth_src": mac}
     copied = instructions(apply(output(end), NETWORK.set(network.vni)), goto(Table.PORT_SECURITY))
     for request in _REQUESTS:
-        yield flow(Table.CLASSIFY, 120, match(**sent, **request), copied)
+        yield ClassifyTable.BARE_METAL_REQUEST.flow(match(**sent, **request), copied)
     routers = (each.mac for each in lens.interfaces_on(network.id))
     for served in sorted({SERVICES_MAC, dhcp_server_mac(network.id), *routers}):
         real, alias = mac_number(served), mac_number(mac_of(f"{id}/{served}"))
         # Router advertisements name the real MAC, and so does a cache from before the machine had its port.
         for known in (alias, real):
             into_port = apply(set_field("eth_dst", real), output(end))
-            yield flow(Table.CLASSIFY, 130, match(**sent, eth_dst=known), into_port)
+            yield ClassifyTable.BARE_METAL_TO_ROUTER.flow(match(**sent, eth_dst=known), into_port)
         answered = {"in_port": end, "eth_src": real}
         out = set_field("eth_src", alias) + set_field("eth_dst", mac) + output(uplink)
-        yield flow(Table.CLASSIFY, 100, match(**answered), apply(out))
+        yield ClassifyTable.TO_BARE_METAL.flow(match(**answered), apply(out))
         for answer, field in ((ARP, "arp_sha"), (ADVERTISEMENT | {"icmpv6_code": 0}, "nd_tll")):
-            yield flow(Table.CLASSIFY, 110, match(**answered, **answer), apply(set_field(field, alias), out))
+            yield ClassifyTable.BARE_METAL_NEIGHBOUR_REPLY.flow(
+                match(**answered, **answer), apply(set_field(field, alias), out)
+            )
     yield from _not_repeated(endpoint.ofport, mac)
 
 
 def _not_repeated(ofport: int, mac: int) -> Iterator[Flow]:
     """Drop the copies that this host does not answer, because the wire has carried them already."""
     for request in (ARP, ANY_SOLICITATION):
-        yield flow(Table.RESOLVE, 59, match(in_port=ofport, **request), b"")
+        yield ResolveTable.BARE_METAL_UNANSWERED.flow(match(in_port=ofport, **request), b"")
     asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
-    yield flow(Table.RESOLVE, 62, match(in_port=ofport, **ROUTER_SOLICITATION), asked)
-    yield flow(Table.L2, 1000, match(in_port=ofport, eth_src=mac), b"")
+    yield ResolveTable.BARE_METAL_ROUTER_SOLICITATION.flow(
+        match(in_port=ofport, **ROUTER_SOLICITATION), asked
+    )
+    yield L2Table.BARE_METAL_COPY.flow(match(in_port=ofport, eth_src=mac), b"")

@@ -23,10 +23,11 @@ from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import swap_ends
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import FIRST, State
-from plait.flows.flow import Flow, flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, WHOLE, at_balanced_port, priority_of
+from plait.flows.flow import Flow
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, WHOLE, at_balanced_port
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
+from plait.flows.tables.load_balancer import HairpinTable, ServiceTable
 from plait.model.policy import Protocol
 from plait.model.services import ANY_PORT
 from plait.model.view.lens import Lens
@@ -40,7 +41,6 @@ _UNCOMMITTED = _DIRECT | 1
 _SWAPPED = _DIRECT | 2
 """The same, and the packet looks like its own answer."""
 
-_PRIORITY = 200
 _UNTRANSLATED_NEW = FIRST, FIRST | State.SOURCE_TRANSLATED
 UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
 
@@ -55,21 +55,21 @@ _TRANSLATE = _tracked(_DIRECT, nat("src"), commit=True)
 
 def after_the_tracker(lens: Lens) -> Iterator[Flow]:
     """Yield the flows of HAIRPIN, which all backends share."""
-    yield flow(Table.HAIRPIN, _PRIORITY, match(**SERVICE.is_(_DIRECT)), UNTRACKED_TO_EGRESS)
+    yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_DIRECT)), UNTRACKED_TO_EGRESS)
     if has_kernel_datapath(lens):
         return
-    yield flow(Table.HAIRPIN, _PRIORITY, match(**SERVICE.is_(_UNCOMMITTED)), UNTRACKED_TO_EGRESS)
+    yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_UNCOMMITTED)), UNTRACKED_TO_EGRESS)
     remember = clone(ct(commit=True, zone=ZONE_OF_TRANSLATED))
     for version, eth_type in ETH_TYPES.items():
         for protocol in (Protocol.TCP, Protocol.UDP, Protocol.SCTP):
             kind = {"eth_type": eth_type, "ip_proto": protocol.number}
             swap = swap_ends(version, protocol) + ct_clear()
             new = match(**kind, **SERVICE.is_(_UNCOMMITTED), ct_state=_UNTRANSLATED_NEW)
-            yield flow(Table.HAIRPIN, _PRIORITY + 1, new, apply(swap, _tracked(_SWAPPED, b"")))
+            yield HairpinTable.DIRECT_NEW.flow(new, apply(swap, _tracked(_SWAPPED, b"")))
             swapped = {**kind, **SERVICE.is_(_SWAPPED)}
             onward = instructions(apply(swap, remember), goto(Table.EGRESS))
-            yield flow(Table.HAIRPIN, _PRIORITY + 1, match(**swapped, **NEW), onward)
-            yield flow(Table.HAIRPIN, _PRIORITY, match(**swapped), apply(swap, _TRANSLATE))
+            yield HairpinTable.DIRECT_NO_COLLISION.flow(match(**swapped, **NEW), onward)
+            yield HairpinTable.DIRECT_COLLISION.flow(match(**swapped), apply(swap, _TRANSLATE))
 
 
 def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:
@@ -77,11 +77,12 @@ def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis:
     remember = _TRANSLATE if has_kernel_datapath(lens) else _tracked(_UNCOMMITTED, nat())
     for vni in vnis:
         to_address = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
-        yield flow(Table.SERVICE, 80, match(**to_address, **FRAGMENT), apply(_LOOK_UP))
+        yield ServiceTable.DIRECT_FRAGMENT.flow(match(**to_address, **FRAGMENT), apply(_LOOK_UP))
         for protocol, target in ports:
             to_port = {**to_address, **WHOLE, **at_balanced_port(protocol, "dst", target)}
             if (protocol, target) == (Protocol.TCP, ANY_PORT):
                 # This also matches the answers to the backend's own connections, which need no entry.
-                yield flow(Table.SERVICE, 87, match(**to_port), apply(_LOOK_UP))
+                yield ServiceTable.DIRECT_ANY_PORT_TCP.flow(match(**to_port), apply(_LOOK_UP))
                 to_port |= SYN
-            yield flow(Table.SERVICE, priority_of(target, 90), match(**to_port), apply(remember))
+            priority = ServiceTable.DIRECT_ANY_PORT if target == ANY_PORT else ServiceTable.DIRECT_PORT
+            yield priority.flow(match(**to_port), apply(remember))

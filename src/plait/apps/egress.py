@@ -15,13 +15,15 @@ from collections.abc import Container, Iterator
 
 import msgspec
 
-from plait.apps.router_rules import NO_ROUTE, OWN_ADDRESS_PRIORITY, route_priority
+from plait.apps.router_rules import NO_ROUTE, route_priorities
 from plait.flows.actions import check_mtu, set_next_hop
 from plait.flows.address_numbers import prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, IP_TYPES, NEW, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.flows.tables.routing import RouteTable
+from plait.flows.tables.snat import ExitNewTable, OutsideTable
 from plait.model.entities import Network
 from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
 from plait.model.routers import Router, StaticRoute
@@ -30,8 +32,6 @@ from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
 
-GATEWAY_PRIORITY = 50
-"""In OUTSIDE: the priority of the external network's default route, below those of prefixes."""
 _DEFAULT = {4: "0.0.0.0/0", 6: "::/0"}
 
 
@@ -55,17 +55,9 @@ def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
             **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(static.destination, "dst")
         )
         (hop,) = static.next_hops
-        yield flow(
-            Table.OUTSIDE,
-            outside_priority(destination.bits),
-            asked,
-            instructions(apply(set_next_hop(hop)), goto(Table.UPLINK)),
+        yield OutsideTable.PREFIX.at(destination.bits).flow(
+            asked, instructions(apply(set_next_hop(hop)), goto(Table.UPLINK))
         )
-
-
-def outside_priority(bits: int) -> int:
-    """In OUTSIDE: the priority of a route to a prefix of that length."""
-    return GATEWAY_PRIORITY + 1 + bits
 
 
 def _statics(lens: Lens, router: Router, external: Network) -> Iterator[StaticRoute]:
@@ -102,12 +94,12 @@ def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int
         if prefix not in known:
             # Packets that routers elsewhere send here are for endpoints, never for egress.
             asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
-            yield flow(Table.ROUTE, route_priority(span(prefix).bits), asked, out)
+            yield route_priorities(span(prefix).bits).prefix.flow(asked, out)
     yield from _untranslatable(router)
     for owner in (lens.exit(external.id), router.gateway):
         for each in () if owner is None else owner.addresses:
             ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[version_of(each.address)]
-            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, match(**of_router, **ping), goto(Table.LOCAL))
+            yield RouteTable.OWN_ADDRESS.flow(match(**of_router, **ping), goto(Table.LOCAL))
 
 
 def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
@@ -121,7 +113,7 @@ def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> It
         return
     asked = match(**ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0), **prefix_match(route.prefix, "dst"))
     as_other = apply(ROUTER.set(other.vni), _leaving(lens, other, external, largest_bytes))
-    yield flow(Table.ROUTE, route_priority(route.bits), asked, instructions(as_other, goto(Table.EXIT)))
+    yield route_priorities(route.bits).prefix.flow(asked, instructions(as_other, goto(Table.EXIT)))
     yield from _untranslatable(other)
 
 
@@ -136,4 +128,4 @@ def _leaving(lens: Lens, router: Router, external: Network, largest_bytes: int) 
 
 def _untranslatable(router: Router) -> Iterator[Flow]:
     for eth_type in IP_TYPES:
-        yield flow(Table.EXIT_NEW, 10, match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)
+        yield ExitNewTable.NO_EGRESS.flow(match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)

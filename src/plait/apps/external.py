@@ -14,16 +14,19 @@ UPLINK     everything else --> the host's end of the link, whose MAC is fixed
 
 from collections.abc import Iterator
 
-from plait.apps.egress import GATEWAY_PRIORITY, outside_priority
 from plait.apps.router_rules import CAME_BACK_IN, QUOTED_BYTES
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import TO_DESTINATION, set_next_hop, to_agent
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES, NEW
-from plait.flows.pipeline import GUARD_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, OVERSIZE, TO_OURS, UNJUDGED
+from plait.flows.tables.admission import ClassifyTable, PortSecurityTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.routing import GatewayTable
+from plait.flows.tables.snat import ExitNewTable, ExitTable, OutsideTable, UplinkTable
 from plait.model.border import BGP_PORT
 from plait.model.entities import LiveHost, Network, Subnet
 from plait.model.external import ours, uplink_mtu_bytes
@@ -41,8 +44,6 @@ CAME_BY_TUNNEL = 1
 ANSWERED_MAC = 0x02_50_4C_00_00_01
 """Between hosts: the destination MAC of answers from a published port, which distinguishes them."""
 _KNOWN = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
-_HERE_PRIORITY = 200
-"""In OUTSIDE: addresses of this host, above every prefix."""
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -72,14 +73,14 @@ def here_too(external: Network, address: dict[str, Value], mac: int) -> Flow:
     looked up again. A fragment has waited for its datagram when it was translated.
     """
     to_address = match(**NETWORK.is_(external.vni), **address)
-    return flow(Table.OUTSIDE, _HERE_PRIORITY, to_address, back_in(mac))
+    return OutsideTable.HAIRPIN.flow(to_address, back_in(mac))
 
 
 def from_beside(lens: Lens, external: Network, address: dict[str, Value], mac: int) -> Iterator[Flow]:
     """To such an address from an endpoint of this host on the external network itself: it comes in, too."""
     if lens.takes_part(external.id):
         to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **address)
-        yield flow(Table.GATEWAY, _HERE_PRIORITY, to_address, back_in(mac))
+        yield GatewayTable.LOCAL_EXTERNAL_ADDRESS.flow(to_address, back_in(mac))
 
 
 def back_in(mac: int) -> bytes:
@@ -98,12 +99,12 @@ def _exit(external: Network) -> Iterator[Flow]:
     of_network = NETWORK.is_(external.vni)
     from_tunnel = {**of_network, **FROM_TUNNEL.is_(1)}
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
-        yield flow(Table.EXIT, 100, match(**of_network, eth_type=eth_type), apply(_KNOWN))
-        yield flow(Table.EXIT, 150, match(**from_tunnel, eth_type=eth_type), goto(Table.ENTER))
+        yield ExitTable.LOCAL_EGRESS.flow(match(**of_network, eth_type=eth_type), apply(_KNOWN))
+        yield ExitTable.TUNNELLED_INGRESS.flow(match(**from_tunnel, eth_type=eth_type), goto(Table.ENTER))
         answer = match(**from_tunnel, eth_type=eth_type, eth_dst=ANSWERED_MAC)
-        yield flow(Table.EXIT, 200, answer, goto(Table.LEAVE))
+        yield ExitTable.PUBLISHED_REPLY.flow(answer, goto(Table.LEAVE))
         too_big = match(**of_network, **OVERSIZE.is_(1), eth_type=eth_type)
-        yield flow(Table.EXIT, 300, too_big, to_agent(Punt.TOO_BIG, quoted_bytes))
+        yield ExitTable.OVERSIZE.flow(too_big, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
 def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
@@ -113,10 +114,10 @@ def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
     of_network = NETWORK.is_(external.vni)
     for prefix in ours(subnet):
         to_ours = match(**of_network, **prefix_match(prefix, "dst"))
-        yield flow(Table.EXIT, 110, to_ours, apply(TO_OURS.set(1), _KNOWN))
+        yield ExitTable.TO_POOL.flow(to_ours, apply(TO_OURS.set(1), _KNOWN))
     if subnet.gateway is not None:
         to_gateway = match(**of_network, **prefix_match(subnet.gateway, "dst"))
-        yield flow(Table.EXIT, 120, to_gateway, apply(_KNOWN))
+        yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(_KNOWN))
 
 
 def _back(external: Network, here: LiveHost) -> Flow:
@@ -124,30 +125,30 @@ def _back(external: Network, here: LiveHost) -> Flow:
     field, bits = ("tun_ipv6_dst", 128) if here.vtep_is_v6 else ("tun_dst", 32)
     far_end = move("ct_label", field, bits)
     back = instructions(apply(far_end, set_field("eth_dst", ANSWERED_MAC)), goto(Table.TRANSPORT))
-    return flow(Table.EXIT_NEW, 300, match(**NETWORK.is_(external.vni), ct_mark=CAME_BY_TUNNEL), back)
+    return ExitNewTable.REPLY_BY_TUNNEL.flow(match(**NETWORK.is_(external.vni), ct_mark=CAME_BY_TUNNEL), back)
 
 
 def _from_uplink(external: Network, uplink: int) -> Iterator[Flow]:
     into = instructions(apply(NETWORK.set(external.vni)), goto(Table.PORT_SECURITY))
-    yield flow(Table.CLASSIFY, 100, match(in_port=uplink, vlan_vid=0), into)
+    yield ClassifyTable.UPLINK.flow(match(in_port=uplink, vlan_vid=0), into)
     for question in (ARP, ANY_SOLICITATION, ADVERTISEMENT):
-        yield flow(Table.PORT_SECURITY, 310, match(in_port=uplink, **question), goto(Table.RESOLVE))
+        yield PortSecurityTable.UPLINK_DISCOVERY.flow(match(in_port=uplink, **question), goto(Table.RESOLVE))
     for eth_type in IP_TYPES:
-        yield flow(Table.PORT_SECURITY, 300, match(in_port=uplink, eth_type=eth_type), goto(Table.ENTER))
+        yield PortSecurityTable.UPLINK_IP.flow(match(in_port=uplink, eth_type=eth_type), goto(Table.ENTER))
     # No endpoint here has the address that is asked for, and what was not asked for goes no further.
-    yield flow(Table.RESOLVE, 45, match(in_port=uplink), b"")
+    yield ResolveTable.UPLINK_OTHER.flow(match(in_port=uplink), b"")
 
 
 def _outside(external: Network, subnet: Subnet) -> Iterator[Flow]:
     of_network = NETWORK.is_(external.vni)
     receiver = TO_DESTINATION[subnet.version]
     on_link = match(**of_network, **prefix_match(subnet.prefix, "dst"))
-    priority = outside_priority(span(subnet.prefix).bits)
-    yield flow(Table.OUTSIDE, priority, on_link, instructions(apply(receiver), goto(Table.UPLINK)))
+    priority = OutsideTable.PREFIX.at(span(subnet.prefix).bits)
+    yield priority.flow(on_link, instructions(apply(receiver), goto(Table.UPLINK)))
     if subnet.gateway is not None:
         anything = match(**of_network, eth_type=ETH_TYPES[subnet.version])
         to_gateway = instructions(apply(set_next_hop(subnet.gateway)), goto(Table.UPLINK))
-        yield flow(Table.OUTSIDE, GATEWAY_PRIORITY, anything, to_gateway)
+        yield OutsideTable.DEFAULT_ROUTE.flow(anything, to_gateway)
 
 
 def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
@@ -170,9 +171,9 @@ def host_uplink(lens: Lens, id: str) -> Iterator[Flow]:
         return
     of_network = NETWORK.is_(external.vni)
     to_host = apply(set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink))
-    yield flow(Table.UPLINK, 200, match(**of_network), to_host)
+    yield UplinkTable.HOST_UPLINK.flow(match(**of_network), to_host)
     for forbidden in _forbidden(lens, id):
-        yield flow(Table.EXIT_NEW, GUARD_PRIORITY, match(**of_network, **NEW, **forbidden), b"")
+        yield ExitNewTable.FORBIDDEN.flow(match(**of_network, **NEW, **forbidden), b"")
 
 
 def is_guarded(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:

@@ -34,10 +34,12 @@ from plait.apps.qos import through
 from plait.apps.router_rules import CAME_BACK_IN
 from plait.apps.snat import answered, leaving, shared
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import NEW
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, ROUTER
+from plait.flows.tables.dnat import EnterFitTable, EnterTable
+from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
@@ -102,31 +104,33 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     yield here_too(external, prefix_match(floating.address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
-    yield flow(Table.ENTER, 200, match(**of_network, **receiver), entered(lens, to.network))
+    yield EnterTable.FLOATING_IP.flow(match(**of_network, **receiver), entered(lens, to.network))
     yield from nat_exceptions.mtu_entering({**of_network, **receiver}, zone, going_into(lens, to.network))
     there = nat("dst", first=packed(own))
     of_inside = NETWORK.is_(to.network.vni)
     way_in = through(lens, id, TrafficDirection.INGRESS) + delivered(to, there)
-    yield flow(Table.ENTER_FIT, 200, match(**of_inside, **receiver), way_in)
+    yield EnterFitTable.FLOATING_IP.flow(match(**of_inside, **receiver), way_in)
     if _is_routed(lens, to, own):
         # Track connections to its own address, or their answers would be translated as new connections.
         to_own = match(**of_inside, **prefix_match(own, "dst"))
-        yield flow(Table.ENTER_FIT, 105, to_own, delivered(to, b""))
+        yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_own, delivered(to, b""))
     port = {**of_network, "in_port": to.ofport}
     new = match(**port, **prefix_match(own, "src"), **NEW)
     as_floating = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
-    yield flow(Table.EXIT_NEW, 120, new, apply(as_floating))
+    yield ExitNewTable.FLOATING_NEW.flow(new, apply(as_floating))
     sender = {**port, **prefix_match(floating.address, "src")}
-    yield flow(Table.EXIT_NEW, 200, match(**sender), goto(Table.LEAVE))
+    yield ExitNewTable.FLOATING_ESTABLISHED.flow(match(**sender), goto(Table.LEAVE))
     limit = through(lens, id, TrafficDirection.EGRESS)
     if not relayed_by:
         yield leaving(sender, mac, bounded=limit)
     for router in relayed_by:
         to_relay = apply(ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC))
         # The first router also takes the packets of those that have no relay.
-        priority, routed = (100, {}) if router is relayed_by[0] else (101, ROUTER.is_(router.vni))
+        is_first = router is relayed_by[0]
+        priority = LeaveTable.TO_RELAY if is_first else LeaveTable.TO_RELAY_OF_ROUTER
+        routed = {} if is_first else ROUTER.is_(router.vni)
         onward = instructions(limit, to_relay, goto(Table.OUTSIDE))
-        yield flow(Table.LEAVE, priority, match(**sender, **routed), onward)
+        yield priority.flow(match(**sender, **routed), onward)
 
 
 def by_router(lens: Lens, id: str) -> Iterator[Flow]:
@@ -143,10 +147,10 @@ def by_router(lens: Lens, id: str) -> Iterator[Flow]:
         mac, to_floating = mac_number(gateway.mac), set_field("eth_dst", mac_number(floating.mac))
         routed = match(**NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst"))
         if holder is not None or floating_here(lens, id) or relayed_here(lens, id):
-            yield flow(Table.ENTER, 200, routed, apply(to_floating, resubmit(Table.ENTER)))
+            yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, resubmit(Table.ENTER)))
         elif answers(lens, gateway, external):
             back_out = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
-            yield flow(Table.ENTER, 200, routed, apply(to_floating, back_out))
+            yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, back_out))
 
 
 class PublicAddress(NamedTuple):

@@ -18,9 +18,11 @@ from plait.apps.ingress import gateways_on, going_into
 from plait.apps.snat import answered
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.flows.tables.dnat import EnterFitTable, EnterTable
+from plait.flows.tables.snat import ExitTable, OutsideTable
 from plait.model.entities import LiveHost, Network
 from plait.model.external import FloatingAddress
 from plait.model.routers import Router
@@ -36,8 +38,6 @@ RELAYED_MAC = 0x02_50_4C_00_00_04
 """Between hosts: the destination MAC of packets to a relay, and the source MAC of those from it."""
 _GROUPS = 0x86000000
 """Ids of the groups: this and the router's VNI, above those of `gateway_hosts.py`."""
-_TO_RELAY_PRIORITY = 190
-"""In OUTSIDE: above every prefix, and below the addresses of this host."""
 
 
 class RelayedHere(NamedTuple):
@@ -100,7 +100,7 @@ def to_relays(lens: Lens, id: str) -> Iterator[Flow | Group]:
     if buckets := b"".join(bucket_to(lens, external, host, router.vni) or b"" for host in relays):
         yield Group(_GROUPS | router.vni, GroupType.FAST_FAILOVER, buckets)
         relayed = match(**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), eth_dst=RELAYED_MAC)
-        yield flow(Table.OUTSIDE, _TO_RELAY_PRIORITY, relayed, apply(group(_GROUPS | router.vni)))
+        yield OutsideTable.TO_RELAY.flow(relayed, apply(group(_GROUPS | router.vni)))
 
 
 def relay(lens: Lens, id: str) -> Iterator[Flow]:
@@ -117,16 +117,18 @@ def relay(lens: Lens, id: str) -> Iterator[Flow]:
     yield here_too(external, address, mac)
     yield from from_beside(lens, external, address, mac)
     fits = apply(going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
-    yield flow(Table.ENTER, 200, match(**of_external, **receiver), instructions(fits, goto(Table.ENTER_FIT)))
+    yield EnterTable.FLOATING_IP.flow(
+        match(**of_external, **receiver), instructions(fits, goto(Table.ENTER_FIT))
+    )
     # Replace the sender's MAC, because in this tunnel a source MAC selects a published port.
     to_host = apply(NETWORK.set(external.vni), set_field("eth_src", RELAYED_MAC), tunnel_to(host.vtep))
     fitting = match(**NETWORK.is_(network.vni), **receiver)
-    yield flow(Table.ENTER_FIT, 200, fitting, instructions(to_host, goto(Table.TRANSPORT)))
-    # No packet is relayed twice in one direction, so hosts whose views differ form no loop.
+    yield EnterFitTable.RELAYED_FLOATING_IP.flow(fitting, instructions(to_host, goto(Table.TRANSPORT)))
+    # Hosts whose views differ may each take the other for the relay, but no packet is relayed twice.
     from_tunnel = {**of_external, **FROM_TUNNEL.is_(1)}
-    yield flow(Table.EXIT, 160, match(**from_tunnel, **receiver), b"")
+    yield ExitTable.RELAYED_TWICE.flow(match(**from_tunnel, **receiver), b"")
     as_floating = apply(FROM_TUNNEL.set(0), set_field("eth_src", mac), set_field("eth_dst", mac))
     for router in routers:
         sender = {**ROUTER.is_(router.vni), **prefix_match(floating.address, "src")}
         sent = match(**from_tunnel, **sender, eth_dst=RELAYED_MAC)
-        yield flow(Table.EXIT, 420, sent, instructions(as_floating, goto(Table.OUTSIDE)))
+        yield ExitTable.RELAYED_EGRESS.flow(sent, instructions(as_floating, goto(Table.OUTSIDE)))

@@ -20,7 +20,7 @@ from plait.apps.qos import rate_limit
 from plait.apps.tracking import PortFilter
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.matches import (
     ADVERTISEMENT,
     IP_TYPES,
@@ -34,8 +34,12 @@ from plait.flows.matches import (
     Fields,
 )
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NETWORK, OUT_PORT, POLICY
+from plait.flows.tables.admission import PortSecurityTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.switching import CopiesTable, L2Table
 from plait.model.entities import Network
 from plait.model.flooding import FRAMES, REQUESTS
 from plait.model.qos import TrafficDirection
@@ -45,12 +49,6 @@ from plait.wire.openflow.actions import WHOLE_PACKET, apply, goto, instructions,
 from plait.wire.openflow.oxm import match
 
 _TO_L2 = goto(Table.L2)
-_UNANSWERED_PRIORITY = 57
-"""In RESOLVE: above the flows that end a request, below all answers and on-demand lookups."""
-_REQUESTS_PRIORITY = 106
-"""In L2: above the flows of multicast groups."""
-_ABOVE_WIRE, _BELOW_LOOKUPS = 55, 5
-"""In L2: above the flow to the uplink; below the flows of on-demand lookups."""
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
@@ -61,20 +59,25 @@ def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
     subscribers, uplink = dict(lens.subscribers(id)), lens.uplink(network)
     copies = list(copies_to(lens, network, subscribers.get(REQUESTS, ()), delivered=_untracked))
     for request in (REQUEST, SOLICITATION):
-        yield from _copied(network, copies, request, [(_REQUESTS_PRIORITY, MULTICAST)])
+        frames = [(L2Table.FLOODED_REQUEST, MULTICAST)]
+        yield from _copied(network, copies, request, frames, CopiesTable.FLOODED_REQUEST)
     if FRAMES not in subscribers:
         return
-    frames = [(_ABOVE_WIRE, MULTICAST)]
+    ip_frames, other_frames = [(L2Table.FLOODED_IP, MULTICAST)], [(L2Table.FLOODED_OTHER, MULTICAST)]
     if network.physical is None:
-        frames.append((_BELOW_LOOKUPS, {**UNICAST, **POLICY.is_(0)}))
+        unfiltered = {**UNICAST, **POLICY.is_(0)}
+        ip_frames.append((L2Table.UNKNOWN_UNICAST_IP, unfiltered))
+        other_frames.append((L2Table.UNKNOWN_UNICAST_OTHER, unfiltered))
     elif uplink is not None:
-        frames.append((_ABOVE_WIRE, {**UNICAST, "in_port": uplink}))
+        from_uplink = {**UNICAST, "in_port": uplink}
+        ip_frames.append((L2Table.FLOODED_IP, from_uplink))
+        other_frames.append((L2Table.FLOODED_OTHER, from_uplink))
         yield from _from_wire(network, uplink)
     copies = list(copies_to(lens, network, subscribers[FRAMES]))
     for eth_type in IP_TYPES:
-        yield from _copied(network, copies, {"eth_type": eth_type}, frames)
+        yield from _copied(network, copies, {"eth_type": eth_type}, ip_frames, CopiesTable.FLOODED_IP)
     copies = list(copies_to(lens, network, subscribers[FRAMES], delivered=_untracked))
-    yield from _copied(network, copies, {}, [(priority - 1, each) for priority, each in frames])
+    yield from _copied(network, copies, {}, other_frames, CopiesTable.FLOODED_OTHER)
 
 
 def _floods(lens: Lens, network: str) -> bool:
@@ -89,24 +92,30 @@ def _untracked(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFi
 
 
 def _copied(
-    network: Network, copies: Sequence[PacketCopy], kind: Fields, frames: Sequence[tuple[int, Fields]]
+    network: Network,
+    copies: Sequence[PacketCopy],
+    kind: Fields,
+    frames: Sequence[tuple[Priority, Fields]],
+    in_copies: Priority,
 ) -> Iterator[Flow | Group]:
     """Yield the flows that copy one kind of packets; `frames`: the priority and the match of each flow."""
     packets, fork = {**NETWORK.is_(network.vni), **kind}, fork_of(network.vni)
-    at_once, parts = in_parts(copies, packets, frames[0][0], fork)
+    at_once, parts = in_parts(copies, packets, in_copies, fork)
     if parts:
         yield fork
         yield from parts
     for priority, fields in frames if at_once else ():
-        yield flow(Table.L2, priority, match(**packets, **fields), apply(*map(apart, at_once)))
+        yield priority.flow(match(**packets, **fields), apply(*map(apart, at_once)))
 
 
 def _from_wire(network: Network, uplink: int) -> Iterator[Flow]:
     """Admit the frames that are not IP, and the replies to MACs that no port has."""
-    yield flow(Table.PORT_SECURITY, 290, match(in_port=uplink), _TO_L2)
+    yield PortSecurityTable.UPLINK_OTHER.flow(match(in_port=uplink), _TO_L2)
     noted = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
     for reply in (REPLY, ADVERTISEMENT | {"nw_ttl": 255}):
-        yield flow(Table.RESOLVE, 203, match(**NETWORK.is_(network.vni), in_port=uplink, **reply), noted)
+        yield ResolveTable.UPLINK_TO_UNKNOWN_MAC.flow(
+            match(**NETWORK.is_(network.vni), in_port=uplink, **reply), noted
+        )
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -121,10 +130,10 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     flooded = instructions(ask_again, _TO_L2) if network.physical is None else _TO_L2
     is_open = FRAMES in endpoint.multicast
     for request in (REQUEST, SOLICITATION) if is_open else map(_request_from, dict.fromkeys(endpoint.ips)):
-        yield flow(Table.RESOLVE, _UNANSWERED_PRIORITY, match(in_port=port, **request), flooded)
+        yield ResolveTable.FLOODED.flow(match(in_port=port, **request), flooded)
     if is_open:
         for packet in (REPLY, ROUTER_SOLICITATION):
-            yield flow(Table.RESOLVE, _UNANSWERED_PRIORITY, match(in_port=port, **packet), _TO_L2)
+            yield ResolveTable.FLOODED.flow(match(in_port=port, **packet), _TO_L2)
         yield from _dhcp(lens, endpoint, port)
 
 
@@ -136,9 +145,9 @@ def _request_from(address: str) -> Fields:
 
 def _dhcp(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
     """The agent answers only the port's own MAC, and only if it has a lease. Others may find a server."""
-    yield flow(Table.RESOLVE, 62, match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
+    yield ResolveTable.FLOODED_DHCP.flow(match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
     serving = {each.id for each in lens.subnets(endpoint.network) if each.dhcp and each.version == 4}
     port = lens.port(endpoint.id)
     if port is not None and any(each.subnet in serving for each in port.addresses):
         own = match(in_port=ofport, eth_src=mac_number(endpoint.mac), **TO_DHCP_SERVER)
-        yield flow(Table.RESOLVE, 63, own, to_agent(Punt.DHCP, DATAGRAM_BYTES))
+        yield ResolveTable.OPEN_PORT_DHCP.flow(own, to_agent(Punt.DHCP, DATAGRAM_BYTES))

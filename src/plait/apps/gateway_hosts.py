@@ -28,10 +28,13 @@ from plait.apps.router_rules import CAME_BACK_IN
 from plait.apps.snat import answered, leaving
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.flows.tables.admission import ClassifyTable
+from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
+from plait.flows.tables.snat import ExitNewTable, ExitTable, LeaveTable
 from plait.model.entities import LiveHost, Network
 from plait.model.external import UNIQUE_LOCAL, RouterGateway, V6Egress
 from plait.model.routers import Router
@@ -60,9 +63,9 @@ _GROUPS_OF_ROUTED = {4: 0x84000000, 6: 0x85000000}
 
 
 class _Sources(NamedTuple):
-    """Senders that a gateway treats alike. Of those that a packet matches, the highest `rank` counts."""
+    """Senders that a gateway treats alike. Unique local ones take precedence over all of their IP version."""
 
-    rank: int
+    is_unique_local: bool
     fields: dict[str, Value]
     is_routed: bool
 
@@ -100,8 +103,8 @@ def hairpin(lens: Lens, external: Network, address: str, networks: Container[str
         translated = _as_router(lens, each, gateway, 4, then=Table.OUTSIDE)
         if is_inside and translated is not None and gateway.mac is not None:
             sent = match(**NETWORK.is_(external.vni), **ROUTER.is_(each.vni), **prefix_match(address, "dst"))
-            yield flow(
-                Table.LEAVE, 95, sent, apply(set_field("eth_src", mac_number(gateway.mac)), translated)
+            yield LeaveTable.FLOATING_HAIRPIN.flow(
+                sent, apply(set_field("eth_src", mac_number(gateway.mac)), translated)
             )
 
 
@@ -133,11 +136,11 @@ def _sources(gateway: RouterGateway, version: int) -> Iterator[_Sources]:
     """Yield the senders of an IP version that have egress by the gateway hosts."""
     everything: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
     if version == 4 and (gateway.snat or gateway.routes_v4):
-        yield _Sources(0, everything, gateway.routes_v4)
+        yield _Sources(False, everything, gateway.routes_v4)
     if version == 6:
-        yield _Sources(0, everything, gateway.v6 is V6Egress.ROUTED)
+        yield _Sources(False, everything, gateway.v6 is V6Egress.ROUTED)
         if gateway.v6_way(UNIQUE_LOCAL) is not gateway.v6:
-            yield _Sources(1, prefix_match(UNIQUE_LOCAL, "src"), gateway.is_routed(UNIQUE_LOCAL))
+            yield _Sources(True, prefix_match(UNIQUE_LOCAL, "src"), gateway.is_routed(UNIQUE_LOCAL))
 
 
 def _to_a_host(
@@ -153,7 +156,10 @@ def _to_a_host(
     yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
     # Don't match the connection's state in the port's own zone: the packet was not translated there.
     leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **sources.fields}
-    yield flow(Table.EXIT_NEW, 90 + sources.rank, match(**leaving), apply(group(number)))
+    priority = (
+        ExitNewTable.UNIQUE_LOCAL_TO_GATEWAY_HOST if sources.is_unique_local else ExitNewTable.TO_GATEWAY_HOST
+    )
+    yield priority.flow(match(**leaving), apply(group(number)))
 
 
 def _bucket(lens: Lens, router: Router, external: Network, host: str, out: bytes | None) -> bytes | None:
@@ -196,7 +202,7 @@ def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flo
     for tunnel in lens.tunnels_in(external.transport):
         came = match(in_port=tunnel, tun_id=router.vni)
         # Packets from routers elsewhere are addressed to this host's MAC (`route.py`).
-        yield flow(Table.CLASSIFY, 90, came, arrival(router, external))
+        yield ClassifyTable.TO_GATEWAY_HOST.flow(came, arrival(router, external))
 
 
 def _here(
@@ -212,7 +218,8 @@ def _here(
     came = {**of_external, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(1)}
     for sources in _sources(gateway, version):
         out = apply(FROM_TUNNEL.set(0), resubmit(Table.LEAVE) if sources.is_routed else as_router)
-        yield flow(Table.EXIT, 400 + sources.rank, match(**came, **sources.fields), out)
+        priority = ExitTable.GATEWAY_UNIQUE_LOCAL if sources.is_unique_local else ExitTable.GATEWAY_EGRESS
+        yield priority.flow(match(**came, **sources.fields), out)
         if not sources.is_routed:
             yield from nat_exceptions.pings_of_router(external, router, version)
     yield from gateway_routes.routes(lens, router, external, mac, version)
@@ -224,14 +231,14 @@ def _here(
         yield from answered(external.vni, address, mac)
         yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     to = {**of_external, "eth_dst": mac, **prefix_match(address, "dst")}
-    yield flow(Table.ENTER, 150, match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
+    yield EnterTable.PING.flow(match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
     fits = check_mtu(_smallest_mtu_bytes(lens, router, external))
-    yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
+    yield EnterTable.SNAT_ADDRESS.flow(match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
     yield from nat_exceptions.mtu_entering(to, zone, fits)
     yield from nat_exceptions.fragments_entering(to, fits)
     by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     known = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), by_connection)
-    yield flow(Table.ENTER_FIT, 100, match(**to), known)
+    yield EnterFitTable.SNAT_ADDRESS.flow(match(**to), known)
     yield from _of_others(lens, router, gateway, external, version, to)
 
 
@@ -248,11 +255,11 @@ def _of_others(
     yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
     # A translated packet has another destination than the router; one from a tunnel is not handed over again.
     unknown = match(**to, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0))
-    yield flow(Table.ENTER_BACKEND, 60, unknown, apply(group(number)))
+    yield EnterBackendTable.GATEWAY_HANDOFF.flow(unknown, apply(group(number)))
     # Clear the input port, because the packet may have to return by the tunnel that it came from.
     as_router = ROUTER.set(router.vni) + set_field("in_port", CAME_BACK_IN)
     by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
-    yield flow(Table.EXIT, 410, match(**to, **FROM_TUNNEL.is_(1)), apply(as_router, by_connection))
+    yield ExitTable.GATEWAY_HANDOFF.flow(match(**to, **FROM_TUNNEL.is_(1)), apply(as_router, by_connection))
 
 
 def _smallest_mtu_bytes(lens: Lens, router: Router, external: Network) -> int:

@@ -20,12 +20,16 @@ from functools import partial
 from plait.apps.external import back_in, from_beside
 from plait.apps.ingress import delivered, gateways_on, going_into, inside
 from plait.apps.route import by_links, links_of
+from plait.apps.router_rules import RoutePriorities
 from plait.flows.actions import LARGEST_MTU_BYTES
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, next_hop_is
-from plait.flows.pipeline import SPOOFED_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
+from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterSlotTable, EnterTable
+from plait.flows.tables.snat import LeaveTable, UplinkTable
+from plait.flows.tables.switching import L2Table
 from plait.model.addresses import mac_of
 from plait.model.entities import Network
 from plait.model.external import RouterGateway
@@ -38,8 +42,6 @@ from plait.wire.openflow.oxm import match
 
 FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
 """Between hosts: the source MAC of packets that a gateway host has routed in without translation."""
-_LOWEST_PRIORITY = 20
-"""With a prefix's length it stays below the flows of renumbered pings, and below `SPOOFED_PRIORITY`."""
 
 
 def routes(lens: Lens, router: Router, external: Network, mac: int, version: int) -> Iterator[Flow]:
@@ -58,8 +60,8 @@ def routes(lens: Lens, router: Router, external: Network, mac: int, version: int
         yield from _pings(lens, router, gateway, external, mac, version)
         yield from from_beside(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
         # A switch gets no answer to its own ARP request.
-        yield flow(
-            Table.UPLINK, 150, match(**NETWORK.is_(external.vni), **next_hop_is(address)), back_in(mac)
+        yield UplinkTable.LOCAL_ROUTER.flow(
+            match(**NETWORK.is_(external.vni), **next_hop_is(address)), back_in(mac)
         )
 
 
@@ -79,7 +81,7 @@ def _pings(
         for each in (each for each in lens.interfaces_on(network) if each.subnet == subnet):
             ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[each.version]
             asked = match(**NETWORK.is_(external.vni), eth_dst=mac, **ping)
-            yield flow(Table.ENTER, SPOOFED_PRIORITY - 1, asked, goto(Table.LOCAL))
+            yield EnterTable.ROUTER_PING.flow(asked, goto(Table.LOCAL))
 
 
 def _into(
@@ -88,32 +90,31 @@ def _into(
     asked = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
     mark = partial(routed_in_mac, lens.here_is()) if is_routed else None
     links = [FROM_TUNNEL.set(0) + each for each in links_of(lens, route, mark=mark)]
-    tables = Table.ENTER_BACKEND, Table.ENTER_SLOT
-    priority = _LOWEST_PRIORITY + route.bits
+    priorities = RoutePriorities(
+        EnterBackendTable.INWARD_ROUTE.at(route.bits), EnterSlotTable.INWARD_ROUTE.at(route.bits)
+    )
     if links:
-        yield from by_links(priority, {**asked, "eth_dst": mac}, links, goto(Table.NEIGHBOUR), tables=tables)
+        yield from by_links(priorities, {**asked, "eth_dst": mac}, links, goto(Table.NEIGHBOUR))
     else:
         # No wider route may take its packets elsewhere.
-        yield flow(Table.ENTER_BACKEND, priority, match(**asked, eth_dst=mac), b"")
+        yield priorities.prefix.flow(match(**asked, eth_dst=mac), b"")
 
 
 def _untranslated(lens: Lens, router: Router, external: Network, route: Route, mac: int) -> Iterator[Flow]:
     of_external, of_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
     source, destination = prefix_match(route.prefix, "src"), prefix_match(route.prefix, "dst")
     out = instructions(apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
-    yield flow(Table.LEAVE, 90, match(**of_external, **of_router, **source), out)
-    yield flow(Table.ENTER, SPOOFED_PRIORITY, match(**of_external, eth_dst=mac, **source), b"")
+    yield LeaveTable.ROUTED_PREFIX.flow(match(**of_external, **of_router, **source), out)
+    yield EnterTable.SPOOFED.flow(match(**of_external, eth_dst=mac, **source), b"")
     networks = filter(None, (lens.network(hop.interface.network) for hop in route.hops))
     narrowest = min(networks, key=lambda each: lens.mtu_bytes(each) or LARGEST_MTU_BYTES, default=None)
     if narrowest is None:
         return
     fits = instructions(apply(going_into(lens, narrowest)), goto(Table.ENTER_FIT))
-    yield flow(
-        Table.ENTER, _LOWEST_PRIORITY + route.bits, match(**of_external, eth_dst=mac, **destination), fits
-    )
+    yield EnterTable.ROUTED_PREFIX.at(route.bits).flow(match(**of_external, eth_dst=mac, **destination), fits)
     routed = apply(dec_ttl(), NETWORK.set(external.vni), ROUTER.set(router.vni))
     fitting = match(**NETWORK.is_(narrowest.vni), eth_dst=mac, eth_type=destination["eth_type"])
-    yield flow(Table.ENTER_FIT, 90, fitting, instructions(routed, goto(Table.ENTER_BACKEND)))
+    yield EnterFitTable.ROUTED_PREFIX.flow(fitting, instructions(routed, goto(Table.ENTER_BACKEND)))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -133,4 +134,4 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
                     came = match(**NETWORK.is_(to.network.vni), **receiver, eth_src=mark)
                     # Track the connection, or a floating IP would translate its answers as a new one.
                     ways.setdefault(came, delivered(to, b"", dec=False))
-    yield from (flow(Table.L2, 120, came, way) for came, way in ways.items())
+    yield from (L2Table.ROUTED_INGRESS.flow(came, way) for came, way in ways.items())

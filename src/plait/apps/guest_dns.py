@@ -15,10 +15,12 @@ from plait.apps.host_services import aliases, meter_of_names, to_services
 from plait.flows.actions import set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import DETOUR_PORT
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ANSWERING, WHOLE, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import DETOURED
+from plait.flows.tables.admission import HostTable
+from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.zones import nat_zone
 from plait.model import checks
 from plait.model.policy import Protocol
@@ -38,8 +40,6 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.oxm import match
 
 _DNS_PORT = 53
-_DETOUR_PRIORITY = 79
-"""In RESOLVE: below queries to the resolver's own addresses."""
 _IS_DETOURED = 1 << 16
 
 
@@ -66,7 +66,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **WHOLE}
         for server in of_version:
             sent = match(in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst"))
-            yield flow(Table.RESOLVE, _DETOUR_PRIORITY, sent, onward)
+            yield ResolveTable.GUEST_DNS_QUERY.flow(sent, onward)
         yield from _back(guest.ofport, guest.mac_of(address), address, alias)
 
 
@@ -85,7 +85,7 @@ def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
         set_field("udp_dst", DETOUR_PORT),
         ct(zone=nat_zone(ofport), table=Table.HOST),
     )
-    yield flow(Table.HOST, 111, match(**returned, **DETOURED.is_(0)), look_up)
+    yield HostTable.RETURNED_QUERY.flow(match(**returned, **DETOURED.is_(0)), look_up)
     restore = apply(
         move("ct_label", "eth_dst", 48),
         ct_clear(),
@@ -97,4 +97,4 @@ def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
         set_field("in_port", ofport),
         resubmit(Table.CLASSIFY),
     )
-    yield flow(Table.HOST, 110, match(**returned, **ANSWERING), restore)
+    yield HostTable.RESTORED_QUERY.flow(match(**returned, **ANSWERING), restore)

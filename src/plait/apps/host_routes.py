@@ -18,15 +18,18 @@ from collections.abc import Iterator
 from plait.apps.egress import ExternalHere, outside
 from plait.apps.ingress import behind, delivered, entered, gateway_of
 from plait.apps.resolve import answering
-from plait.apps.router_rules import OWN_ADDRESS_PRIORITY
 from plait.apps.snat import leaving
 from plait.flows.actions import answer_with
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ICMP, NEW, WHOLE, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
+from plait.flows.tables.dnat import EnterFitTable, EnterTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.routing import GatewayTable, RouteTable
+from plait.flows.tables.snat import ExitNewTable, OutsideTable
 from plait.flows.zones import nat_zone
 from plait.model.host_address import METADATA_V4
 from plait.model.host_uplink import is_host_uplink
@@ -37,9 +40,6 @@ from plait.model.view.records import ResolvedEndpoint, RoutedSubnet
 from plait.wire.internet import PROTO_FRAGMENT
 from plait.wire.openflow.actions import apply, ct, goto, instructions
 from plait.wire.openflow.oxm import match
-
-_ISOLATED_PRIORITY = 190
-"""In OUTSIDE: above every route."""
 
 
 def link_local(lens: Lens, id: str) -> Iterator[Flow]:
@@ -65,16 +65,16 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
         mac = mac_number(subnet.router_mac or SERVICES_MAC)
         asked = {**NETWORK.is_(network.vni), "eth_dst": mac, **to_gateway}
         if subnet.router_mac is None:
-            yield flow(Table.GATEWAY, 110, match(**asked), goto(Table.ROUTE))
+            yield GatewayTable.HOST_GATEWAY.flow(match(**asked), goto(Table.ROUTE))
         yield _to_host(network.vni, subnet.prefix, subnet.gateway, here)
         to_subnet = match(**on_link, **prefix_match(subnet.prefix, "dst"))
-        yield flow(Table.OUTSIDE, _ISOLATED_PRIORITY, to_subnet, b"")
-        yield flow(Table.OUTSIDE, _ISOLATED_PRIORITY + 1, match(**on_link, **to_gateway), goto(Table.UPLINK))
+        yield OutsideTable.HOST_ROUTED_SUBNET.flow(to_subnet, b"")
+        yield OutsideTable.HOST_GATEWAY.flow(match(**on_link, **to_gateway), goto(Table.UPLINK))
         # The switch's own gateway takes more than pings: also the replies and errors that the host needs.
         ping = ECHO_REQUESTS[version_of(subnet.prefix)]
         for taken in (ping, {"ip_proto": PROTO_FRAGMENT}) if ":" in subnet.prefix else (ICMP[4],):
-            yield flow(Table.RESOLVE, 71, match(**asked | taken), goto(Table.SERVICE))
-        yield flow(Table.RESOLVE, 72, match(**asked | ping | WHOLE), goto(Table.LOCAL))
+            yield ResolveTable.HOST_GATEWAY_ICMP.flow(match(**asked | taken), goto(Table.SERVICE))
+        yield ResolveTable.HOST_GATEWAY_PING.flow(match(**asked | ping | WHOLE), goto(Table.LOCAL))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -91,17 +91,17 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         sender = {**on_link, "in_port": to.ofport, **prefix_match(address, "src")}
         if subnet.router_mac is None:
             receiver |= prefix_match(subnet.gateway, "src")
-            yield flow(Table.EXIT_NEW, 115, match(**sender, **ANSWERING), goto(Table.LEAVE))
+            yield ExitNewTable.HOST_ROUTED.flow(match(**sender, **ANSWERING), goto(Table.LEAVE))
         else:
             tracked = apply(ct(commit=True, zone=nat_zone(to.ofport), table=Table.LEAVE))
             # A service's connection is tracked already, and a second one with its replies would clash.
-            yield flow(Table.EXIT_NEW, 116, match(**sender, **NEW, **SERVICE.is_(0)), tracked)
-            yield flow(Table.EXIT_NEW, 115, match(**sender), goto(Table.LEAVE))
+            yield ExitNewTable.HOST_ROUTED_NEW.flow(match(**sender, **NEW, **SERVICE.is_(0)), tracked)
+            yield ExitNewTable.HOST_ROUTED.flow(match(**sender), goto(Table.LEAVE))
         yield leaving(sender, mac)
-        yield flow(Table.ENTER, 100, match(**on_link, **receiver), entered(lens, to.network))
+        yield EnterTable.ROUTED_ADDRESS.flow(match(**on_link, **receiver), entered(lens, to.network))
         # The host has counted the hop.
         arriving = match(**NETWORK.is_(to.network.vni), **receiver)
-        yield flow(Table.ENTER_FIT, 120, arriving, delivered(to, b"", dec=False))
+        yield EnterFitTable.HOST_ROUTED.flow(arriving, delivered(to, b"", dec=False))
 
 
 def routed_addresses(
@@ -127,7 +127,7 @@ def _routed(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, ExternalHere]]:
 def _to_host(vni: int, source: str, target: str, here: ExternalHere) -> Flow:
     sent = match(**NETWORK.is_(vni), **prefix_match(source, "src") | prefix_match(target, "dst"))
     to_host = instructions(apply(NETWORK.set(here.network.vni)), goto(Table.EXIT))
-    return flow(Table.ROUTE, OWN_ADDRESS_PRIORITY + 1, sent, to_host)
+    return RouteTable.TO_HOST.flow(sent, to_host)
 
 
 def _as_interface(subnet: RoutedSubnet) -> RouterInterface:

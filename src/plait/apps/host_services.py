@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from plait.apps import address_backends
-from plait.apps.resolve import HOST_PRIORITY, answering
+from plait.apps.resolve import answering
 from plait.apps.tracking import filter_of, way_into
 from plait.flows.actions import answer_with, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -25,7 +25,7 @@ from plait.flows.alias import (
     alias_v4,
     alias_v6,
 )
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ECHO_REQUESTS, ICMPV4, at_port, request_for, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import (
@@ -38,6 +38,8 @@ from plait.flows.punt import (
     punt,
 )
 from plait.flows.registers import NETWORK, OUT_PORT
+from plait.flows.tables.admission import ClassifyTable, HostTable, PortSecurityTable
+from plait.flows.tables.local_replies import ResolveTable
 from plait.model.entities import Network
 from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
 from plait.model.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
@@ -54,17 +56,13 @@ _BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
 _QUERY_BYTES = 2048
 _PACKETS_OF_CHECK = 200
 """Twice what a backend can send in both families before a check closes: a TCP window of 64 KB in each."""
-_TO_SERVICES_PRIORITY = 80
-"""In RESOLVE: above pings of the gateway, whose address it may be; below ARP and ND."""
-_PING_PRIORITY = 65
-"""In RESOLVE: below pings that the address's own holder answers."""
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Send packets from the host's services to HOST."""
     services = lens.host_services()
     if services is not None and services.ofport:
-        yield flow(Table.CLASSIFY, 100, match(in_port=services.ofport), goto(Table.HOST))
+        yield ClassifyTable.HOST_SERVICES.flow(match(in_port=services.ofport), goto(Table.HOST))
         if services.has_names and (uplink := lens.uplink_to(PHYSICAL)) is not None:
             yield from _names_for_outsiders(services, uplink)
 
@@ -73,12 +71,12 @@ def _names_for_outsiders(services: HostServices, uplink: int) -> Iterator[Flow |
     """Join the resolver to the containers outside Plait's networks (`net/host_uplink/docker_dns.py`)."""
     yield OUTSIDERS_NAMES_METER
     sent, onward = _sent(uplink, DNS_CLIENT), apply(to_services(services, OUTSIDERS_ALIAS))
-    yield flow(Table.PORT_SECURITY, 320, match(**sent), goto(Table.RESOLVE))
+    yield PortSecurityTable.BRIDGE_CONTAINER.flow(match(**sent), goto(Table.RESOLVE))
     asked = instructions(meter(OUTSIDERS_NAMES_METER.id), onward, goto(Table.DELIVER))
     for protocol in (_BY_UDP, _BY_TCP):
-        yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**sent, **protocol), asked)
+        yield ResolveTable.BRIDGE_DNS_QUERY.flow(match(**sent, **protocol), asked)
     back = set_address("dst", DNS_CLIENT), set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink)
-    yield flow(Table.HOST, 100, match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*back))
+    yield HostTable.TO_BRIDGE_CONTAINER.flow(match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*back))
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -95,17 +93,14 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     addresses |= {link_local(version=each.version) for each in subnets if resolver_of(network, each) is None}
     mac = mac_number(services.mac)
     for address in sorted(addresses):
-        yield answering(network.vni, address, answer_with(mac), HOST_PRIORITY)
+        yield answering(network.vni, address, answer_with(mac), ResolveTable.HOST_SERVICES_ADDRESS)
         if network.physical is not None and (uplink := lens.uplink(network)) is not None:
             # Every host would answer with the same MAC.
             from_wire = match(**NETWORK.is_(network.vni), in_port=uplink, **request_for(address))
-            yield flow(Table.RESOLVE, HOST_PRIORITY + 1, from_wire, b"")
+            yield ResolveTable.UPLINK_FOR_HOST_SERVICES.flow(from_wire, b"")
         ping = prefix_match(address, "dst") | (ECHO_REQUESTS[6] if ":" in address else ICMPV4)
-        yield flow(
-            Table.RESOLVE,
-            _PING_PRIORITY,
-            match(**NETWORK.is_(network.vni), eth_dst=mac, **ping),
-            goto(Table.LOCAL),
+        yield ResolveTable.HOST_SERVICES_PING.flow(
+            match(**NETWORK.is_(network.vni), eth_dst=mac, **ping), goto(Table.LOCAL)
         )
 
 
@@ -168,14 +163,14 @@ def _checks_of(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]
         for source, protocol in sorted(checked):
             answer = {**_sent(endpoint.ofport, address), **prefix_match(source, "dst")}
             for part in _answers(protocol, is_v6=":" in address):
-                yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**answer, **part), way)
+                yield ResolveTable.HEALTH_CHECK_REPLY.flow(match(**answer, **part), way)
         for protocol, port in filtered:
             sent = {
                 **at_port(protocol, "dst", port),
                 f"{protocol}_src": CHECK_PORTS,
                 **prefix_match(alias, "dst"),
             }
-            yield flow(Table.HOST, 105, match(**sent), _by_rules(lens, endpoint, address, network))
+            yield HostTable.FILTERED_CHECK.flow(match(**sent), _by_rules(lens, endpoint, address, network))
 
 
 def _filtered_ports(behind: Iterable[tuple[Backend, Service, HealthCheck]]) -> list[tuple[Protocol, int]]:
@@ -246,7 +241,9 @@ def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
 def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
     """The flow by which packets to `alias` reach an endpoint at its own address."""
     way = apply(to_endpoint(endpoint, ofport, address))
-    return flow(Table.HOST, 100, match(**prefix_match(alias, "dst")), instructions(way, goto(Table.DELIVER)))
+    return HostTable.TO_ENDPOINT.flow(
+        match(**prefix_match(alias, "dst")), instructions(way, goto(Table.DELIVER))
+    )
 
 
 def _names(
@@ -261,7 +258,7 @@ def _names(
     for resolver in sorted({each for each in found if each and version_of(each) == version_of(address)}):
         asked = {**_sent(endpoint.ofport, address), **prefix_match(resolver, "dst")}
         for protocol in protocols:
-            yield flow(Table.RESOLVE, _TO_SERVICES_PRIORITY, match(**asked, **protocol), way)
+            yield ResolveTable.DNS_QUERY.flow(match(**asked, **protocol), way)
 
 
 def _answers(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:

@@ -12,10 +12,11 @@ from itertools import product
 from plait.apps.tracking import UNFILTERED, filter_of, receiver, way_into
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number
-from plait.flows.flow import Flow, flow, flow_key
+from plait.flows.flow import Flow
 from plait.flows.matches import IP_TYPES, UNICAST
-from plait.flows.pipeline import COUNTED_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
+from plait.flows.tables.switching import L2Table
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions
 from plait.wire.openflow.oxm import match, match_by
@@ -40,20 +41,20 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         if host is not None:
             way = _way_to(host.vtep)
             for mac in macs:
-                yield flow(Table.L2, 100, _destinations(network.vni)(mac_number(mac)), way)
+                yield L2Table.ENDPOINT.flow(_destinations(network.vni)(mac_number(mac)), way)
         return
     destinations = [{**NETWORK.is_(network.vni), "eth_dst": mac_number(mac)} for mac in macs]
     yield unknown_destination(endpoint.ofport)
     filter = filter_of(lens, endpoint)
     if filter == UNFILTERED:
         way = instructions(apply(receiver(endpoint.ofport)), _TO_RESTORE)
-        yield from (flow(Table.L2, 100, match(**each), way) for each in destinations)
+        yield from (L2Table.ENDPOINT.flow(match(**each), way) for each in destinations)
     elif filter is not None:
         # Above the flow of a port that is not filtered, which may stand for a moment beside it.
         # Only IP reaches a filtered port: ARP is answered on the sender's host.
         way = apply(way_into(endpoint.ofport, filter))
         for each, eth_type in product(destinations, IP_TYPES):
-            yield flow(Table.L2, 110, match(**each, eth_type=eth_type), way)
+            yield L2Table.FILTERED_ENDPOINT.flow(match(**each, eth_type=eth_type), way)
 
 
 @lru_cache(maxsize=4096)
@@ -71,10 +72,10 @@ def _way_to(vtep: str) -> bytes:
 def ways(vni: int, mac: str) -> tuple[bytes, ...]:
     """The keys of all flows that could forward to a MAC of a network, wherever that lives."""
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
-    filtered = (flow_key(Table.L2, 110, match(**destination, eth_type=each)) for each in IP_TYPES)
-    return flow_key(Table.L2, 100, match(**destination)), *filtered
+    filtered = (L2Table.FILTERED_ENDPOINT.key(match(**destination, eth_type=each)) for each in IP_TYPES)
+    return L2Table.ENDPOINT.key(match(**destination)), *filtered
 
 
 def unknown_destination(port: int) -> Flow:
     """Unicast of a port to an unknown MAC: dropped and counted."""
-    return flow(Table.L2, COUNTED_PRIORITY, match(in_port=port, **UNICAST), b"")
+    return L2Table.UNKNOWN_MAC.flow(match(in_port=port, **UNICAST), b"")

@@ -44,10 +44,13 @@ from plait.apps.qos import rate_limit
 from plait.apps.tracking import ZONE_OF_RECEIVER, PortFilter, filter_of, way_into
 from plait.flows.actions import check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, multicast_mac, prefix_match
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.matches import MULTICAST
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, OVERSIZE, ROUTER
+from plait.flows.tables.routing import GatewayTable
+from plait.flows.tables.switching import CopiesTable, L2Table
 from plait.model.addresses import is_routable_group
 from plait.model.entities import Network
 from plait.model.flooding import RESERVED
@@ -73,8 +76,6 @@ from plait.wire.openflow.oxm import Value, match
 COPIES_AT_ONCE = 100
 """Each takes up to 300 bytes of the 64 KiB that Open vSwitch has for the actions of one packet."""
 _GROUPS = {4: "224.0.0.0/4", 6: "ff00::/8"}
-_ROUTED_PRIORITY = 105
-"""Above the flows for the subscribers of the sender's network alone."""
 FORK = Group(0x7FFFFFFF, GroupType.SELECT, bucket(resubmit(Table.COPIES), weight=1))
 """The group that forks a copy. Every switch has it."""
 
@@ -103,15 +104,15 @@ def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
         if number is None or address in RESERVED:
             continue
         destination = {**NETWORK.is_(network.vni), **prefix_match(address, "dst")}
-        at_once, parts = in_parts(copies_to(lens, network, members), destination, 100)
+        at_once, parts = in_parts(copies_to(lens, network, members), destination, CopiesTable.MULTICAST_GROUP)
         yield from parts
         yield Group(number, GroupType.ALL, b"".join(bucket(copy.actions) for copy in at_once))
         matched = match(**destination, eth_dst=multicast_mac(address))
-        yield flow(Table.L2, 100, matched, apply(group(number)))
+        yield L2Table.MULTICAST_GROUP.flow(matched, apply(group(number)))
 
 
 def in_parts(
-    copies: Iterable[PacketCopy], destination: Mapping[str, Value], priority: int, fork: Group = FORK
+    copies: Iterable[PacketCopy], destination: Mapping[str, Value], priority: Priority, fork: Group = FORK
 ) -> tuple[list[PacketCopy], list[Flow]]:
     """Return the copies that L2 makes, in their order, and the flows of COPIES where they are too many."""
     ordered = sorted(copies, key=lambda copy: copy.is_last)
@@ -120,7 +121,7 @@ def in_parts(
     parts = [ordered[start : start + COPIES_AT_ONCE] for start in range(0, len(ordered), COPIES_AT_ONCE)]
     forks = [PacketCopy(forked(number, fork), changes_packet=False) for number in range(len(parts))]
     return forks, [
-        flow(Table.COPIES, priority, match(**destination, **LINK.is_(number)), apply(*map(apart, part)))
+        priority.flow(match(**destination, **LINK.is_(number)), apply(*map(apart, part)))
         for number, part in enumerate(parts)
     ]
 
@@ -218,9 +219,9 @@ def _size_check(lens: Lens, network: Network, links: Sequence[_FarNetwork]) -> b
 def _to_router(sent: dict[str, Value], version: int, marked: bytes) -> Iterator[Flow]:
     """A packet without hops left stays in its network, and causes no error (RFC 1812, 5.3.1)."""
     to_groups = {**sent, **prefix_match(_GROUPS[version], "dst"), **MULTICAST}
-    yield flow(Table.GATEWAY, 90, match(**to_groups), instructions(apply(marked), goto(Table.L2)))
+    yield GatewayTable.MULTICAST.flow(match(**to_groups), instructions(apply(marked), goto(Table.L2)))
     for ttl in (0, 1):
-        yield flow(Table.GATEWAY, 91, match(**to_groups, nw_ttl=ttl), goto(Table.L2))
+        yield GatewayTable.MULTICAST_TTL.flow(match(**to_groups, nw_ttl=ttl), goto(Table.L2))
 
 
 def _copied(
@@ -240,12 +241,12 @@ def _copied(
     for address, routed_copies in far.items():
         destination = {**routed, **prefix_match(address, "dst")}
         everyone = (*copies_to(lens, network, near.get(address, ())), *routed_copies)
-        at_once, parts = in_parts(everyone, destination, _ROUTED_PRIORITY, fork)
+        at_once, parts = in_parts(everyone, destination, CopiesTable.ROUTED_MULTICAST, fork)
         if parts:
             yield fork
             yield from parts
         matched = match(**destination, eth_dst=multicast_mac(address))
-        yield flow(Table.L2, _ROUTED_PRIORITY, matched, apply(*map(apart, at_once)) if at_once else b"")
+        yield L2Table.ROUTED_MULTICAST.flow(matched, apply(*map(apart, at_once)) if at_once else b"")
 
 
 def fork_of(vni: int) -> Group:

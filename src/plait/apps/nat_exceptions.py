@@ -37,11 +37,16 @@ from collections.abc import Iterator, Mapping
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.alias import ALIASES_V4, ALIASES_V6
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, FRAGMENT, ICMPV4, ICMPV6, NEW, RELATED, WHOLE
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import FROM_TUNNEL, HAS_ICMP_MTU, ICMP_MTU, LINK, NETWORK, ROUTER
+from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
+from plait.flows.tables.output import DeliverTable
+from plait.flows.tables.routing import NeighbourTable
+from plait.flows.tables.snat import ExitTable, LeaveTable, OutsideTable
 from plait.model.entities import Network
 from plait.model.routers import Router
 from plait.wire.internet import (
@@ -61,8 +66,6 @@ _IS_WAITING = 1
 RENUMBERED = 1 << 17
 """In the mark of a ping's connection, whose lower half is the number that it had."""
 _ANSWERS = {4: ICMPV4 | {"icmpv4_type": ECHO_REPLY}, 6: ICMPV6 | {"icmpv6_type": ECHO_REPLY_V6}}
-_MTU_PRIORITY = 500
-"""Above everything that a table does with other packets."""
 _TOO_BIG = ICMPV6 | {"icmpv6_type": TOO_BIG_V6}
 _NOTE = to_agent(Punt.MTU_NOTE)
 
@@ -78,50 +81,67 @@ def fragments_entering(to: Mapping[str, Value], fits: bytes, *, is_published: bo
     `is_published`: whether ports of the address may be forwarded to endpoints.
     """
     waiting = instructions(apply(fits, LINK.set(_IS_WAITING)), goto(Table.ENTER_FIT))
-    yield flow(Table.ENTER, 250, match(**{**to, **FRAGMENT, **LINK.is_(0)}), waiting)
+    yield EnterTable.FRAGMENT.flow(match(**{**to, **FRAGMENT, **LINK.is_(0)}), waiting)
     request = {**to, **LINK.is_(_IS_WAITING), **NEW}
     protocol = PROTO_ICMP if to["eth_type"] == ETH_IPV4 else PROTO_ICMPV6
-    yield flow(Table.ENTER_BACKEND, 80, match(**request, ct_nw_proto=protocol), goto(Table.LOCAL))
+    yield EnterBackendTable.FRAGMENTED_PING.flow(match(**request, ct_nw_proto=protocol), goto(Table.LOCAL))
     if is_published:
         again = apply(LINK.set(0), resubmit(Table.ENTER))
-        yield flow(Table.ENTER_BACKEND, 70, match(**request, **WHOLE), again)
+        yield EnterBackendTable.REASSEMBLED_REQUEST.flow(match(**request, **WHOLE), again)
         asked = to_agent(Punt.FRAGMENT)
-        yield flow(Table.ENTER_BACKEND, 70, match(**request, **FRAGMENT), asked)
+        yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), asked)
 
 
 def pings_of_host(external: Network, version: int) -> Iterator[Flow]:
     """For the host's address of a family on an external network."""
     aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
-    yield from _renumbered(NETWORK.is_(external.vni), aliases, version, priority=50)
+    yield from _renumbered(
+        NETWORK.is_(external.vni),
+        aliases,
+        version,
+        collision=LeaveTable.HOST_PING_COLLISION,
+        reply=EnterBackendTable.HOST_PING_REPLY,
+    )
 
 
 def pings_of_router(external: Network, router: Router, version: int) -> Iterator[Flow]:
     """For a router's address of a family, at a gateway host."""
     here = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
-    yield from _renumbered(here, {}, version, priority=40)
+    yield from _renumbered(
+        here,
+        {},
+        version,
+        collision=LeaveTable.ROUTER_PING_COLLISION,
+        reply=EnterBackendTable.ROUTER_PING_REPLY,
+    )
 
 
 def _renumbered(
-    here: Mapping[str, Value], untranslated: Mapping[str, Value], version: int, *, priority: int
+    here: Mapping[str, Value],
+    untranslated: Mapping[str, Value],
+    version: int,
+    *,
+    collision: Priority,
+    reply: Priority,
 ) -> Iterator[Flow]:
     taken = match(**{**here, **untranslated, **ECHO_REQUESTS[version]})
-    yield flow(Table.LEAVE, priority, taken, to_agent(Punt.ECHO_TAKEN))
+    yield collision.flow(taken, to_agent(Punt.ECHO_TAKEN))
     answer = match(**{**here, **_ANSWERS[version]}, ct_mark=(RENUMBERED, RENUMBERED))
-    yield flow(Table.ENTER_BACKEND, 150 + priority, answer, to_agent(Punt.ECHO_ANSWERED))
+    yield reply.flow(answer, to_agent(Punt.ECHO_ANSWERED))
 
 
 def mtu_flows() -> Iterator[Flow]:
     """Yield the flows that every host has."""
-    yield flow(Table.ENTER_FIT, _MTU_PRIORITY, match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _NOTE)
+    yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _NOTE)
     yield mtu_exiting(FROM_TUNNEL.is_(0))
     put_back = to_agent(Punt.MTU_RESTORE)
-    for table in (Table.OUTSIDE, Table.NEIGHBOUR, Table.DELIVER):
-        yield flow(table, _MTU_PRIORITY, match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), put_back)
+    for priority in (OutsideTable.RESTORE_MTU, NeighbourTable.RESTORE_MTU, DeliverTable.RESTORE_MTU):
+        yield priority.flow(match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), put_back)
 
 
 def mtu_exiting(sender: Mapping[str, Value]) -> Flow:
     """EXIT's flow for errors that a sender's endpoint sends, before they are translated here."""
-    return flow(Table.EXIT, _MTU_PRIORITY, match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _NOTE)
+    return ExitTable.SAVE_MTU.flow(match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _NOTE)
 
 
 def mtu_entering(
@@ -131,4 +151,5 @@ def mtu_entering(
     if receiver.get("eth_type") != ETH_IPV4:
         looked_up = apply(actions, ct(zone=zone, table=Table.ENTER_FIT))
         # An error about a published port still has the address of the host that received it.
-        yield flow(Table.ENTER, _MTU_PRIORITY + is_published, match(**{**receiver, **_TOO_BIG}), looked_up)
+        priority = EnterTable.PUBLISHED_TOO_BIG if is_published else EnterTable.TOO_BIG
+        yield priority.flow(match(**{**receiver, **_TOO_BIG}), looked_up)

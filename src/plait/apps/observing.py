@@ -19,11 +19,24 @@ from plait.apps.security_groups import FIRST, LOGGED_BYTES
 from plait.apps.taps import Tap, number_of
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ANSWERING, ARP, ETH_TYPES, MULTICAST, Fields, version_of
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import DOMAIN, NETWORK, OBSERVATION, OUT_PORT, TAP
+from plait.flows.tables.observation import (
+    ObservedDestinationTable,
+    ObservedDomainTable,
+    ObservedEndpointTable,
+    ObservedProjectTable,
+    ObservedSenderTable,
+    ObservedSourceTable,
+    ObservedTrafficTable,
+    ObserveTable,
+    SampleTable,
+)
+from plait.flows.tables.output import DeliverTable
 from plait.model.entities import Endpoint, Port
 from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
 from plait.model.policy import Protocol
@@ -96,21 +109,21 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         for each in (observed.observation for observed in everything)
     )
     to_each = apply(resubmit(Table.OBSERVED_SENDER), resubmit(Table.OBSERVED_DOMAIN), *ways_in)
-    yield flow(Table.OBSERVE, 10, match(), to_each)
+    yield ObserveTable.EVERY_COPY.flow(match(), to_each)
     # Taps on hundreds of copies would exceed the switch's bounds for one packet. Behind a receiver's
     # connection tracker, a copy is a packet of its own.
-    yield flow(Table.OBSERVE, 20, match(**_has(Tap.COPIED), **MULTICAST), b"")
+    yield ObserveTable.MULTICAST_COPY.flow(match(**_has(Tap.COPIED), **MULTICAST), b"")
     tracked = match(**TAP.is_(Table.INGRESS_RULES, 0xFF), ct_state=(State.TRACKED, State.TRACKED))
-    yield flow(Table.OBSERVE, 30, tracked, to_each)
+    yield ObserveTable.TRACKED_COPY.flow(tracked, to_each)
     for observed in everything:
         each = observed.observation
         if each.probe is not None:
-            yield from _passing(each, Table.OBSERVED_TRAFFIC, _like(each.probe))
-            yield from _sampling(each, Lane.PROBE, 10, [{}])
+            yield from _passing(each, ObservedTrafficTable.MATCH, _like(each.probe))
+            yield from _sampling(each, Lane.PROBE, SampleTable.PROBE, [{}])
             continue
-        for table, selector, sides in _stages(each):
-            yield from _passing(each, table, _addresses(selector.prefixes, sides) if selector else [{}])
-        yield from _passing(each, Table.OBSERVED_TRAFFIC, _traffic(each.filter))
+        for priority, selector, sides in _stages(each):
+            yield from _passing(each, priority, _addresses(selector.prefixes, sides) if selector else [{}])
+        yield from _passing(each, ObservedTrafficTable.MATCH, _traffic(each.filter))
         yield from _drops(observed)
         if each.filter.verdict is not Verdict.DROP:
             yield from _connections(each)
@@ -122,15 +135,15 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or domain is None:
         return
     inside: Fields = {**NETWORK.is_(network.vni)}
-    yield flow(Table.OBSERVED_DOMAIN, 100, match(**inside), apply(DOMAIN.set(domain)))
+    yield ObservedDomainTable.NETWORK.flow(match(**inside), apply(DOMAIN.set(domain)))
     for each in _filtering(lens):
         # Packets of all projects pass a physical network.
         if network.project == each.project and network.physical is None:
-            yield from _passing(each, Table.OBSERVED_PROJECT, [inside])
-        for table, selector, sides in _stages(each):
+            yield from _passing(each, ObservedProjectTable.MATCH, [inside])
+        for priority, selector, sides in _stages(each):
             if id in selector.networks:
                 prefixes = [subnet.prefix for subnet in lens.subnets(id)]
-                yield from _passing(each, table, _in_network(lens, id, prefixes, sides))
+                yield from _passing(each, priority, _in_network(lens, id, prefixes, sides))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -141,20 +154,20 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         return
     if port is not None and ofport is not None:
         mark = set_field(TAP.field, Tap.FROM_PORT.value, Tap.FROM_PORT.value)
-        yield flow(Table.OBSERVED_SENDER, 100, match(in_port=ofport), apply(mark))
+        yield ObservedSenderTable.LOCAL_PORT.flow(match(in_port=ofport), apply(mark))
         # The switch skips an output to the port where a packet came in. This flow drops the same, with a tap.
-        yield flow(Table.DELIVER, 101, match(in_port=ofport, **OUT_PORT.is_(ofport)), b"")
+        yield DeliverTable.OBSERVED_LOOP.flow(match(in_port=ofport, **OUT_PORT.is_(ofport)), b"")
     for each in _filtering(lens):
         if port is not None and ofport is not None:
             yield from _of_project(each, port, ofport)
-        for table, selector, sides in _stages(each):
+        for priority, selector, sides in _stages(each):
             is_named = selector.has_port(id, known.groups)
             if is_named:
                 # An endpoint elsewhere is compiled again when this observation ends: see `concerned`.
                 lens.reads.add(Key("observed", each.id))
-                yield from _passing(each, table, _in_network(lens, known.network, known.ips, sides))
+                yield from _passing(each, priority, _in_network(lens, known.network, known.ips, sides))
             if port is not None and ofport is not None and (is_named or known.network in selector.networks):
-                yield from _passing(each, table, (_at_port(ofport, side) for side in sides))
+                yield from _passing(each, priority, (_at_port(ofport, side) for side in sides))
 
 
 # -- selecting
@@ -164,19 +177,19 @@ def _filtering(lens: Lens) -> list[Observation]:
     return [each.observation for each in lens.observed() if each.observation.probe is None]
 
 
-def _stages(of: Observation) -> Iterator[tuple[Table, Selector, Sequence[Side]]]:
-    yield Table.OBSERVED_SOURCE, of.filter.source, ("src",)
-    yield Table.OBSERVED_DESTINATION, of.filter.destination, ("dst",)
-    yield Table.OBSERVED_ENDPOINT, of.filter.endpoint, _SIDES
+def _stages(of: Observation) -> Iterator[tuple[Priority, Selector, Sequence[Side]]]:
+    yield ObservedSourceTable.MATCH, of.filter.source, ("src",)
+    yield ObservedDestinationTable.MATCH, of.filter.destination, ("dst",)
+    yield ObservedEndpointTable.MATCH, of.filter.endpoint, _SIDES
 
 
-def _flow(of: Observation, table: Table, priority: int, fields: Fields, *actions: bytes) -> Flow:
-    return flow(table, priority, match(**OBSERVATION.is_(of.number), **fields), apply(*actions))
+def _flow(of: Observation, priority: Priority, fields: Fields, *actions: bytes) -> Flow:
+    return priority.flow(match(**OBSERVATION.is_(of.number), **fields), apply(*actions))
 
 
-def _passing(of: Observation, table: Table, matches: Iterable[Fields]) -> Iterator[Flow]:
+def _passing(of: Observation, priority: Priority, matches: Iterable[Fields]) -> Iterator[Flow]:
     """Send these packets to the next table."""
-    return (_flow(of, table, 100, fields, resubmit(table + 1)) for fields in matches)
+    return (_flow(of, priority, fields, resubmit(priority.table + 1)) for fields in matches)
 
 
 def _has(bit: Tap) -> Fields:
@@ -195,7 +208,7 @@ def _of_project(of: Observation, port: Port, ofport: int) -> Iterator[Flow]:
     """A decision for a port belongs to the port's project alone, in whichever network it is made."""
     onward = [resubmit(Table.OBSERVED_SOURCE)] if port.project == of.project else []
     for fields in (_at_port(ofport, "src") | _lacks(Tap.AT_RECEIVER), _at_port(ofport, "dst")):
-        yield _flow(of, Table.OBSERVED_PROJECT, 200, fields, *onward)
+        yield _flow(of, ObservedProjectTable.LOCAL_PORT, fields, *onward)
 
 
 def _addresses(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[Fields]:
@@ -260,10 +273,10 @@ def _to_agent(of: Observation, lane: Lane, meter: Meter) -> bytes:
 
 
 def _sampling(
-    of: Observation, lane: Lane, priority: int, matches: Iterable[Fields]
+    of: Observation, lane: Lane, priority: Priority, matches: Iterable[Fields]
 ) -> Iterator[Flow | Meter]:
     yield (meter := lane_meter(of, lane))
-    yield from (_flow(of, Table.SAMPLE, priority, each, _to_agent(of, lane, meter)) for each in matches)
+    yield from (_flow(of, priority, each, _to_agent(of, lane, meter)) for each in matches)
 
 
 def _drops(observed: Observed) -> Iterator[Flow | Meter]:
@@ -274,15 +287,15 @@ def _drops(observed: Observed) -> Iterator[Flow | Meter]:
         high, low = divmod(number_of(cause), 1 << 32)
         fields = _has(Tap.DROP) | ({"reg6": high, "reg7": low} if index else {})
         actions = _to_agent(of, Lane.DROP, shared), _to_agent(of, Lane.COUNTER, own)
-        yield _flow(of, Table.SAMPLE, 110 if index else 100, fields, *actions)
+        yield _flow(of, SampleTable.DROP_BY_CAUSE if index else SampleTable.OTHER_DROP, fields, *actions)
 
 
 def _connections(of: Observation) -> Iterator[Flow | Meter]:
     allowed = _has(Tap.ALLOW)
     tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in ETH_TYPES.values()]
     opening: list[Fields] = [each | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for each in tcp]
-    yield _flow(of, Table.SAMPLE, 50, allowed | ANSWERING)
-    yield from _sampling(of, Lane.OPENING, 40, opening)
-    yield from _sampling(of, Lane.STREAM, 30, tcp)
-    yield from _sampling(of, Lane.OPENING, 20, [allowed | FIRST])
-    yield from _sampling(of, Lane.DATAGRAM, 10, [allowed])
+    yield _flow(of, SampleTable.REPLY, allowed | ANSWERING)
+    yield from _sampling(of, Lane.OPENING, SampleTable.TCP_SYN, opening)
+    yield from _sampling(of, Lane.STREAM, SampleTable.TCP_STREAM, tcp)
+    yield from _sampling(of, Lane.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST])
+    yield from _sampling(of, Lane.DATAGRAM, SampleTable.DATAGRAM, [allowed])

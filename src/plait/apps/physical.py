@@ -36,7 +36,7 @@ from plait.apps.resolve import watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, link_local_number, mac_number, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
@@ -55,9 +55,14 @@ from plait.flows.matches import (
     next_hop_is,
     request_for,
 )
-from plait.flows.pipeline import WITHHELD_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, NEXT_HOP, UNJUDGED
+from plait.flows.tables.admission import PortSecurityTable
+from plait.flows.tables.dnat import EnterTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.snat import UplinkTable
+from plait.flows.tables.switching import L2Table
 from plait.model.addresses import mac_of
 from plait.model.entities import Ipv6Mode, Network
 from plait.model.view.lens import Lens
@@ -66,8 +71,6 @@ from plait.wire.openflow.actions import WHOLE_PACKET, apply, ct, goto, output, s
 from plait.wire.openflow.oxm import Value, decode_match, match
 
 _TO_AGENT = to_agent(Punt.NEIGHBOUR)
-_SENT_PRIORITY = 58
-"""In RESOLVE: above the egress of endpoints' requests, below all answers."""
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -90,7 +93,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     mac = mac_number(endpoint.mac)
     answered = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
     for answer in (ARP, ADVERTISEMENT):
-        yield flow(Table.RESOLVE, 210, match(**answered, **answer), apply(output(endpoint.ofport)))
+        yield ResolveTable.UPLINK_TO_ENDPOINT.flow(
+            match(**answered, **answer), apply(output(endpoint.ofport))
+        )
     for address in endpoint.ips:
         if ":" not in address and not endpoint.is_bare_metal:
             yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
@@ -100,7 +105,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         # The answer of a published port may have come by a tunnel.
         for own in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
             came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
-            yield flow(Table.ENTER, 11, came_back, goto(Table.L2))
+            yield EnterTable.PHYSICAL_ENDPOINT.flow(came_back, goto(Table.L2))
 
 
 def interface(lens: Lens, id: str) -> Iterator[Flow]:
@@ -114,12 +119,14 @@ def interface(lens: Lens, id: str) -> Iterator[Flow]:
     of_network = NETWORK.is_(network.vni)
     routed = match(**of_network, eth_src=mac_number(interface.mac))
     own = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
-    yield flow(Table.L2, 60, routed, apply(set_field("eth_src", own), output(uplink)))
+    yield L2Table.ROUTED_TO_UPLINK.flow(routed, apply(set_field("eth_src", own), output(uplink)))
     routed_in = match(**of_network, eth_src=routed_in_mac(lens.here_is(), network))
-    yield flow(Table.L2, 60, routed_in, apply(output(uplink)))
+    yield L2Table.ROUTED_TO_UPLINK.flow(routed_in, apply(output(uplink)))
     link_local = str(IPv6Address(link_local_number(mac_number(interface.mac))))
     for address in (interface.address, link_local) if interface.version == 6 else (interface.address,):
-        yield flow(Table.RESOLVE, 130, match(**of_network, in_port=uplink, **request_for(address)), b"")
+        yield ResolveTable.UPLINK_FOR_ROUTER.flow(
+            match(**of_network, in_port=uplink, **request_for(address)), b""
+        )
 
 
 def to_all(lens: Lens, network: Network) -> bytes:
@@ -130,47 +137,49 @@ def to_all(lens: Lens, network: Network) -> bytes:
 def _out(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     of_network, out = NETWORK.is_(network.vni), output(uplink)
     for question in (ARP, ANY_SOLICITATION):
-        yield flow(Table.RESOLVE, 56, match(**of_network, **question), apply(out))
+        yield ResolveTable.PHYSICAL_UNANSWERED.flow(match(**of_network, **question), apply(out))
     solicitation = match(**of_network, **ROUTER_SOLICITATION)
     advertised = {each.id for each in lens.subnets(network.id) if each.ipv6_mode is not Ipv6Mode.OFF}
     has_router = any(
         each.version == 6 and each.subnet in advertised for each in lens.interfaces_on(network.id)
     )
     asked = punt(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES) if has_router else b""
-    yield flow(Table.RESOLVE, 61, solicitation, apply(asked, out))
+    yield ResolveTable.PHYSICAL_ROUTER_SOLICITATION.flow(solicitation, apply(asked, out))
     for report in MEMBERSHIP_REPORTS:
         noted = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET), out)
-        yield flow(Table.RESOLVE, 61, match(**of_network, **report), noted)
-    yield flow(Table.L2, 50, match(**of_network), apply(out))
+        yield ResolveTable.PHYSICAL_MEMBERSHIP_REPORT.flow(match(**of_network, **report), noted)
+    yield L2Table.TO_UPLINK.flow(match(**of_network), apply(out))
     for eth_type in IP_TYPES:
         # As before a tunnel: fragments that no filter could judge wait for the others (`tracking.py`).
         hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
         unjudged = match(**of_network, **UNJUDGED.is_(1), eth_type=eth_type)
-        yield flow(Table.L2, 65, unjudged, hold)
+        yield L2Table.REASSEMBLE_FOR_UPLINK.flow(unjudged, hold)
 
 
 def _in(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     of_network, to_endpoints = NETWORK.is_(network.vni), apply(to_all(lens, network))
     from_wire: dict[str, Value] = {"in_port": uplink}
     own = match(**of_network, **FROM_TUNNEL.is_(0))
-    yield flow(Table.ENTER, 10, own, goto(Table.L2))
+    yield EnterTable.PHYSICAL_NETWORK.flow(own, goto(Table.L2))
     for question in (ARP, ANY_SOLICITATION):
-        yield flow(Table.RESOLVE, 57, match(**of_network, **from_wire, **question), to_endpoints)
+        yield ResolveTable.UPLINK_UNANSWERED.flow(match(**of_network, **from_wire, **question), to_endpoints)
     heard = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
     for answer in (REPLY, ADVERTISEMENT):
-        yield flow(Table.RESOLVE, 205, match(**of_network, **from_wire, **MULTICAST, **answer), heard)
+        yield ResolveTable.UPLINK_TO_ALL.flow(match(**of_network, **from_wire, **MULTICAST, **answer), heard)
     for query in (IGMP, {**ICMPV6, "icmpv6_type": MLD_QUERY}):
-        yield flow(Table.PORT_SECURITY, 310, match(**from_wire, **query), to_endpoints)
+        yield PortSecurityTable.UPLINK_QUERY.flow(match(**from_wire, **query), to_endpoints)
     subnets = lens.subnets(network.id)
     advertised = match(**from_wire, **ROUTER_ADVERTISEMENT)
     is_asked_for = any(each.version == 6 and each.ipv6_mode is not Ipv6Mode.OFF for each in subnets)
-    yield flow(Table.PORT_SECURITY, 310, advertised, to_endpoints if is_asked_for else b"")
+    yield PortSecurityTable.UPLINK_ROUTER_ADVERTISEMENT.flow(
+        advertised, to_endpoints if is_asked_for else b""
+    )
     if any(each.version == 4 and each.dhcp for each in subnets):
-        yield flow(Table.PORT_SECURITY, 310, match(**from_wire, **FROM_DHCP_SERVER), b"")
+        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(match(**from_wire, **FROM_DHCP_SERVER), b"")
     else:
         # Many servers answer to all, because the client has no address yet.
         offered = match(**from_wire, **MULTICAST, **FROM_DHCP_SERVER)
-        yield flow(Table.PORT_SECURITY, 310, offered, to_endpoints)
+        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(offered, to_endpoints)
 
 
 def announcements(lens: Lens, id: str) -> Iterator[Flow]:
@@ -179,9 +188,9 @@ def announcements(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or (uplink := lens.uplink(network)) is None:
         return
     from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
-    yield flow(Table.RESOLVE, 200, match(**from_outside, **REPLY), _TO_AGENT)
+    yield ResolveTable.UPLINK_REPLY.flow(match(**from_outside, **REPLY), _TO_AGENT)
     # RFC 4861, 7.1.2: one with another hop limit came from off the link and MUST be ignored.
-    yield flow(Table.RESOLVE, 200, match(**from_outside, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
+    yield ResolveTable.UPLINK_REPLY.flow(match(**from_outside, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
 
 
 def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
@@ -195,9 +204,9 @@ def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
         asks_for_itself = {**REQUEST, "arp_spa": number, "arp_tpa": number}
         from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
         announced = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
-        yield flow(Table.RESOLVE, 200, match(**from_outside, **asks_for_itself), announced)
+        yield ResolveTable.UPLINK_GRATUITOUS_ARP.flow(match(**from_outside, **asks_for_itself), announced)
     out = apply(set_field("eth_dst", mac_number(known.mac)), output(uplink))
-    yield flow(Table.UPLINK, 100, match(**NETWORK.is_(network.vni), **next_hop_is(known.address)), out)
+    yield UplinkTable.NEIGHBOUR.flow(match(**NETWORK.is_(network.vni), **next_hop_is(known.address)), out)
 
 
 def neighbour_of(match: bytes) -> tuple[int, str] | None:
@@ -225,9 +234,9 @@ def withheld(lens: Lens, id: str) -> Iterator[Flow]:
     asked = request_for(withheld.address)
     is_v6 = ":" in withheld.address
     sent = SOLICITATION | {"ipv6_src": asked["nd_target"]} if is_v6 else ARP | {"arp_spa": asked["arp_tpa"]}
-    yield flow(Table.RESOLVE, WITHHELD_PRIORITY, match(**of_network, **asked, in_port=uplink), b"")
+    yield ResolveTable.WITHHELD_FROM_UPLINK.flow(match(**of_network, **asked, in_port=uplink), b"")
     if withheld.holder is None:
         return
-    yield flow(Table.RESOLVE, WITHHELD_PRIORITY - 1, match(**of_network, **(asked | sent)), b"")
-    yield flow(Table.RESOLVE, WITHHELD_PRIORITY - 2, match(**of_network, **asked), apply(output(uplink)))
-    yield flow(Table.RESOLVE, _SENT_PRIORITY, match(**of_network, **sent), b"")
+    yield ResolveTable.WITHHELD_ANNOUNCEMENT.flow(match(**of_network, **(asked | sent)), b"")
+    yield ResolveTable.WITHHELD_REQUEST.flow(match(**of_network, **asked), apply(output(uplink)))
+    yield ResolveTable.FROM_WITHHELD.flow(match(**of_network, **sent), b"")

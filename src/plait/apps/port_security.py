@@ -33,7 +33,7 @@ from plait.flows.address_numbers import (
     link_local_number,
     mac_number,
 )
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
@@ -43,9 +43,11 @@ from plait.flows.matches import (
     ROUTER_SOLICITATION,
     TO_DHCP_SERVER,
 )
-from plait.flows.pipeline import COUNTED_PRIORITY, Table
+from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt, meter_of_asker, punt
 from plait.flows.registers import NAT_ZONE, NETWORK
+from plait.flows.tables.admission import ClassifyTable, PortSecurityTable
 from plait.flows.trunk import TAGGED, trunk_end
 from plait.flows.zones import nat_zone
 from plait.model.flooding import REQUESTS
@@ -78,17 +80,17 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     copied = b"".join(tap.on_send(lens, id) for tap in FEATURE_PORT_TAPS)
     sent = copied + NETWORK.set(network.vni) + NAT_ZONE.set(nat_zone(port)) + filter.marks
     sent += migration_mark(lens, id)
-    yield flow(Table.CLASSIFY, 100, match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
+    yield ClassifyTable.ENDPOINT.flow(match(**untagged), instructions(bounded, apply(sent), _TO_SECURITY))
     if (dscp := qos.dscp(lens, endpoint)) is not None:
         marked = instructions(bounded, apply(sent, set_field("ip_dscp", dscp)), _TO_SECURITY)
         for eth_type in IP_TYPES:
-            yield flow(Table.CLASSIFY, 110, match(**untagged, eth_type=eth_type), marked)
+            yield ClassifyTable.ENDPOINT_WITH_DSCP.flow(match(**untagged, eth_type=eth_type), marked)
     if not endpoint.security:
-        yield flow(Table.PORT_SECURITY, 300, match(in_port=port), _TO_RESOLVE)
+        yield PortSecurityTable.OPEN_PORT.flow(match(in_port=port), _TO_RESOLVE)
         yield from _note_senders(endpoint, port)
         if REQUESTS in endpoint.multicast:
             advertised = instructions(_shown(port, DISCOVERY_BYTES), _TO_RESOLVE)
-            yield flow(Table.PORT_SECURITY, 310, match(in_port=port, **ADVERTISEMENT), advertised)
+            yield PortSecurityTable.UNKNOWN_SENDER.flow(match(in_port=port, **ADVERTISEMENT), advertised)
         return
     mac = mac_number(endpoint.mac)
     speaks_v4 = speaks_v6 = False
@@ -120,17 +122,19 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
 def refused(port: int) -> Flow:
     """Packets that a port may not send: dropped, counted, and shown to the agent."""
     shown = apply(punt(Punt.REFUSED, _SHOWN_BYTES, meter=meter_of_asker(port)))
-    return flow(Table.PORT_SECURITY, COUNTED_PRIORITY, match(in_port=port), shown)
+    return PortSecurityTable.SPOOFED.flow(match(in_port=port), shown)
 
 
 def without_ipv6(port: int) -> Flow:
     """IPv6 of a port without such an address: every kernel tries when its link comes up, so it is no news."""
-    return flow(Table.PORT_SECURITY, COUNTED_PRIORITY + 1, match(in_port=port, eth_type=ETH_IPV6), b"")
+    return PortSecurityTable.NO_IPV6.flow(match(in_port=port, eth_type=ETH_IPV6), b"")
 
 
-def _admit(port: int, mac: int, priority: int = 100, /, **fields: Value) -> Flow:
+def _admit(
+    port: int, mac: int, priority: Priority = PortSecurityTable.OWN_ADDRESS, /, **fields: Value
+) -> Flow:
     """Return the flow that admits these packets of a port from one MAC."""
-    return flow(Table.PORT_SECURITY, priority, match(in_port=port, eth_src=mac, **fields), _TO_RESOLVE)
+    return priority.flow(match(in_port=port, eth_src=mac, **fields), _TO_RESOLVE)
 
 
 def _admit_v4(port: int, mac: int, address: int) -> Iterator[Flow]:
@@ -163,7 +167,7 @@ def _admit_pair(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[
     network = ipaddress.ip_network(prefix)
     addresses = int(network.network_address), int(network.netmask)
     is_silent = on_wire and network.num_addresses > 1
-    priority = 90 if network.num_addresses > 1 else 92
+    priority = PortSecurityTable.PAIR_PREFIX if network.num_addresses > 1 else PortSecurityTable.PAIR_ADDRESS
     if network.version == 4:
         yield _admit(port, mac, priority, eth_type=ETH_IPV4, ipv4_src=addresses)
         for sender in () if is_silent else (addresses, (0, 0xFFFFFFFF)):
@@ -172,7 +176,7 @@ def _admit_pair(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[
     yield _admit(port, mac, priority, eth_type=ETH_IPV6, ipv6_src=addresses)
     if is_silent:
         asked = match(in_port=port, eth_src=mac, **ANY_SOLICITATION, ipv6_src=addresses)
-        yield flow(Table.PORT_SECURITY, 91, asked, b"")
+        yield PortSecurityTable.PREFIX_SOLICITATION.flow(asked, b"")
 
 
 def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
@@ -185,7 +189,7 @@ def _note_sender(port: int, mac: int, prefix: str) -> Iterator[Flow]:
         asked = match(in_port=port, eth_src=mac, **ANY_SOLICITATION, ipv6_src=ipv6_number(address))
     else:
         return
-    yield flow(Table.PORT_SECURITY, 95, asked, _noted(port))
+    yield PortSecurityTable.PAIR_REQUEST.flow(asked, _noted(port))
 
 
 def _note_prefix(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator[Flow]:
@@ -196,23 +200,23 @@ def _note_prefix(port: int, mac: int, prefix: str, *, on_wire: bool) -> Iterator
     addresses = int(network.network_address), int(network.netmask)
     if network.version == 4:
         sent = match(in_port=port, eth_src=mac, **ARP, arp_spa=addresses, arp_sha=mac)
-        yield flow(Table.PORT_SECURITY, 91, sent, _shown(port) if on_wire else _noted(port))
+        yield PortSecurityTable.PREFIX_ARP.flow(sent, _shown(port) if on_wire else _noted(port))
     else:
         advertised = match(in_port=port, eth_src=mac, **ADVERTISEMENT, nd_target=addresses)
-        yield flow(Table.PORT_SECURITY, 205, advertised, _shown(port, DISCOVERY_BYTES))
+        yield PortSecurityTable.PREFIX_ADVERTISEMENT.flow(advertised, _shown(port, DISCOVERY_BYTES))
 
 
 def _note_senders(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     """Without port security: all questions, but those from addresses that are known."""
     for question in (ARP, ANY_SOLICITATION):
-        yield flow(Table.PORT_SECURITY, 310, match(in_port=port, **question), _noted(port))
+        yield PortSecurityTable.UNKNOWN_SENDER.flow(match(in_port=port, **question), _noted(port))
     for address in endpoint.ips:
         sent = {"in_port": port, "eth_src": mac_number(endpoint.mac_of(address))}
         if ":" in address:
             known = match(**sent, **ANY_SOLICITATION, ipv6_src=ipv6_number(address))
         else:
             known = match(**sent, **ARP, arp_spa=ipv4_number(address))
-        yield flow(Table.PORT_SECURITY, 320, known, _TO_RESOLVE)
+        yield PortSecurityTable.KNOWN_SENDER.flow(known, _TO_RESOLVE)
 
 
 def _noted(port: int) -> bytes:
@@ -232,7 +236,9 @@ def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
     for prefix, pair_mac in endpoint.pairs:
         if prefix.endswith("/128"):
             announced = {"ipv6_dst": ALL_NODES, "nd_target": ipv6_number(prefix.removesuffix("/128"))}
-            yield _admit(port, mac_number(pair_mac), 210, **ADVERTISEMENT, **announced)
+            yield _admit(
+                port, mac_number(pair_mac), PortSecurityTable.PAIR_ANNOUNCEMENT, **ADVERTISEMENT, **announced
+            )
 
 
 def subport(lens: Lens, id: str) -> Iterator[Flow]:
@@ -246,6 +252,6 @@ def subport(lens: Lens, id: str) -> Iterator[Flow]:
         return
     tag, end = TAGGED | port.vlan, trunk_end(subport.ofport)
     from_parent = match(in_port=parent.ofport, vlan_vid=tag)
-    yield flow(Table.CLASSIFY, 100, from_parent, apply(pop_vlan(), output(end)))
+    yield ClassifyTable.FROM_TRUNK.flow(from_parent, apply(pop_vlan(), output(end)))
     tagged = apply(push_vlan(), set_field("vlan_vid", tag), output(parent.ofport))
-    yield flow(Table.CLASSIFY, 100, match(in_port=end), tagged)
+    yield ClassifyTable.TO_TRUNK.flow(match(in_port=end), tagged)

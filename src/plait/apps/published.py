@@ -58,10 +58,19 @@ from plait.apps.router_rules import NO_PORT
 from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
-from plait.flows.flow import Flow, Group, flow
+from plait.flows.flow import Flow, Group
 from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER, SERVICE
+from plait.flows.tables.dnat import (
+    EnterBackendTable,
+    EnterFitTable,
+    EnterOtherSlotTable,
+    EnterSlotTable,
+    EnterTable,
+)
+from plait.flows.tables.snat import ExitNewTable, ExitTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
@@ -89,12 +98,12 @@ _CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
 """The lower half of the mark is a slot of the connection's backend."""
 _TO_ADDRESS = 1 << 19
 """In the mark of an SNAT connection: it leads from a published port to a backend."""
-_BEGINNINGS: tuple[tuple[int, Mapping[str, Value], Hashed], ...] = (
-    (0, {}, "connection"),
-    (10, FRAGMENT, "source"),
+_BEGINNINGS: tuple[tuple[Mapping[str, Value], Hashed, Priority, Priority], ...] = (
+    ({}, "connection", EnterBackendTable.NEW, EnterSlotTable.INACTIVE_SLOT),
+    (FRAGMENT, "source", EnterBackendTable.NEW_FRAGMENT, EnterSlotTable.INACTIVE_SLOT_FRAGMENT),
 )
-"""The packets that begin a connection: a priority, keywords of `match`, and the fields that are hashed.
-Only the first fragment has ports, and all have to go to one backend."""
+"""The packets that begin a connection: keywords of `match`, the fields that are hashed, and the priorities of
+the first and the second hash. Only the first fragment has ports, and all have to go to one backend."""
 _FORGET_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
 """A switch sends no packet back out of its in_port. Open vSwitch drops a packet of the agent's that passes a
 tracker with the port 0, because it can't find the packet's bridge."""
@@ -170,15 +179,15 @@ class _Receiver(NamedTuple):
         version, marked = to.gateway.version, {**NETWORK.is_(self.external.vni), "eth_src": self.mark}
         if not only_errors:
             came = match(**marked, **FROM_TUNNEL.is_(1), eth_type=ETH_TYPES[version])
-            yield flow(Table.ENTER, 290, came, goto(Table.ENTER_FIT))
-            yield flow(Table.ENTER_FIT, 290, came, delivered(to, self._dnat, _came_by_tunnel(here)))
+            yield EnterTable.FORWARDED_REQUEST.flow(came, goto(Table.ENTER_FIT))
+            yield EnterFitTable.FORWARDED_REQUEST.flow(came, delivered(to, self._dnat, _came_by_tunnel(here)))
         # Errors about the endpoint's answers, which the host that received them has found.
         error = match(**marked, **ICMP[version])
-        yield flow(Table.ENTER, 300, error, goto(Table.ENTER_FIT))
+        yield EnterTable.FORWARDED_ERROR.flow(error, goto(Table.ENTER_FIT))
         if version == 6 and protocol is Protocol.UDP:
             yield from nat_exceptions.mtu_entering(marked, nat_zone(to.ofport), is_published=True)
         # A Linux kernel translates an error about answers only with `commit`. An error opens no connection.
-        yield flow(Table.ENTER_FIT, 300, error, delivered(to, nat()))
+        yield EnterFitTable.FORWARDED_ERROR.flow(error, delivered(to, nat()))
 
 
 def _came_by_tunnel(here: LiveHost) -> bytes:
@@ -199,10 +208,13 @@ def _admitted(
     """Yield the flows for packets and fragments to a published port: `fits` in ENTER, `way` in ENTER_FIT."""
     protocol, number = publication.protocol, publication.number
     to_host = {"eth_dst": mac_number(front.mac), **prefix_match(front.address, "dst")}
+    priority = (
+        EnterFitTable.PUBLISHED_PORT if publication.service is None else EnterFitTable.PUBLISHED_SERVICE
+    )
     for to_port in (at_port(protocol, "dst", number), LINK.is_(link_of(protocol.number, number))):
         entering = match(**NETWORK.is_(external.vni), **to_host, **to_port)
-        yield flow(Table.ENTER, 200, entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
-        yield flow(Table.ENTER_FIT, 200, match(**NETWORK.is_(network.vni), **to_host, **to_port), way)
+        yield EnterTable.PUBLISHED_PORT.flow(entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
+        yield priority.flow(match(**NETWORK.is_(network.vni), **to_host, **to_port), way)
 
 
 class _AddressReceiver(NamedTuple):
@@ -310,14 +322,16 @@ def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Ite
     port = at_port(publication.protocol, "src", publication.number)
     seen = apply(ct(zone=zone, table=Table.LEAVE))
     from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": ANSWERED_MAC}
-    answers: list[tuple[int, Mapping[str, Value], bytes]] = [(210, port, seen), (210, FRAGMENT, seen)]
+    replies = ExitTable.PUBLISHED_SERVICE_REPLY, ExitNewTable.PUBLISHED_SERVICE_REPLY
+    accepts = ExitTable.PUBLISHED_SERVICE_ACCEPT, ExitNewTable.PUBLISHED_SERVICE_ACCEPT
+    answers = [(replies, port, seen), (replies, FRAGMENT, seen)]
     if publication.protocol is Protocol.TCP:
         accepted = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
-        answers.append((211, port | SYN_ACK, accepted))
-    for priority, which, looked_up in answers:
+        answers.append((accepts, port | SYN_ACK, accepted))
+    for (remote, local), which, looked_up in answers:
         back = {**prefix_match(front.address, "src"), **which}
-        yield flow(Table.EXIT, priority, match(**from_tunnel, **back), looked_up)
-        yield flow(Table.EXIT_NEW, priority, match(**of_external, **ANSWERING, **back), looked_up)
+        yield remote.flow(match(**from_tunnel, **back), looked_up)
+        yield local.flow(match(**of_external, **ANSWERING, **back), looked_up)
     yield from _chosen(lens, published, backends, front.address, zone)
     if any(each.port is None for each in backends):
         yield from _answers_of_addresses(lens, external, version, zone)
@@ -330,9 +344,11 @@ def _answers_of_addresses(lens: Lens, external: Network, version: int, zone: int
         return
     marked = {**NETWORK.is_(external.vni), "eth_type": ETH_TYPES[version], "ct_mark": _TO_ADDRESS}
     back = _FORGET_IN_PORT + ct(nat(), zone=translated)
-    yield flow(Table.ENTER_BACKEND, 110, match(**marked), apply(back, ct(zone=zone, table=Table.LEAVE)))
+    yield EnterBackendTable.EXTERNAL_BACKEND_REPLY.flow(
+        match(**marked), apply(back, ct(zone=zone, table=Table.LEAVE))
+    )
     accepted = ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE)
-    yield flow(Table.ENTER_BACKEND, 111, match(**marked, **SYN_ACK), apply(back, accepted))
+    yield EnterBackendTable.EXTERNAL_BACKEND_ACCEPT.flow(match(**marked, **SYN_ACK), apply(back, accepted))
 
 
 def _narrowest(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> Network | None:
@@ -352,7 +368,7 @@ def _chosen(
     eth_type = ETH_TYPES[version_of(address)]
     of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
-    yield flow(Table.ENTER_BACKEND, 300, match(**of_port, **_CHOSEN), by_mark)
+    yield EnterBackendTable.ESTABLISHED.flow(match(**of_port, **_CHOSEN), by_mark)
     receivers = [
         (each, to, published.receiver(lens, each, to, address))
         for each, to in published.targets(lens, address)
@@ -376,10 +392,10 @@ def _chosen(
         keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
         kept = receiver.path(lens) if receiver and keeps_connections else None
         if kept is not None:
-            yield flow(Table.ENTER_SLOT, 300, match(**of_port, ct_label=label), kept)
+            yield EnterSlotTable.LABELLED.flow(match(**of_port, ct_label=label), kept)
             for slot in () if target.slot in paths else backend.slots:
-                yield flow(
-                    Table.ENTER_SLOT, 200, match(**of_port, **LINK.is_(slot), **_CHOSEN, ct_label=0), kept
+                yield EnterSlotTable.UNLABELLED.flow(
+                    match(**of_port, **LINK.is_(slot), **_CHOSEN, ct_label=0), kept
                 )
     paths, failover = with_failover(
         lens,
@@ -392,17 +408,17 @@ def _chosen(
     yield from failover
     for slot, taker in enumerate(by_slot):
         if taker is not None and taker.slot in paths:
-            yield flow(Table.ENTER_SLOT, 100, match(**of_port, **LINK.is_(slot)), paths[taker.slot])
+            yield EnterSlotTable.ACTIVE_SLOT.flow(match(**of_port, **LINK.is_(slot)), paths[taker.slot])
     # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
     if by_slot:
         others = second_choice(published.service, published.port, by_slot)
-        for priority, which, fields in _BEGINNINGS:
+        for which, fields, _, priority in _BEGINNINGS:
             choice = hashed(published.service, published.port, len(others), basis=1, of=fields)
             again = instructions(apply(choice, clients.choose_anew()), goto(Table.ENTER_OTHER_SLOT))
-            yield flow(Table.ENTER_SLOT, 50 + priority, match(**of_port, **which), again)
+            yield priority.flow(match(**of_port, **which), again)
         for slot, target in enumerate(others):
             if (way := paths.get(target.slot)) is not None:
-                yield flow(Table.ENTER_OTHER_SLOT, 100, match(**of_port, **LINK.is_(slot)), way)
+                yield EnterOtherSlotTable.SECOND_CHOICE.flow(match(**of_port, **LINK.is_(slot)), way)
 
 
 def _preferred(lens: Lens, service: Service, taking: list[Backend]) -> list[Backend]:
@@ -419,16 +435,11 @@ def _new_connections(
     version = version_of(address)
     new = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number), **NEW}
     if not by_slot:
-        yield flow(Table.ENTER_BACKEND, 200, match(**new), NO_PORT)
+        yield EnterBackendTable.NO_BACKEND.flow(match(**new), NO_PORT)
         return
-    for priority, which, fields in _BEGINNINGS:
+    for which, fields, priority, _ in _BEGINNINGS:
         choice = apply(first_choice(service, port, by_slot, of=fields), clients.recall())
-        yield flow(
-            Table.ENTER_BACKEND,
-            200 + priority,
-            match(**new, **which),
-            instructions(choice, goto(Table.ENTER_SLOT)),
-        )
+        yield priority.flow(match(**new, **which), instructions(choice, goto(Table.ENTER_SLOT)))
     select = select_group(
         lens, service, port, by_slot, slots=Table.ENTER_SLOT, number=number, version=version
     )
@@ -436,6 +447,6 @@ def _new_connections(
     if select is not None and publication.floating is None:
         yield select
         # The same port may also be published at a floating IP.
-        yield flow(
-            Table.ENTER_BACKEND, 201, match(**new | prefix_match(address, "dst")), apply(group(select.id))
+        yield EnterBackendTable.NEW_BY_GROUP.flow(
+            match(**new | prefix_match(address, "dst")), apply(group(select.id))
         )

@@ -9,9 +9,9 @@ Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 
 from collections.abc import Iterator
 
-from plait.flows.flow import Flow, Meter, flow
-from plait.flows.pipeline import Table
+from plait.flows.flow import Flow, Meter
 from plait.flows.registers import OUT_PORT
+from plait.flows.tables.output import DeliverTable
 from plait.model.external import uplink_mtu_bytes
 from plait.model.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
 from plait.model.view.lens import Lens
@@ -42,7 +42,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             yield meter
             if way is TrafficDirection.INGRESS:
                 bounded = actions.meter(meter.id), apply(output_reg(OUT_PORT.field, 0, 16))
-                yield flow(Table.DELIVER, 100, match(**OUT_PORT.is_(endpoint.ofport)), instructions(*bounded))
+                yield DeliverTable.RATE_LIMIT.flow(
+                    match(**OUT_PORT.is_(endpoint.ofport)), instructions(*bounded)
+                )
 
 
 def floating(lens: Lens, id: str) -> Iterator[Meter]:

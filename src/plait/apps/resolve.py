@@ -15,19 +15,19 @@ from functools import lru_cache
 
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
-from plait.flows.flow import Flow, flow, flow_key
+from plait.flows.flow import Flow
 from plait.flows.matches import REQUEST, SOLICITATION, request_for
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6, POLICY
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.routing import NeighbourTable
 from plait.model.flooding import FRAMES
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match, match_by
 
-OWNER_PRIORITY, HOST_PRIORITY = 100, 95
-"""Priorities of answers in RESOLVE: an endpoint with the address comes before the host's own services."""
-_WATCH_PRIORITY = 90
 _TO_ANSWER = goto(Table.ANSWER)
 _TO_L2 = goto(Table.L2)
 _ANY_MAC = b"\xfe" * 6
@@ -62,7 +62,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     for address in dict.fromkeys(endpoint.ips) if FRAMES in endpoint.multicast else ():
         # On a plain switch any machine may have the address by now: let it answer those who can receive ARP.
         unfiltered = match(**NETWORK.is_(network.vni), **POLICY.is_(0), **request_for(address))
-        yield flow(Table.RESOLVE, 112, unfiltered, _TO_L2)
+        yield ResolveTable.BEHIND_OPEN_PORT.flow(unfiltered, _TO_L2)
 
 
 def _answer(mac: int) -> bytes:
@@ -72,23 +72,23 @@ def _answer(mac: int) -> bytes:
 
 def _resolve_v4(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
     """Requests for `address` (RFC 826) get `answer`, but not those of its owner, if that is `here`."""
-    yield flow(Table.RESOLVE, OWNER_PRIORITY, _requests(vni)(address), answer)
+    yield ResolveTable.KNOWN_ADDRESS.flow(_requests(vni)(address), answer)
     if here:
         probe = match(**NETWORK.is_(vni), **REQUEST, arp_tpa=address, arp_sha=mac)
-        yield flow(Table.RESOLVE, 110, probe, b"")
+        yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
 def _resolve_v6(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
     """The same for solicitations (RFC 4861, 7.2.4)."""
-    yield flow(Table.RESOLVE, OWNER_PRIORITY, _solicitations(vni)(address), answer)
+    yield ResolveTable.KNOWN_ADDRESS.flow(_solicitations(vni)(address), answer)
     if here:
         probe = match(**NETWORK.is_(vni), **SOLICITATION, nd_target=address, eth_src=mac)
-        yield flow(Table.RESOLVE, 110, probe, b"")
+        yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
-def answering(vni: int, address: str, answer: bytes, priority: int = OWNER_PRIORITY) -> Flow:
+def answering(vni: int, address: str, answer: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS) -> Flow:
     """Return the flow that answers for an address which is no endpoint's, such as a router's."""
-    return flow(Table.RESOLVE, priority, match(**NETWORK.is_(vni), **request_for(address)), answer)
+    return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), answer)
 
 
 def watch_sender(vni: int, address: int, **more: int) -> Flow:
@@ -97,7 +97,7 @@ def watch_sender(vni: int, address: int, **more: int) -> Flow:
     Another machine has that address then (RFC 5227, section 2.4).
     """
     sent = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **more)
-    return flow(Table.RESOLVE, _WATCH_PRIORITY, sent, to_agent(Punt.NEIGHBOUR))
+    return ResolveTable.ADDRESS_CONFLICT.flow(sent, to_agent(Punt.NEIGHBOUR))
 
 
 def answers(vni: int, address: str) -> tuple[bytes, ...]:
@@ -106,7 +106,7 @@ def answers(vni: int, address: str) -> tuple[bytes, ...]:
         asked = _solicitations(vni)(ipv6_number(address))
     else:
         asked = _requests(vni)(ipv4_number(address))
-    return tuple(flow_key(Table.RESOLVE, priority, asked) for priority in (OWNER_PRIORITY, HOST_PRIORITY))
+    return ResolveTable.KNOWN_ADDRESS.key(asked), ResolveTable.HOST_SERVICES_ADDRESS.key(asked)
 
 
 @lru_cache(maxsize=4096)
@@ -149,4 +149,4 @@ def next_hop(lens: Lens, id: str) -> Iterator[Flow]:
 def next_hop_key(vni: int, version: int, address: int) -> bytes:
     """Return the key of the flow that finds the MAC of an address in a network."""
     hop = NEXT_HOP if version == 4 else NEXT_HOP_V6
-    return flow_key(Table.NEIGHBOUR, 100, match(**NETWORK.is_(vni), **hop.is_(address)))
+    return NeighbourTable.ENDPOINT.key(match(**NETWORK.is_(vni), **hop.is_(address)))

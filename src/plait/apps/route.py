@@ -40,15 +40,18 @@ from ipaddress import IPv6Address
 
 from plait.apps import egress
 from plait.apps.resolve import answering
-from plait.apps.router_rules import NO_HOST, NO_ROUTE, OWN_ADDRESS_PRIORITY, route_priority
+from plait.apps.router_rules import NO_HOST, NO_ROUTE, RoutePriorities, route_priorities
 from plait.apps.transport import into_tunnel
 from plait.flows.actions import TO_DESTINATION, answer_with, check_mtu, set_next_hop, tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, ICMPV4, IP_TYPES, LATER_FRAGMENT
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER
+from plait.flows.tables.admission import ClassifyTable
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.routing import GatewayTable, RouteTable
 from plait.model.entities import Network
 from plait.model.host_address import resolver_of
 from plait.model.routers import router_mac, segment_between
@@ -81,7 +84,7 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
         others = lens.interfaces_on(interface.network)
         for address in (each.address for each in others if each.subnet == interface.subnet):
             own = match(**of_router, **prefix_match(address, "dst"))
-            yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, own, goto(Table.LOCAL))
+            yield RouteTable.OWN_ADDRESS.flow(own, goto(Table.LOCAL))
         network = lens.network(interface.network) if interface.router == id else None
         if network is not None:
             largest_bytes = max(largest_bytes, lens.mtu_bytes(network) or 0)
@@ -95,18 +98,18 @@ def router(lens: Lens, id: str) -> Iterator[Flow]:
 def _route(
     lens: Lens, of_router: dict[str, int | tuple[int, int]], route: Route, largest_bytes: int
 ) -> Iterator[Flow]:
-    priority = route_priority(route.bits)
+    priorities = route_priorities(route.bits)
     destination = prefix_match(route.prefix, "dst")
     asked = match(**of_router, **destination)
     if links := links_of(lens, route, largest_bytes=largest_bytes):
-        yield from by_links(priority, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
+        yield from by_links(priorities, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
     elif not route.hops:
-        yield flow(Table.ROUTE, priority, asked, NO_ROUTE)
+        yield priorities.prefix.flow(asked, NO_ROUTE)
     elif any(lens.network(hop.interface.network) for hop in route.hops):
-        yield flow(Table.ROUTE, priority, asked, NO_HOST)
+        yield priorities.prefix.flow(asked, NO_HOST)
     else:
         # It is about to be known; meanwhile no wider route may take its packets elsewhere.
-        yield flow(Table.ROUTE, priority, asked, b"")
+        yield priorities.prefix.flow(asked, b"")
 
 
 def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | None = None) -> list[bytes]:
@@ -124,25 +127,21 @@ def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | N
 
 
 def by_links(
-    priority: int,
-    asked: Mapping[str, Value],
-    links: Sequence[bytes],
-    onward: bytes,
-    *,
-    tables: tuple[Table, Table] = (Table.ROUTE, Table.NEXT_HOP),
+    priorities: RoutePriorities, asked: Mapping[str, Value], links: Sequence[bytes], onward: bytes
 ) -> Iterator[Flow]:
     """Route by one of `links` (actions), and `onward`; a hash of the connection chooses from several."""
-    first, second = tables
     # Packets from outside have lost their hop in ENTER_FIT.
-    counted = dec_ttl() if first is Table.ROUTE else b""
+    counted = dec_ttl() if priorities.prefix.table is Table.ROUTE else b""
     if len(links) == 1:
-        yield flow(first, priority, match(**asked), instructions(apply(counted, links[0]), onward))
+        yield priorities.prefix.flow(match(**asked), instructions(apply(counted, links[0]), onward))
         return
     chosen = multipath(len(links), LINK.field, LINK.offset, LINK.bits)
-    yield flow(first, priority, match(**asked), instructions(apply(counted, chosen), goto(second)))
+    yield priorities.prefix.flow(
+        match(**asked), instructions(apply(counted, chosen), goto(priorities.link.table))
+    )
     for number, way in enumerate(links):
         link = match(**asked, **LINK.is_(number))
-        yield flow(second, priority, link, instructions(apply(way), onward))
+        yield priorities.link.flow(link, instructions(apply(way), onward))
 
 
 def _exists(lens: Lens, hop: Hop) -> bool:
@@ -184,21 +183,21 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
         own.append(link_local := str(IPv6Address(link_local_number(mac))))
         pings = [ECHO_REQUESTS[6], {"ip_proto": PROTO_FRAGMENT, **LATER_FRAGMENT}]
         to_link_local = match(**here, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
-        yield flow(Table.ROUTE, OWN_ADDRESS_PRIORITY, to_link_local, goto(Table.LOCAL))
+        yield RouteTable.OWN_ADDRESS.flow(to_link_local, goto(Table.LOCAL))
     for address in own:
         yield answering(network.vni, address, answer)
         for ping in pings:
-            yield flow(
-                Table.RESOLVE, 70, match(**to_mac | prefix_match(address, "dst") | ping), goto(Table.LOCAL)
+            yield ResolveTable.GATEWAY_PING.flow(
+                match(**to_mac | prefix_match(address, "dst") | ping), goto(Table.LOCAL)
             )
-    yield flow(
-        Table.GATEWAY, 100, match(**to_mac), instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
+    yield GatewayTable.ROUTER.flow(
+        match(**to_mac), instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
     )
     if any(resolver_of(network, subnet) == interface.address for subnet in lens.subnets(network.id)):
         # An endpoint that asked for a name before the router came keeps that MAC for half a minute and more.
         remembered = match(**here, eth_dst=mac_number(SERVICES_MAC), **prefix_match(interface.prefix, "src"))
         as_router = apply(set_field("eth_dst", mac), ROUTER.set(router.vni))
-        yield flow(Table.GATEWAY, 100, remembered, instructions(as_router, goto(Table.ROUTE)))
+        yield GatewayTable.CACHED_HOST_MAC.flow(remembered, instructions(as_router, goto(Table.ROUTE)))
 
 
 def remote_routers(lens: Lens, id: str) -> Iterator[Flow]:
@@ -217,7 +216,7 @@ def remote_routers(lens: Lens, id: str) -> Iterator[Flow]:
     arrived = instructions(apply(names, back), goto(Table.ROUTE))
     for each in lens.tunnels_in(segment.transport):
         for eth_type in IP_TYPES:
-            yield flow(Table.CLASSIFY, 100, match(in_port=each, **came, eth_type=eth_type), arrived)
+            yield ClassifyTable.REMOTE_ROUTER.flow(match(in_port=each, **came, eth_type=eth_type), arrived)
     yield from into_tunnel(lens, segment, tunnel)
 
 
@@ -232,6 +231,6 @@ def remote_prefix(lens: Lens, id: str) -> Iterator[Flow]:
     links = [
         as_router + set_field("eth_dst", mac_number(each.mac)) + tunnel_to(each.vtep) for each in learned.via
     ]
-    priority = route_priority(span(learned.prefix).bits, is_learned=True)
+    priorities = route_priorities(span(learned.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(learned.prefix, "dst")}
-    yield from by_links(priority, destination, links, goto(Table.TRANSPORT))
+    yield from by_links(priorities, destination, links, goto(Table.TRANSPORT))

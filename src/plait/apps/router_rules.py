@@ -14,15 +14,19 @@ The agent decides whether an error may be sent, and sets its sender and receiver
 """
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from plait.flows.actions import SWAP_MACS, check_mtu, to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ECHO_REQUESTS, ICMP, LATER_FRAGMENT, WHOLE, in_state
 from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import NEXT_HOP_V6, OVERSIZE, SCRATCH
+from plait.flows.tables.dnat import EnterFitTable
+from plait.flows.tables.routing import LargeEchoTable, LocalTable, NeighbourTable, NextHopTable, RouteTable
 from plait.wire.internet import (
     ECHO_REPLY,
     ECHO_REPLY_V6,
@@ -37,11 +41,6 @@ from plait.wire.openflow.oxm import match
 
 CAME_BACK_IN = 0
 """The port of packets to an external address of this host from this host."""
-OWN_ADDRESS_PRIORITY = 1000
-"""In ROUTE: a packet that has arrived needs no TTL any more, and may come from a link-local address."""
-_NOT_ROUTED_PRIORITY = 900
-_TTL_PRIORITY = 800
-_LOWEST_ROUTE_PRIORITY = 100
 
 QUOTED_BYTES = {
     ETH_IPV4: ETHERNET_HEADER_BYTES + QUOTED_V4_BYTES,
@@ -67,9 +66,17 @@ _FITS_BYTES = 1280
 """A packet that fits into every network with IPv6 (RFC 8200, section 5)."""
 
 
-def route_priority(bits: int, *, is_learned: bool = False) -> int:
-    """In ROUTE and NEXT_HOP: the longest prefix first, and of equal ones that learned by BGP last."""
-    return _LOWEST_ROUTE_PRIORITY + 2 * bits + (not is_learned)
+class RoutePriorities(NamedTuple):
+    """The priorities of a route: in the table that matches its prefix, and in the one that picks its link."""
+
+    prefix: Priority
+    link: Priority
+
+
+def route_priorities(bits: int, *, is_learned: bool = False) -> RoutePriorities:
+    """Return a route's priorities in ROUTE and NEXT_HOP: longer prefixes first, then static before BGP."""
+    offset = 2 * bits + (not is_learned)
+    return RoutePriorities(RouteTable.PREFIX.at(offset), NextHopTable.PREFIX.at(offset))
 
 
 NO_ROUTE, NO_HOST, NO_PORT = (
@@ -89,19 +96,19 @@ def flows() -> Iterator[Flow]:
 def _not_routed() -> Iterator[Flow]:
     for prefix in _NOT_ROUTED:
         for end in ("src", "dst"):
-            yield flow(Table.ROUTE, _NOT_ROUTED_PRIORITY, match(**prefix_match(prefix, end)), b"")
+            yield RouteTable.NOT_ROUTED.flow(match(**prefix_match(prefix, end)), b"")
 
 
 def _errors_to_senders() -> Iterator[Flow]:
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
         expired = to_agent(Punt.TTL_EXPIRED, quoted_bytes)
         for ttl in (0, 1):
-            yield flow(Table.ROUTE, _TTL_PRIORITY, match(eth_type=eth_type, nw_ttl=ttl), expired)
-            yield flow(Table.ENTER_FIT, _TTL_PRIORITY, match(eth_type=eth_type, nw_ttl=ttl), expired)
+            yield RouteTable.TTL_EXPIRED.flow(match(eth_type=eth_type, nw_ttl=ttl), expired)
+            yield EnterFitTable.TTL_EXPIRED.flow(match(eth_type=eth_type, nw_ttl=ttl), expired)
         oversize = match(**OVERSIZE.is_(1), eth_type=eth_type)
         too_big = to_agent(Punt.TOO_BIG, quoted_bytes)
-        yield flow(Table.NEIGHBOUR, 200, oversize, too_big)
-        yield flow(Table.ENTER_FIT, 700, oversize, too_big)
+        yield NeighbourTable.OVERSIZE.flow(oversize, too_big)
+        yield EnterFitTable.OVERSIZE.flow(oversize, too_big)
 
 
 def _echo(version: int) -> Iterator[Flow]:
@@ -118,18 +125,22 @@ def _echo(version: int) -> Iterator[Flow]:
         set_field("nw_ttl", _ECHO_TTL),
     )
     answer = apply(*turn_around, set_field(f"icmpv{version}_type", reply), output(IN_PORT))
-    yield flow(Table.LOCAL, 100, match(**request), answer)
+    yield LocalTable.PING.flow(match(**request), answer)
     tracked = match(**request, **WHOLE, **in_state(State.TRACKED))
-    yield flow(Table.LOCAL, 105, tracked, instructions(apply(check_mtu(_FITS_BYTES)), goto(Table.LARGE_ECHO)))
-    yield flow(Table.LARGE_ECHO, 50, match(**icmp), answer)
-    yield flow(Table.LARGE_ECHO, 100, match(**icmp, **OVERSIZE.is_(1)), to_agent(Punt.LARGE_ECHO))
+    yield LocalTable.TRACKED_PING.flow(
+        tracked, instructions(apply(check_mtu(_FITS_BYTES)), goto(Table.LARGE_ECHO))
+    )
+    yield LargeEchoTable.PING.flow(match(**icmp), answer)
+    yield LargeEchoTable.OVERSIZE.flow(match(**icmp, **OVERSIZE.is_(1)), to_agent(Punt.LARGE_ECHO))
     # A later fragment has no type to be changed: it follows its first one. In IPv6, Open vSwitch does not
     # even see its protocol, because its next header is the fragment header.
     later = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
-    yield flow(Table.LOCAL, 110, match(**later), apply(*turn_around, output(IN_PORT)))
-    yield flow(Table.LOCAL, 50, match(**icmp), b"")
+    yield LocalTable.LATER_FRAGMENT.flow(match(**later), apply(*turn_around, output(IN_PORT)))
+    yield LocalTable.OTHER_ICMP.flow(match(**icmp), b"")
     # A request that came back in has no port to return by: its reply takes the way of any packet out.
     out = resubmit(Table.OUTSIDE)
     as_reply = apply(*turn_around, set_field(f"icmpv{version}_type", reply), out)
-    yield flow(Table.LOCAL, 115, match(**request, in_port=CAME_BACK_IN), as_reply)
-    yield flow(Table.LOCAL, 120, match(**later, in_port=CAME_BACK_IN), apply(*turn_around, out))
+    yield LocalTable.HAIRPIN_PING.flow(match(**request, in_port=CAME_BACK_IN), as_reply)
+    yield LocalTable.HAIRPIN_LATER_FRAGMENT.flow(
+        match(**later, in_port=CAME_BACK_IN), apply(*turn_around, out)
+    )

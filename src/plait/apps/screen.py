@@ -24,7 +24,7 @@ from plait.apps.floating_ips import public_address
 from plait.apps.floating_relay import RELAYED_MAC, relayed_here
 from plait.apps.switch import OF_ROUTERS_ONLY
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import (
     ANY_SOLICITATION,
     FRAGMENT,
@@ -37,9 +37,10 @@ from plait.flows.matches import (
     from_vtep,
     version_of,
 )
-from plait.flows.pipeline import COUNTED_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.punt import SCREEN_METER, UNDERLAY, Punt, punt
 from plait.flows.registers import NETWORK, QUESTION
+from plait.flows.tables.admission import ClassifyTable, ScreenTable
 from plait.model.external import Publication
 from plait.model.grants import Confinement
 from plait.model.policy import Protocol
@@ -69,14 +70,16 @@ def host(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         return
     sender = from_vtep(confinement.mesh_address)
     # Below the flows of probes, and above all others for tunnels.
-    yield flow(Table.CLASSIFY, 105, match(**sender), goto(Table.SCREEN))
-    yield flow(Table.SCREEN, 300, match(**sender, tun_id=0), goto(Table.PEERS))
+    yield ClassifyTable.CONFINED_HOST.flow(match(**sender), goto(Table.SCREEN))
+    yield ScreenTable.BFD.flow(match(**sender, tun_id=0), goto(Table.PEERS))
     yield from (permit.flow for permit in permits(lens, confinement))
     shown = punt(Punt.SCREENED, _SHOWN_BYTES, note=id.encode(), meter=SCREEN_METER)
     refused = apply(NETWORK.set(UNDERLAY), move("tun_id", QUESTION.field, 24), shown)
     yield SCREEN_METER
-    yield from (flow(Table.SCREEN, 200, match(**sender, **fields), refused) for fields in _NEVER_TUNNELLED)
-    yield flow(Table.SCREEN, COUNTED_PRIORITY, match(**sender), refused)
+    yield from (
+        ScreenTable.NEVER_TUNNELLED.flow(match(**sender, **fields), refused) for fields in _NEVER_TUNNELLED
+    )
+    yield ScreenTable.REFUSED.flow(match(**sender), refused)
 
 
 def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
@@ -85,7 +88,7 @@ def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
     kinds = _of_endpoints(lens, confinement), _relayed(lens, confinement), _answers(lens, confinement)
     for vni, source, fields, onward in chain(*kinds):
         admitted = match(**sender, tun_id=vni, **prefix_match(source, "src") | fields)
-        yield Permit(vni, source, flow(Table.SCREEN, 100, admitted, onward))
+        yield Permit(vni, source, ScreenTable.GRANTED_SOURCE.flow(admitted, onward))
 
 
 _Admitted = tuple[int, str, Fields, bytes]

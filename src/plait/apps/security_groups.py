@@ -42,11 +42,13 @@ import msgspec
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, prefix_match
 from plait.flows.clauses import apart, in_parts
 from plait.flows.connection import State
-from plait.flows.flow import Flow, Meter, flow, flow_key
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ANSWERING, ETH_TYPES, IP_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, meter_of_logs, punt
 from plait.flows.registers import DOMAIN, NETWORK, POLICY
+from plait.flows.tables.egress_rules import EgressRulesTable, EgressTable
+from plait.flows.tables.ingress_rules import IngressRulesTable
 from plait.model.entities import Network
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.slots import Slot, other_side, slots_of
@@ -57,9 +59,6 @@ from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
 from plait.wire.openflow.oxm import match, match_by
 
-DEFAULT_PRIORITY = 5
-_FIRST_RULE_PRIORITY = 10
-
 _ANSWERS = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
 """The ICMP type that answers each type of request (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
 
@@ -69,6 +68,11 @@ FIRST: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.R
 NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
 """Match the first packet of a connection, and the later ones in the same direction."""
 
+RulesTable = type[EgressRulesTable] | type[IngressRulesTable]
+_TABLES: dict[Table, RulesTable] = {
+    Table.EGRESS_RULES: EgressRulesTable,
+    Table.INGRESS_RULES: IngressRulesTable,
+}
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """The instructions that admit a packet, by the table that decides."""
 _Sets = tuple[tuple[int, tuple[bytes, ...]], ...]
@@ -96,11 +100,6 @@ _SIDES = {
     Direction.INGRESS: (RuleSide(Table.INGRESS_RULES, True), RuleSide(Table.EGRESS_RULES, False)),
 }
 """The two places where the rules of a direction are looked up: onward and back."""
-
-
-def priority_of(rank: int) -> int:
-    """The OpenFlow priority of a rule's rank: what allows and what denies never share one."""
-    return _FIRST_RULE_PRIORITY + rank
 
 
 def traffic(slot: Slot, side: RuleSide) -> Fields | None:
@@ -170,7 +169,7 @@ def _decide(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) 
     knows_first = is_stateful(lens, policy.groups)
     for way, verdict in verdicts(side, rule.action, to_agent=to_agent, knows_first=knows_first):
         fields = {**POLICY.is_(policy.number), **way, **what, **who}
-        yield flow(side.table, priority_of(rule.rank), match(**fields), verdict)
+        yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields), verdict)
 
 
 def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
@@ -201,7 +200,7 @@ def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
             fields = {**POLICY.is_(policy_number), **side.way, **what}
             clauses = [conjunction(number, 2, 2) for number in sorted(about[policy_number])]
             for more, part in apart(in_parts(clauses), DOMAIN):
-                yield flow(side.table, priority_of(slot.rank), match(**fields, **more), part)
+                yield _TABLES[side.table].RULE.at(slot.rank).flow(match(**fields, **more), part)
 
 
 def member(lens: Lens, id: str) -> Iterator[Flow]:
@@ -251,7 +250,7 @@ def prefix_clauses(
 
 
 def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:
-    """(priority, instructions): the conjunctions that rules make of these sets, by the rank of the rules."""
+    """(rank, instructions): the conjunctions that rules make of these sets, by the rank of the rules."""
     return _conjunctions(tuple([use for one in sets for use in lens.uses(one)]))
 
 
@@ -261,7 +260,7 @@ def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _Sets:
     for rank, number in uses:
         by_rank.setdefault(rank, []).append(number)
     return tuple(
-        (priority_of(rank), in_parts([conjunction(number, 1, 2) for number in sorted(numbers)]))
+        (rank, in_parts([conjunction(number, 1, 2) for number in sorted(numbers)]))
         for rank, numbers in sorted(by_rank.items())
     )
 
@@ -274,9 +273,9 @@ def _clauses_by_address(
     version = 6 if is_v6 else 4
     scope: Fields = {**DOMAIN.is_(domain), "eth_type": ETH_TYPES[version]}
     return [
-        (flow_key(table, priority, b""), match_by(f"ipv{version}_{end}", **scope, **more), clauses)
+        (_TABLES[table].RULE.at(rank).key(b""), match_by(f"ipv{version}_{end}", **scope, **more), clauses)
         for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src"))
-        for priority, parts in sets
+        for rank, parts in sets
         for more, clauses in apart(parts, POLICY)
     ]
 
@@ -289,9 +288,9 @@ def _clauses(
         if tcp_port is not None:
             fields |= {"ip_proto": Protocol.TCP.number, f"tcp_{end}": tcp_port}
         matched = match(**fields)
-        for priority, parts in sets:
+        for rank, parts in sets:
             for more, clauses in apart(parts, POLICY):
-                yield flow(table, priority, match(**fields, **more) if more else matched, clauses)
+                yield _TABLES[table].RULE.at(rank).flow(match(**fields, **more) if more else matched, clauses)
 
 
 def defaults(lens: Lens, id: str) -> Iterator[Flow]:
@@ -309,7 +308,7 @@ def defaults(lens: Lens, id: str) -> Iterator[Flow]:
     if not knows_first:
         alone = instructions(apply(ct_clear()), goto(Table.EGRESS_RULES))
         for eth_type in IP_TYPES:
-            yield flow(Table.EGRESS, 60, match(**POLICY.is_(number), eth_type=eth_type), alone)
+            yield EgressTable.STATELESS.flow(match(**POLICY.is_(number), eth_type=eth_type), alone)
     for direction in Direction:
         action, decider = decision(groups, direction)
         to_agent = to_log(lens, ids, f"{decider}/{action}") if logs(lens, ids, action) else b""
@@ -319,7 +318,7 @@ def defaults(lens: Lens, id: str) -> Iterator[Flow]:
             )
             copies = to_agent + (punt(Punt.DROPPED, LOGGED_BYTES) if is_reported else b"")
             for way, verdict in verdicts(side, action, to_agent=copies, knows_first=knows_first):
-                yield flow(side.table, DEFAULT_PRIORITY, match(**POLICY.is_(number), **way), verdict)
+                yield _TABLES[side.table].DEFAULT.flow(match(**POLICY.is_(number), **way), verdict)
 
 
 def decision(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:

@@ -42,7 +42,7 @@ from plait.apps.tracking import ZONE_OF_TRANSLATED
 from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.connection import State
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import (
     ANSWERING,
     FRAGMENT,
@@ -54,14 +54,16 @@ from plait.flows.matches import (
     at_balanced_port,
     at_port,
     in_state,
-    priority_of,
     version_of,
 )
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, OUT_PORT
+from plait.flows.tables.load_balancer import BackendTable, HairpinTable, ServiceTable
+from plait.flows.tables.output import HandshakeTable, RefusalTable, RestoreTable
+from plait.flows.tables.snat import LeaveTable
 from plait.model.policy import Protocol
-from plait.model.services import Service
+from plait.model.services import ANY_PORT, Service
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_RST, TCP_SYN
 from plait.wire.openflow.actions import (
@@ -77,10 +79,6 @@ from plait.wire.openflow.actions import (
     set_field,
 )
 from plait.wire.openflow.oxm import Value, match
-
-KNOWN_PRIORITY = 200
-NEW_PRIORITY = 100
-_NEW_TO_NOBODY_PRIORITY = 50
 
 _KNOWN = (
     State.ESTABLISHED,
@@ -110,6 +108,13 @@ _ACCEPTED = 1 << 18
 """In the mark of a connection to a service: its backend has answered the SYN with a SYN-ACK."""
 MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 
+_REPLIES_BY_PORT = RestoreTable.BACKEND_REPLY, RestoreTable.BACKEND_ANY_PORT, RestoreTable.BACKEND_FRAGMENT
+_REPLIES_BY_ADDRESS = (
+    RestoreTable.ADDRESS_BACKEND_REPLY,
+    RestoreTable.ADDRESS_BACKEND_ANY_PORT,
+    RestoreTable.ADDRESS_BACKEND_FRAGMENT,
+)
+
 _MAX_COPIES = 32
 """Bounds the size of a flow, because any number of services may have one address as a backend."""
 
@@ -123,15 +128,15 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
     itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
-        yield flow(Table.BACKEND, KNOWN_PRIORITY + 10, match(**ip, **ANSWERING), itself)
+        yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **ANSWERING), itself)
         translated = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
-        yield flow(Table.BACKEND, KNOWN_PRIORITY + 5, match(**ip, ct_state=_UNTRANSLATED), translated)
+        yield BackendTable.ICMP_ERROR.flow(match(**ip, ct_state=_UNTRANSLATED), translated)
         for state in _KNOWN:
-            yield flow(Table.BACKEND, KNOWN_PRIORITY, match(**ip, **in_state(state)), goto(Table.HAIRPIN))
-        yield flow(Table.BACKEND, _NEW_TO_NOBODY_PRIORITY, match(**ip, **NEW), goto(Table.LOCAL))
+            yield BackendTable.ESTABLISHED.flow(match(**ip, **in_state(state)), goto(Table.HAIRPIN))
+        yield BackendTable.NO_BACKEND.flow(match(**ip, **NEW), goto(Table.LOCAL))
     yield from after_the_tracker(lens)
     for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
-        yield flow(Table.RESTORE, 100, match(**error), RESTORED)
+        yield RestoreTable.ICMP_ERROR.flow(match(**error), RESTORED)
 
 
 def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
@@ -159,7 +164,8 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
             ports_of.setdefault(address, set()).update(served)
     # See `address_backends.py`. These flows are above those of another tenant's endpoint with the address.
     is_address = any(each.port is None for each in backends)
-    above, forget = (1, ct_clear()) if is_address else (0, b"")
+    one_port, any_port, fragment = _REPLIES_BY_ADDRESS if is_address else _REPLIES_BY_PORT
+    forget = ct_clear() if is_address else b""
     restored = apply(forget, _RESTORE)
     handshake = instructions(apply(forget) if forget else b"", goto(Table.HANDSHAKE))
     for address, ports in ports_of.items():
@@ -167,14 +173,14 @@ def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
         for protocol, target in ports:
             answer = match(**source, **at_balanced_port(protocol, "src", target))
             onward = handshake if protocol is Protocol.TCP else restored
-            yield flow(Table.RESTORE, priority_of(target, 100 + above), answer, onward)
-        yield flow(Table.RESTORE, 110 + above, match(**source, **FRAGMENT), restored)
+            yield (any_port if target == ANY_PORT else one_port).flow(answer, onward)
+        yield fragment.flow(match(**source, **FRAGMENT), restored)
         if is_address:
-            yield flow(
-                Table.HAIRPIN, NEW_PRIORITY, match(**prefix_match(address, "dst")), UNTRACKED_TO_EGRESS
+            yield HairpinTable.ADDRESS_BACKEND.flow(
+                match(**prefix_match(address, "dst")), UNTRACKED_TO_EGRESS
             )
             for error in ICMP_ERRORS[version_of(address)]:
-                yield flow(Table.RESTORE, 100 + above, match(**error), restored)
+                yield RestoreTable.ADDRESS_BACKEND_ERROR.flow(match(**error), restored)
             yield from _direct_to_address(lens, address)
         elif ports:
             yield from to_backend(lens, address, ports, vnis)
@@ -202,7 +208,7 @@ def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
             **at_port(Protocol.TCP, "dst", target),
         }
         onward = instructions(apply(*sorted(actions)[:_MAX_COPIES]), goto(Table.EGRESS))
-        yield flow(Table.SERVICE, 85, match(**to_port, **WHOLE, **SYN), onward)
+        yield ServiceTable.DIRECT_EXTERNAL_SYN.flow(match(**to_port, **WHOLE, **SYN), onward)
 
 
 def refusals(lens: Lens, id: str) -> Iterator[Flow]:
@@ -211,10 +217,10 @@ def refusals(lens: Lens, id: str) -> Iterator[Flow]:
     look_up = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
     refusal = to_agent(Punt.BACKEND_REFUSAL)
     for eth_type in IP_TYPES:
-        yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **SYN_ACK), accepted)
-        yield flow(Table.HANDSHAKE, 100, match(eth_type=eth_type, **_RST_ACK), look_up)
-        yield flow(Table.HANDSHAKE, 50, match(eth_type=eth_type), RESTORED)
+        yield HandshakeTable.SYN_ACK.flow(match(eth_type=eth_type, **SYN_ACK), accepted)
+        yield HandshakeTable.RST_ACK.flow(match(eth_type=eth_type, **_RST_ACK), look_up)
+        yield HandshakeTable.OTHER.flow(match(eth_type=eth_type), RESTORED)
         published = match(eth_type=eth_type, **_RST_ACK, ct_mark=(BALANCED, BALANCED | _ACCEPTED))
-        yield flow(Table.LEAVE, 500, published, refusal)
+        yield LeaveTable.BACKEND_REFUSAL.flow(published, refusal)
     refused = match(**in_state(State.REPLY | State.SOURCE_TRANSLATED), ct_mark=(0, _ACCEPTED))
-    yield flow(Table.REFUSAL, 100, refused, refusal)
+    yield RefusalTable.NEVER_ACCEPTED.flow(refused, refusal)

@@ -32,11 +32,13 @@ from plait.flows.actions import answer_with, check_mtu, to_agent
 from plait.flows.address_numbers import ipv4_number, mac_number, packed, prefix_match
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.connection import State
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ETH_TYPES, ICMP_ERRORS, INVALID, NEW, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK, ROUTER, TO_OURS
+from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
+from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
 from plait.model.external import ours
@@ -72,8 +74,8 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
     yield here_too(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     version = version_of(address)
-    yield flow(Table.ENTER, 150, match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
-    yield flow(Table.ENTER, 100, match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
+    yield EnterTable.PING.flow(match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
+    yield EnterTable.SNAT_ADDRESS.flow(match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
     if zone is not None:
         yield from nat_exceptions.mtu_entering(to, zone, fits)
         # Their network is known only with their port, and then it is too late for an ICMP error.
@@ -82,19 +84,19 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
             to, fits_anywhere, is_published=lens.publishes(external.id)
         )
         known = apply(dec_ttl(), ct(nat(), zone=zone, table=Table.ENTER_BACKEND))
-        yield flow(Table.ENTER_FIT, 100, match(**to), known)
+        yield EnterFitTable.SNAT_ADDRESS.flow(match(**to), known)
         for error in ICMP_ERRORS[version]:
             # It may be about what a published port answered.
             unknown = match(**to | error, **INVALID)
-            yield flow(Table.ENTER_BACKEND, 50, unknown, to_agent(Punt.PUBLISHED_ERROR))
-    yield flow(Table.EXIT_NEW, 200, match(**source, **ANSWERING), goto(Table.LEAVE))
+            yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown, to_agent(Punt.PUBLISHED_ERROR))
+    yield ExitNewTable.PUBLISHED_REPLY.flow(match(**source, **ANSWERING), goto(Table.LEAVE))
     yield leaving(source, mac)
 
 
 def leaving(source: dict[str, Value], mac: int, *, bounded: bytes = b"") -> Flow:
     """Return LEAVE's flow for packets from `source`: out, with this MAC, within their limit (`qos.py`)."""
     with_mac = instructions(bounded, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
-    return flow(Table.LEAVE, 100, match(**source), with_mac)
+    return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
 
 
 def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
@@ -149,12 +151,13 @@ def _translated(
     external, port = NETWORK.is_(here.network.vni), {"in_port": to.ofport}
     eth_type = ETH_TYPES[version]
     new = match(**ROUTER.is_(router.vni), **port, **NEW, **only, eth_type=eth_type)
-    yield flow(Table.EXIT_NEW, 110 if only else 100, new, apply(as_alias, as_host))
+    priority = ExitNewTable.SNAT_TO_POOL if only else ExitNewTable.SNAT_NEW
+    yield priority.flow(new, apply(as_alias, as_host))
     known = match(**external, **port, **prefix_match(str(alias), "src"))
-    yield flow(Table.EXIT_NEW, 150, known, apply(as_host))
+    yield ExitNewTable.SNAT_ESTABLISHED.flow(known, apply(as_host))
     back = match(**external, **prefix_match(str(alias), "dst"))
     # Its hops were counted when it came in.
-    yield flow(Table.ENTER_BACKEND, 100, back, delivered(to, nat(), commit=False, dec=False))
+    yield EnterBackendTable.SNAT_REPLY.flow(back, delivered(to, nat(), commit=False, dec=False))
 
 
 def _routed(
@@ -166,17 +169,19 @@ def _routed(
     yield here_too(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
-    yield flow(Table.ENTER, 100, match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network))
+    yield EnterTable.ROUTED_ADDRESS.flow(
+        match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network)
+    )
     inside = {**NETWORK.is_(to.network.vni), **receiver}
-    yield flow(
-        Table.ENTER_FIT, 100, match(**inside), delivered(to) if only_by is None else delivered(to, b"")
+    yield EnterFitTable.ROUTED_IPV6.flow(
+        match(**inside), delivered(to) if only_by is None else delivered(to, b"")
     )
     # Remembered, so that what it answers is not taken for a question of its own.
     outside_v6 = (subnet for subnet in lens.subnets(external.id) if subnet.version == 6)
     for prefix in chain.from_iterable(map(ours, outside_v6)):
         from_ours = match(**{**inside, **prefix_match(prefix, "src")})
-        yield flow(Table.ENTER_FIT, 110, from_ours, delivered(to, b""))
+        yield EnterFitTable.ROUTED_FROM_POOL.flow(from_ours, delivered(to, b""))
     sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **prefix_match(address, "src")}
     for which in ({},) if only_by is None else (ROUTER.is_(only_by.vni), _KNOWN):
-        yield flow(Table.EXIT_NEW, 100, match(**sender, **which), goto(Table.LEAVE))
+        yield ExitNewTable.ROUTED_IPV6.flow(match(**sender, **which), goto(Table.LEAVE))
     yield leaving(sender, mac)

@@ -26,8 +26,12 @@ from plait.flows.matches import (
     Fields,
 )
 from plait.flows.pipeline import USUALLY_EMPTY, Table
+from plait.flows.priority import MISS
 from plait.flows.punt import METERS, METERS_OF_ASKERS, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NAT_ZONE, OUT_PORT, OVERSIZE, ROUTER, SCRATCH, TUNNEL_PORT
+from plait.flows.tables.admission import PortSecurityTable
+from plait.flows.tables.local_replies import AnswerNdTable, AnswerTable, ResolveTable
+from plait.flows.tables.output import EncapsulateTable, TransportTable
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.wire.internet import (
@@ -85,7 +89,7 @@ def _misses() -> Iterator[Flow]:
     }
     for table in Table:
         if table < Table.OBSERVE and table not in USUALLY_EMPTY:
-            yield flow(table, 0, match(), leads_on.get(table, b""))
+            yield flow(table, MISS, match(), leads_on.get(table, b""))
 
 
 OF_ROUTERS_ONLY: tuple[Fields, ...] = (
@@ -106,7 +110,7 @@ def _refused_of_endpoints() -> Iterator[Flow]:
     3.3.1.2). Source: RFC 6105 (RA guard), RFC 7610 (DHCPv6 shield).
     """
     for refused in OF_ROUTERS_ONLY:
-        yield flow(Table.PORT_SECURITY, 200, match(**refused), b"")
+        yield PortSecurityTable.ROUTER_ONLY.flow(match(**refused), b"")
 
 
 def _unanswered() -> Iterator[Flow]:
@@ -120,18 +124,16 @@ def _unanswered() -> Iterator[Flow]:
         asker = NAT_ZONE.is_(nat_zone(port), end_of_zone)
         ask_again = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter))
         for question in (REQUEST, SOLICITATION):
-            yield flow(Table.RESOLVE, 55, match(**asker, **question), ask_again)
+            yield ResolveTable.UNANSWERED.flow(match(**asker, **question), ask_again)
     for question in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
-        yield flow(Table.RESOLVE, 50, match(**question), b"")
+        yield ResolveTable.OTHER_DISCOVERY.flow(match(**question), b"")
     # Docker 28 announces each container of a plugin's network as 0.0.0.0. That asks for nothing.
-    yield flow(Table.RESOLVE, 121, match(**REQUEST, arp_tpa=0), b"")
+    yield ResolveTable.REQUEST_FOR_ZERO.flow(match(**REQUEST, arp_tpa=0), b"")
 
 
 def _arp_reply() -> Flow:
     """Turn a request around (RFC 826). RESOLVE has put the MAC asked for into eth_dst."""
-    return flow(
-        Table.ANSWER,
-        100,
+    return AnswerTable.ARP.flow(
         match(**ARP),
         apply(
             move("arp_sha", "arp_tha", 48),
@@ -153,9 +155,12 @@ def _solicitations_turned() -> Iterator[Flow]:
     to_all = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
     to_all += set_field("ipv6_dst", ALL_NODES)
     advertised = move("nd_target", "ipv6_src", 128) + set_field("icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT)
-    for priority, sender, addressed in ((100, {}, to_sender), (110, {"ipv6_src": 0}, to_all)):
+    for priority, sender, addressed in (
+        (AnswerTable.SOLICITATION, {}, to_sender),
+        (AnswerTable.DAD_SOLICITATION, {"ipv6_src": 0}, to_all),
+    ):
         turned = instructions(apply(addressed, advertised), goto(Table.ANSWER_ND))
-        yield flow(Table.ANSWER, priority, match(**ANY_SOLICITATION, **sender), turned)
+        yield priority.flow(match(**ANY_SOLICITATION, **sender), turned)
 
 
 def _advertisements() -> Iterator[Flow]:
@@ -163,14 +168,12 @@ def _advertisements() -> Iterator[Flow]:
     not_a_router = ROUTER.is_(0)
     # Without the router flag, neighbours remove the router from their default routers (RFC 4861, 7.2.5).
     for priority, more, flags in (
-        (100, {}, _FROM_ROUTER | _SOLICITED | _OVERRIDE),
-        (105, not_a_router, _SOLICITED | _OVERRIDE),
-        (110, {"ipv6_dst": ALL_NODES}, _FROM_ROUTER | _OVERRIDE),
-        (115, {**not_a_router, "ipv6_dst": ALL_NODES}, _OVERRIDE),
+        (AnswerNdTable.SOLICITED_ROUTER, {}, _FROM_ROUTER | _SOLICITED | _OVERRIDE),
+        (AnswerNdTable.SOLICITED, not_a_router, _SOLICITED | _OVERRIDE),
+        (AnswerNdTable.UNSOLICITED_ROUTER, {"ipv6_dst": ALL_NODES}, _FROM_ROUTER | _OVERRIDE),
+        (AnswerNdTable.UNSOLICITED, {**not_a_router, "ipv6_dst": ALL_NODES}, _OVERRIDE),
     ):
-        yield flow(
-            Table.ANSWER_ND,
-            priority,
+        yield priority.flow(
             match(**ADVERTISEMENT, **more),
             apply(
                 *_written("nd_reserved", 32, flags),
@@ -195,18 +198,21 @@ def _no_way_out() -> Iterator[Flow]:
     The sender of a packet that is too large gets an error, as from a router, so that path MTU discovery works
     where an MTU was set wrong.
     """
-    yield flow(Table.TRANSPORT, 200, match(**FROM_TUNNEL.is_(1)), b"")
-    yield flow(Table.ENCAPSULATE, 100, match(**OVERSIZE.is_(1)), b"")
+    yield TransportTable.SPLIT_HORIZON.flow(match(**FROM_TUNNEL.is_(1)), b"")
+    yield EncapsulateTable.OVERSIZE.flow(match(**OVERSIZE.is_(1)), b"")
     for eth_type, quoted_bytes in router_rules.QUOTED_BYTES.items():
         oversize = match(**OVERSIZE.is_(1), eth_type=eth_type)
-        yield flow(Table.ENCAPSULATE, 110, oversize, to_agent(Punt.TOO_BIG, quoted_bytes))
+        yield EncapsulateTable.OVERSIZE_IP.flow(oversize, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
 _FLOWS: tuple[Flow, ...] = (
     *_misses(),
     *_refused_of_endpoints(),
     *_unanswered(),
-    *(flow(Table.RESOLVE, 60, match(**each), to_agent(Punt.MEMBERSHIP)) for each in MEMBERSHIP_REPORTS),
+    *(
+        ResolveTable.MEMBERSHIP_REPORT.flow(match(**each), to_agent(Punt.MEMBERSHIP))
+        for each in MEMBERSHIP_REPORTS
+    ),
     _arp_reply(),
     *_solicitations_turned(),
     *_advertisements(),

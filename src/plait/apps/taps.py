@@ -15,10 +15,12 @@ import msgspec
 from plait.apps.security_groups import decision
 from plait.flows.connection import State
 from plait.flows.flow import Flow
-from plait.flows.pipeline import COUNTED_PRIORITY, FIRST, UNFOLLOWED, Table
+from plait.flows.pipeline import UNFOLLOWED, Table
+from plait.flows.priority import EXPIRED_FRAGMENTS
 from plait.flows.punt import Punt
 from plait.flows.reasons import asks_for_own_address
 from plait.flows.registers import CAUSE, OVERSIZE, TAP
+from plait.flows.tables.admission import PortSecurityTable
 from plait.model.observation import Cause, Reason
 from plait.model.policy import Direction, Rule
 from plait.model.view.lens import Lens
@@ -120,7 +122,7 @@ def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
 
 def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
     # Expired fragments leave a tracker with the registers of any other packet, even another project's.
-    if flow.priority == FIRST or flow.table >= Table.OBSERVE:
+    if flow.priority == EXPIRED_FRAGMENTS or flow.table >= Table.OBSERVE:
         return None
     last = _last_action(flow.instructions)
     if flow.table in _RULES and (cause := _of_policy(lens, owner, flow)) is not None:
@@ -168,7 +170,7 @@ def _of_drop(flow: Flow, last: Action | GotoTable | None) -> Reason | None:
         return _OF_PUNT.get(last.userdata[0])
     if last is not None or asks_for_own_address(flow):
         return None
-    if flow.table == Table.PORT_SECURITY and flow.priority == COUNTED_PRIORITY + 1:
+    if flow.table == Table.PORT_SECURITY and flow.priority == PortSecurityTable.NO_IPV6.number:
         return Reason.NO_IPV6_ADDRESS
     if flow.table == Table.ENCAPSULATE and OVERSIZE.field in decode_match(flow.match):
         return Reason.TOO_BIG

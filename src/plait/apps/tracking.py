@@ -26,12 +26,19 @@ policy is not whole yet, or has no number, passes no packet.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.security_groups import ADMIT, is_stateful
+from plait.apps.security_groups import ADMIT, RulesTable, is_stateful
 from plait.flows.connection import State
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import FRAGMENT, INVALID, IP_TYPES, LATER_FRAGMENT, MULTICAST, NEW, RELATED
-from plait.flows.pipeline import FIRST, Table
+from plait.flows.pipeline import Table
+from plait.flows.priority import EXPIRED_FRAGMENTS, Priority
 from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
+from plait.flows.tables import DECLARATIONS
+from plait.flows.tables.egress_rules import EgressAdmitTable, EgressRulesTable, EgressTable
+from plait.flows.tables.ingress_rules import IngressAdmitTable, IngressRulesTable
+from plait.flows.tables.output import RestoreTable, TransportTable
+from plait.flows.tables.routing import LocalTable
+from plait.flows.tables.switching import L2Table
 from plait.flows.zones import nat_zone
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -47,42 +54,41 @@ ZONE_OF_TRANSLATED = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
 OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
 """The state of expired fragments that leave a tracker; no other packet has it."""
-_JUDGED = (
-    (Table.EGRESS_RULES, Table.EGRESS_ADMIT, Table.GATEWAY, ZONE_OF_SENDER),
-    (Table.INGRESS_RULES, Table.INGRESS_ADMIT, Table.RESTORE, ZONE_OF_RECEIVER),
+_AdmitTable = type[EgressAdmitTable] | type[IngressAdmitTable]
+_JUDGED: tuple[tuple[RulesTable, _AdmitTable, Table, Bits], ...] = (
+    (EgressRulesTable, EgressAdmitTable, Table.GATEWAY, ZONE_OF_SENDER),
+    (IngressRulesTable, IngressAdmitTable, Table.RESTORE, ZONE_OF_RECEIVER),
 )
 
-_AFTER_TRACKERS = (
-    Table.HOST,
-    *(Table.EGRESS_RULES, Table.GATEWAY, Table.BACKEND, Table.HAIRPIN, Table.INGRESS_RULES, Table.RESTORE),
-    *(Table.UNTRACKED, Table.DELIVER, Table.LEAVE, Table.EXIT_NEW, Table.ENTER_BACKEND, Table.ENTER_FIT),
-    *(Table.L2, Table.TRANSPORT, Table.LOCAL, Table.REFUSAL),
+_AFTER_TRACKERS = tuple(
+    priority
+    for table in DECLARATIONS.values()
+    for priority in table.declared
+    if isinstance(priority, Priority) and priority.number == EXPIRED_FRAGMENTS
 )
-_HOLDING_PRIORITY = 64000
-"""Above everything that these tables do with other packets."""
 
 
 def switch(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that are the same on every host."""
-    yield flow(Table.EGRESS, 100, match(**POLICY.is_(0)), goto(Table.GATEWAY))
+    yield EgressTable.UNFILTERED.flow(match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
     for eth_type in IP_TYPES:
-        yield flow(Table.EGRESS, 50, match(eth_type=eth_type), to_rules)
-    for table in _AFTER_TRACKERS:
-        yield flow(table, FIRST, match(**OVERDUE), b"")
+        yield EgressTable.STATEFUL.flow(match(eth_type=eth_type), to_rules)
+    for priority in _AFTER_TRACKERS:
+        yield priority.flow(match(**OVERDUE), b"")
     for rules, admit, onward, zone in _JUDGED:
         remember = clone(ct(commit=True, zone=zone))
-        yield flow(rules, 6000, match(**INVALID), b"")
+        yield rules.INVALID.flow(match(**INVALID), b"")
         # PMTU discovery and refusals belong to the connection that they are about.
-        yield flow(rules, 5900, match(**RELATED), goto(onward))
+        yield rules.RELATED.flow(match(**RELATED), goto(onward))
         for eth_type in IP_TYPES:
-            yield flow(rules, 5800, match(eth_type=eth_type, **LATER_FRAGMENT), ADMIT[rules])
+            yield rules.LATER_FRAGMENT.flow(match(eth_type=eth_type, **LATER_FRAGMENT), ADMIT[rules.table])
             unjudged = instructions(apply(UNJUDGED.set(1), remember), goto(onward))
-            yield flow(admit, 110, match(eth_type=eth_type, **FRAGMENT), unjudged)
+            yield admit.FRAGMENT.flow(match(eth_type=eth_type, **FRAGMENT), unjudged)
             alone = match(eth_type=eth_type, **FRAGMENT, **_UNTRACKED)
-            yield flow(admit, 120, alone, instructions(apply(UNJUDGED.set(1)), goto(onward)))
+            yield admit.STATELESS_FRAGMENT.flow(alone, instructions(apply(UNJUDGED.set(1)), goto(onward)))
             known = instructions(apply(remember), goto(onward))
-            yield flow(admit, 100, match(eth_type=eth_type, **NEW), known)
+            yield admit.NEW.flow(match(eth_type=eth_type, **NEW), known)
     yield from _holding()
 
 
@@ -96,12 +102,16 @@ def _holding() -> Iterator[Flow]:
     """
     for eth_type in IP_TYPES:
         unjudged: dict[str, Value] = {"eth_type": eth_type, **UNJUDGED.is_(1)}
-        for table, which in ((Table.L2, MULTICAST), (Table.TRANSPORT, {}), (Table.LOCAL, {})):
-            hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=table))
-            yield flow(table, _HOLDING_PRIORITY, match(**unjudged, **which), hold)
+        for priority, which in (
+            (L2Table.REASSEMBLE_MULTICAST, MULTICAST),
+            (TransportTable.REASSEMBLE, {}),
+            (LocalTable.REASSEMBLE, {}),
+        ):
+            hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
+            yield priority.flow(match(**unjudged, **which), hold)
         # Below the flow for answers of a service's backend: they go through a tracker.
         hold = apply(ct(zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-        yield flow(Table.RESTORE, 50, match(**unjudged), hold)
+        yield RestoreTable.REASSEMBLE.flow(match(**unjudged), hold)
 
 
 class PortFilter(NamedTuple):

@@ -26,11 +26,13 @@ CLASSIFY    from a tunnel, with VNI 0, which no network has, and to the probes' 
 from collections.abc import Iterator
 
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import IP_TYPES, from_vtep, to_vtep, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, TUNNEL_PORT
+from plait.flows.tables.admission import ClassifyTable, PeersTable
+from plait.flows.tables.output import EncapsulateTable, TransportTable
 from plait.model.entities import Network, Transport
 from plait.model.tunnels import OFFLOADS
 from plait.model.view.lens import Lens
@@ -52,7 +54,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     if tunnel is None:
         return
     for each in lens.tunnels_in(network.transport):
-        yield flow(Table.CLASSIFY, 100, match(in_port=each, tun_id=network.vni), arrival(network))
+        yield ClassifyTable.TUNNEL.flow(match(in_port=each, tun_id=network.vni), arrival(network))
     yield from into_tunnel(lens, network, tunnel)
 
 
@@ -73,11 +75,13 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
         own, there = lens.tunnel(transport), lens.tunnel_to(living, transport)
         if own is not None and own != there:
             to_host = match(**TUNNEL_PORT.is_(own), **to_vtep(living.vtep))
-            yield flow(Table.ENCAPSULATE, 50, to_host, b"" if there is None else apply(output(there)))
+            yield EncapsulateTable.OTHER_UDP_PORT.flow(
+                to_host, b"" if there is None else apply(output(there))
+            )
         if own is not None and there is not None and living.encryption and living.other_vtep:
             # Connections of published ports remember the plain address of a host that is in the mesh now.
             to_former = match(**TUNNEL_PORT.is_(own), **to_vtep(living.other_vtep))
-            yield flow(Table.ENCAPSULATE, 50, to_former, apply(tunnel_to(living.vtep), output(there)))
+            yield EncapsulateTable.FORMER_VTEP.flow(to_former, apply(tunnel_to(living.vtep), output(there)))
 
 
 def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
@@ -91,14 +95,14 @@ def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
         return instructions(chosen, goto(Table.ENCAPSULATE))
 
     inside = NETWORK.is_(network.vni)
-    yield flow(Table.TRANSPORT, 100, match(**inside), sent(check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))))
+    yield TransportTable.TUNNEL.flow(match(**inside), sent(check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))))
     here = lens.here()
     # Endpoints of other networks may have a larger MTU than the tunnel.
     if here is not None and OFFLOADS in here.abilities and network.physical is None and not network.is_direct:
         # tc takes no flow that may hand a packet to the agent. TCP's ends agree on a size that fits both.
         for eth_type in IP_TYPES:
             tcp = match(**inside, eth_type=eth_type, ip_proto=PROTO_TCP)
-            yield flow(Table.TRANSPORT, 110, tcp, sent(OVERSIZE.set(0)))
+            yield TransportTable.OFFLOADED_TCP.flow(tcp, sent(OVERSIZE.set(0)))
 
 
 def bfd(lens: Lens, id: str) -> Iterator[Flow]:
@@ -114,11 +118,11 @@ def bfd(lens: Lens, id: str) -> Iterator[Flow]:
             continue
         tunnels.update(lens.tunnels_in(transport))
         there = way_to(living.vtep, tunnel)
-        yield flow(Table.CLASSIFY, 100, match(in_port=way), apply(there))
+        yield ClassifyTable.BFD_OUT.flow(match(in_port=way), apply(there))
         for vtep in living.vteps:
-            yield flow(Table.PEERS, 100, match(**from_vtep(vtep)), apply(output(way)))
+            yield PeersTable.BFD.flow(match(**from_vtep(vtep)), apply(output(way)))
     for tunnel in sorted(tunnels):
-        yield flow(Table.CLASSIFY, 100, match(in_port=tunnel, tun_id=0), goto(Table.PEERS))
+        yield ClassifyTable.BFD_IN.flow(match(in_port=tunnel, tun_id=0), goto(Table.PEERS))
 
 
 def probes(lens: Lens, id: str) -> Iterator[Flow]:
@@ -132,8 +136,8 @@ def probes(lens: Lens, id: str) -> Iterator[Flow]:
     back = apply(*(_TO_SENDER[each] for each in versions), set_field("eth_dst", MAC), output(IN_PORT))
     for transport in Transport:
         for tunnel in lens.tunnels_in(transport):
-            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=MAC), _TO_AGENT)
-            yield flow(Table.CLASSIFY, 110, match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), back)
+            yield ClassifyTable.TUNNEL_PROBE.flow(match(in_port=tunnel, tun_id=0, eth_dst=MAC), _TO_AGENT)
+            yield ClassifyTable.TUNNEL_ECHO.flow(match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), back)
 
 
 def way_to(vtep: str, tunnel: int) -> bytes:

@@ -1,14 +1,15 @@
 """The features around the core, one folder each, and the hooks by which they attach to it.
 
 A feature is a unit of the source, and no option: every host has all of them. `FEATURES` lists those that
-use hooks. Encryption, DNS, the fast path and per-port limits build on each other, and use none: `wiring.py`
-constructs them.
+use hooks. Encryption, DNS, the fast path and per-port limits build on each other, so `wiring.py` constructs
+their parts.
 
 Rule 1: the core imports this module, and nothing from a feature's folder; this module imports no layer.
 Rule 2: a feature exists because `FEATURES` names it; importing a module registers nothing.
 Rule 3: no feature can be switched off, because a host without one would ignore a part of the intent.
 Rule 4: a feature's module is imported when its hook is first used, so a command loads only what it needs.
-Rule 5: tables, registers and app numbers are declared centrally (`flows/`, `apps/catalogue.py`).
+Rule 5: tables, registers and app numbers are declared centrally (`flows/`, `apps/catalogue.py`), and a
+feature's priorities in its folder.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -73,6 +74,8 @@ SOURCES = HookPath("view:SOURCE")
 """A further prefix of the store that hosts follow."""
 PORT_TAPS = HookPath("flows:TAP")
 """Actions within the core's flows of a port. A feature's own apps are in `apps/catalogue.py`."""
+PRIORITIES = HookPath("priorities:PRIORITIES")
+"""The priorities of its flows, as one class for each table (`flows/priority.py`)."""
 PARTS = HookPath("agent:parts")
 """Parts for the driver of an agent or of a controller."""
 OPTIONS = HookPath("options:OPTIONS")
@@ -133,7 +136,7 @@ _ACCESS = "Load balancing and external access"
 FEATURES = (
     Feature(
         "metadata",
-        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, PORT_FIELDS, PORT_FLAGS, DIAGNOSIS),
+        (RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, OPTIONS, API, PORT_FIELDS, PORT_FLAGS, DIAGNOSIS),
         (
             Command(
                 "metadata",
@@ -146,7 +149,7 @@ FEATURES = (
     ),
     Feature(
         "chains",
-        (RECORDS, VIEW, SOURCES, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
+        (RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, API, MANIFEST, DIAGNOSIS, STATUS),
         (
             Command("chain", "Service chains: steer traffic through functions.", _SECURITY, before="connect"),
             Command("function", "Firewalls and other functions of chains.", _SECURITY, before="connect"),
@@ -154,12 +157,15 @@ FEATURES = (
     ),
     Feature(
         "mirrors",
-        (RECORDS, VIEW, PORT_TAPS, PARTS, API, MANIFEST, DIAGNOSIS),
+        (RECORDS, VIEW, PORT_TAPS, PRIORITIES, PARTS, API, MANIFEST, DIAGNOSIS),
         (Command("mirror", "Port mirroring to another port or a collector.", _ENDPOINTS, before="group"),),
     ),
     Feature(
         "devices",
-        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, MANIFEST, DIAGNOSIS, STATUS, OPENINGS, REMOVAL),
+        (
+            *(RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, OPTIONS),
+            *(API, MANIFEST, DIAGNOSIS, STATUS, OPENINGS, REMOVAL),
+        ),
         (Command("device", "Laptops and phones that join a network by WireGuard.", _ENDPOINTS, "group"),),
     ),
     Feature(
@@ -176,7 +182,7 @@ FEATURES = (
     ),
     Feature(
         "forward",
-        (RECORDS, VIEW, PARTS, WEBSOCKETS),
+        (RECORDS, VIEW, PRIORITIES, PARTS, WEBSOCKETS),
         (
             Command(
                 "forward",
@@ -189,11 +195,14 @@ FEATURES = (
     ),
     Feature(
         "border",
-        (RECORDS, VIEW, SOURCES, PARTS, OPTIONS, API, OPENINGS, REMOVAL),
+        (RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, OPTIONS, API, OPENINGS, REMOVAL),
         (Command("bgp", "BGP EVPN to racks and other clusters.", "Hosts and daemons", before="gossip"),),
     ),
-    Feature("domains", (VIEW, OPTIONS)),
-    Feature("plugins", (VIEW, PARTS, OPTIONS, DIAGNOSIS)),
+    Feature("domains", (VIEW, PRIORITIES, OPTIONS)),
+    Feature("plugins", (VIEW, PRIORITIES, PARTS, OPTIONS, DIAGNOSIS)),
+    Feature("direct", (PRIORITIES,)),
+    Feature("on_demand", (PRIORITIES,)),
+    Feature("port_limits", (PRIORITIES,)),
     Feature(
         "observe",
         (API,),

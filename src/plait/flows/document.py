@@ -1,6 +1,8 @@
 """`python -m plait.flows.document` prints docs/design/pipeline.md: every flow table, as it is declared."""
 
-from plait.flows.pipeline import PIPELINE, Declaration, table_name
+from plait.flows.pipeline import table_name
+from plait.flows.priority import TableDeclaration
+from plait.flows.tables import DECLARATIONS
 
 HEAD = """\
 # Flow tables
@@ -16,12 +18,15 @@ this page. Its docstring draws the tables, and [the architecture](../architectur
 
 def document() -> str:
     """Return the reference of flow tables as Markdown."""
-    return HEAD + "".join(map(_row, PIPELINE))
+    return HEAD + "".join(map(_row, (DECLARATIONS[number] for number in sorted(DECLARATIONS))))
 
 
-def _row(each: Declaration) -> str:
-    following = ", ".join(f"{table:d}" for table in sorted(each.leads_to))
-    return f"| {each.table:d} | `{table_name(each.table)}` | {each.purpose} | {each.miss} | {following} |\n"
+def _row(each: type[TableDeclaration]) -> str:
+    following = ", ".join(
+        f"{table:d}" for table in sorted((*each.next_tables, *(back.table for back in each.returns)))
+    )
+    purpose = (each.__doc__ or "").splitlines()[0]
+    return f"| {each.table:d} | `{table_name(each.table)}` | {purpose} | {each.miss} | {following} |\n"
 
 
 if __name__ == "__main__":

@@ -81,7 +81,7 @@ def flow_key(table: int, priority: int, match: bytes) -> bytes:
 
 
 def flow(table: int, priority: int, match: bytes, instructions: bytes) -> Flow:
-    """Return a flow of `table`. The match with the highest `priority` applies: 1 to 65535, 0 is the miss."""
+    """Return a flow with any priority, from 0 to 65535. Apps use a declared one instead (`priority.py`)."""
     return Flow(flow_key(table, priority, match), instructions)
 
 

@@ -83,11 +83,6 @@ def at_balanced_port(protocol: Protocol, end: Literal["src", "dst"], number: int
     return {"ip_proto": protocol.number} if number == ANY_PORT else at_port(protocol, end, number)
 
 
-def priority_of(number: int, of_listed: int) -> int:
-    """Return the priority of a port's flow. A port that a service lists comes before `ANY_PORT`."""
-    return of_listed - 2 if number == ANY_PORT else of_listed
-
-
 def request_for(address: str) -> Fields:
     """Match the ARP requests or neighbour solicitations for an address."""
     if ":" in address:

@@ -1,21 +1,12 @@
 """The reasons why a packet ends at a table, as text for operators."""
 
 from plait.flows.flow import Flow
-from plait.flows.pipeline import (
-    CONFINED_PRIORITY,
-    COUNTED_PRIORITY,
-    CROWDED_PRIORITY,
-    DECLARATIONS,
-    FIRST,
-    GUARD_PRIORITY,
-    REFUSALS,
-    SPOOFED_PRIORITY,
-    WITHHELD_PRIORITY,
-    Table,
-    table_name,
-)
+from plait.flows.pipeline import REFUSALS, Table, table_name
+from plait.flows.priority import MISS, Priority
 from plait.flows.punt import Punt
 from plait.flows.registers import ROUTER, STEP, TUNNEL_PORT
+from plait.flows.tables import DECLARATIONS, priorities_of
+from plait.flows.tables.snat import ExitNewTable
 from plait.wire.openflow.oxm import decode_match
 
 _OF_TABLE: dict[int, str] = {
@@ -32,13 +23,8 @@ _OF_TABLE: dict[int, str] = {
 _OWN_ADDRESS = "the sender asks for its own address: no other endpoint has it, so it gets no answer"
 _NOT_HERE_YET = "the route's destination network is not known here yet"
 _PORT_TAKEN = "the UDP port at which the other host's tunnels arrive is another program's on this host"
-_OVERDUE = "it is a fragment whose datagram never came together"
-_CROWDED = "the port holds too many connections, and opens no more"
-GUARDED = "endpoints may not reach the hosts' tunnels, their mesh, or the private link of the host uplink"
-CONFINED = "a device reaches no host, and nothing outside of Plait"
+GUARDED = ExitNewTable.FORBIDDEN.reason
 RECIRCULATED = "its path is too long for the switch, which recirculates a packet 6 times at most"
-_WITHHELD = "another machine on the physical network has this address, or is being asked whether it has"
-_NO_IPV6 = "the port has no IPv6 address"
 _ASKS_AS_OWNER = frozenset({"arp_sha", "eth_src"})
 _OF_PUNT: dict[int, str] = {
     Punt.TOO_BIG: "it is larger than the network's MTU; the sender gets an ICMP error",
@@ -83,24 +69,13 @@ def of_drop(table: int, flow: Flow | None) -> str:
     declaration = DECLARATIONS.get(table)
     if declaration is None or flow is None:
         return f"table {table_name(table)} has no flow for it"
-    if flow.priority == 0 or (flow.priority == COUNTED_PRIORITY and table == Table.L2):
+    if flow.priority == MISS:
         return declaration.miss.removeprefix("drop: ")
-    if flow.priority == FIRST:
-        return _OVERDUE
-    if flow.priority == CROWDED_PRIORITY:
-        return _CROWDED
-    if table == Table.EXIT_NEW and flow.priority == GUARD_PRIORITY:
-        return GUARDED
-    if table in (Table.EXIT, Table.L2) and flow.priority == CONFINED_PRIORITY:
-        return CONFINED
-    if table == Table.PORT_SECURITY and "in_port" in decode_match(flow.match):
-        return _NO_IPV6
+    for priority in priorities_of(table):
+        if isinstance(priority, Priority) and priority.number == flow.priority and priority.reason:
+            return priority.reason
     if table in REFUSALS:
         return REFUSALS[table][decode_match(flow.match)[STEP.field]]
-    if table == Table.RESOLVE and flow.priority == WITHHELD_PRIORITY:
-        return _WITHHELD
-    if table == Table.ENTER and flow.priority == SPOOFED_PRIORITY:
-        return "it comes from outside, and its source address is behind the router"
     if asks_for_own_address(flow):
         return _OWN_ADDRESS
     if table == Table.ENCAPSULATE and TUNNEL_PORT.field in decode_match(flow.match):

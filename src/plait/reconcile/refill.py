@@ -17,13 +17,14 @@ On a large host, nine in ten flows only lead to remote endpoints.
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.catalogue import WAYS_TO_ENDPOINTS
-from plait.apps.resolve import OWNER_PRIORITY
 from plait.compile import app_of
-from plait.flows.flow import flow
 from plait.flows.matches import REQUEST, SOLICITATION
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FROM_TUNNEL
+from plait.flows.tables.local_replies import ResolveTable
+from plait.flows.tables.routing import NeighbourTable
+from plait.flows.tables.switching import L2Table
 from plait.model.view.records import Attachment
 from plait.model.view.view import View
 from plait.reconcile.switch import CanWait
@@ -33,16 +34,15 @@ from plait.wire.openflow.oxm import match
 SCAFFOLD_METER = packets_per_s(Punt.MISSED, 2000, burst=500)
 """If this meter drops a packet, its flows are merely not sent early."""
 
-_ABOVE_ASKING = 20
-"""Below the flows of physical networks, whose endpoints on other hosts have no flows."""
 _TELL_AGENT = apply(punt(Punt.MISSED, DISCOVERY_BYTES, meter=SCAFFOLD_METER))
 
 SCAFFOLD = (
-    flow(Table.RESOLVE, OWNER_PRIORITY - 1, match(**REQUEST), _TELL_AGENT),
-    flow(Table.RESOLVE, OWNER_PRIORITY - 1, match(**SOLICITATION), _TELL_AGENT),
-    flow(Table.NEIGHBOUR, _ABOVE_ASKING, match(), _TELL_AGENT),
-    flow(Table.L2, _ABOVE_ASKING, match(**FROM_TUNNEL.is_(0)), _TELL_AGENT),
+    ResolveTable.REFILL.flow(match(**REQUEST), _TELL_AGENT),
+    ResolveTable.REFILL.flow(match(**SOLICITATION), _TELL_AGENT),
+    NeighbourTable.REFILL.flow(match(), _TELL_AGENT),
+    L2Table.REFILL.flow(match(**FROM_TUNNEL.is_(0)), _TELL_AGENT),
 )
+"""In L2 it is below the flows of physical networks, whose endpoints on other hosts have no flows."""
 
 _POSTPONED_APPS = frozenset(app.number for app in WAYS_TO_ENDPOINTS)
 

@@ -16,7 +16,7 @@ from plait.store.api import Put
 
 STEPS = {
     "features/__init__.py": {
-        "FEATURES = (": 'Feature("blackholes", (RECORDS, VIEW, API), '
+        "FEATURES = (": 'Feature("blackholes", (RECORDS, VIEW, PRIORITIES, API), '
         '(Command("blackhole", "Block packets.", _SECURITY),)),',
     },
     "apps/catalogue.py": {
@@ -53,4 +53,5 @@ def test_a_new_feature_takes_a_folder_and_two_lines(plait: Cli, tmp_path: Path) 
     assert re.search(r"blackhole +Block packets", helped)
     assert "blackholes" not in delivered
     assert "blackholes" in dropped
+    assert "the address is blocked" in dropped
     assert route.strip() == "/projects/{project}/networks/{network}/blackholes"

@@ -21,9 +21,19 @@ from ipaddress import IPv6Address
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.resolve import answering
 from plait.apps.route import by_links
-from plait.apps.router_rules import QUOTED_BYTES, route_priority
+from plait.apps.router_rules import QUOTED_BYTES, route_priorities
 from plait.apps.switch import OF_ROUTERS_ONLY
 from plait.features.border.model import Border
+from plait.features.border.priorities import (
+    InBorder,
+    InBorderFlood,
+    InBorderTo,
+    InClassify,
+    InL2,
+    InNeighbour,
+    InResolve,
+    InTransport,
+)
 from plait.features.border.view import (
     entrances,
     foreign_vteps,
@@ -43,7 +53,7 @@ from plait.flows.address_numbers import (
     mac_number,
     prefix_match,
 )
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
@@ -57,7 +67,8 @@ from plait.flows.matches import (
     request_for,
 )
 from plait.flows.packet import BROADCAST_MAC
-from plait.flows.pipeline import COUNTED_PRIORITY, Table
+from plait.flows.pipeline import Table
+from plait.flows.priority import Priority
 from plait.flows.punt import FOREIGN_CLAIMS_METER, Punt, meter_of_asker, punt
 from plait.flows.registers import (
     FROM_TUNNEL,
@@ -90,16 +101,6 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.instructions import meter
 from plait.wire.openflow.oxm import Value, match
 
-_FORGED, _TO_ALL, _RESOLUTION, _OTHER_REQUESTS, _OF_ROUTERS, _IP = 400, 310, 300, 250, 200, 100
-"""The priorities in BORDER."""
-_TOO_BIG = 350
-"""In BORDER_TO: above all receivers."""
-_BELOW_MEMBERS = 92
-"""In RESOLVE, NEIGHBOUR and L2: below the flows of members, routers, services and the host."""
-_UNANSWERED_PRIORITY = 58
-"""In RESOLVE: above the flows of `apps/flooding.py`, whose work these flows include."""
-LEAVING_PRIORITY = 150
-"""In TRANSPORT: above the cluster's tunnels, and below the drop of packets that came from a tunnel."""
 _REPLIES = (REPLY, ADVERTISEMENT)
 
 
@@ -121,9 +122,9 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield from forged(lens, network, [], filter(None, resolvers))
     inside = NETWORK.is_(network.vni)
     claimed = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
-    yield flow(Table.BORDER, _OTHER_REQUESTS, match(**inside, **REQUEST), claimed)
-    yield flow(Table.BORDER, _TO_ALL, match(**inside, **REPLY, eth_dst=BROADCAST_MAC), claimed)
-    yield flow(Table.BORDER, _TO_ALL, match(**inside, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), claimed)
+    yield InBorder.OTHER_REQUEST.flow(match(**inside, **REQUEST), claimed)
+    yield InBorder.ANNOUNCEMENT.flow(match(**inside, **REPLY, eth_dst=BROADCAST_MAC), claimed)
+    yield InBorder.ANNOUNCEMENT.flow(match(**inside, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), claimed)
 
 
 def router(lens: Lens, id: str) -> Iterator[Flow]:
@@ -146,15 +147,15 @@ def into_router(lens: Lens, router: str, sent: Mapping[str, Value], actions: byt
         is_own = bool(route.hops) and all(hop.interface.router == router for hop in route.hops)
         destination = prefix_match(route.prefix, "dst")
         if sent.get("eth_type") in (None, destination["eth_type"]):
-            yield flow(
-                Table.BORDER_TO, 100 + route.bits, match(**{**sent, **destination}), routed if is_own else b""
+            yield InBorderTo.ROUTE.at(route.bits).flow(
+                match(**{**sent, **destination}), routed if is_own else b""
             )
 
 
 def too_big(received: Mapping[str, Value]) -> Flow:
     """Return the flow for a receiver's oversized packets. A leaf also floods packets that are for others."""
     error = to_agent(Punt.TOO_BIG, max(QUOTED_BYTES.values()))
-    return flow(Table.BORDER_TO, _TOO_BIG, match(**received, **OVERSIZE.is_(1)), error)
+    return InBorderTo.OVERSIZE.flow(match(**received, **OVERSIZE.is_(1)), error)
 
 
 def _tunnels(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
@@ -163,18 +164,18 @@ def _tunnels(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
         announced = match(in_port=border.ofport, tun_id=segment.vni, vlan_vid=0, **from_vtep(foreign.vtep))
         # The switch's own answers return to the sender's VTEP.
         arrival = apply(NETWORK.set(segment.vni), FROM_TUNNEL.set(1), tunnel_to(foreign.vtep))
-        yield flow(Table.CLASSIFY, 104, announced, instructions(arrival, goto(Table.BORDER)))
-    for table in (Table.BORDER, Table.BORDER_TO):
-        yield flow(table, COUNTED_PRIORITY, match(**inside), goto(Table.L2) if border.is_of_plane else b"")
+        yield InClassify.FOREIGN_VTEP.flow(announced, instructions(arrival, goto(Table.BORDER)))
+    for priority in (InBorder.OTHER, InBorderTo.OTHER):
+        yield priority.flow(match(**inside), goto(Table.L2) if border.is_of_plane else b"")
     if border.is_of_plane:
         return
     for refused in (*OF_ROUTERS_ONLY, ANY_SOLICITATION):
-        yield flow(Table.BORDER, _OF_ROUTERS, match(**inside, **refused), b"")
+        yield InBorder.ROUTER_ONLY.flow(match(**inside, **refused), b"")
     measured = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))
     for eth_type in IP_TYPES:
-        yield flow(Table.BORDER, _IP, match(**inside, eth_type=eth_type), measured)
+        yield InBorder.IP.flow(match(**inside, eth_type=eth_type), measured)
     sent = instructions(apply(into_tunnel(lens, segment)), goto(Table.ENCAPSULATE))
-    yield flow(Table.TRANSPORT, LEAVING_PRIORITY, match(**inside, **TUNNEL_PORT.is_(border.ofport)), sent)
+    yield InTransport.TO_BORDER.flow(match(**inside, **TUNNEL_PORT.is_(border.ofport)), sent)
 
 
 def into_tunnel(lens: Lens, segment: Network) -> bytes:
@@ -199,7 +200,7 @@ def to_foreign_vteps(lens: Lens, id: str) -> bytes:
 
 def _forged_prefixes(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
     for prefix in prefixes:
-        yield flow(Table.BORDER, _FORGED, match(**NETWORK.is_(vni), **prefix_match(prefix, "src")), b"")
+        yield InBorder.FORGED.flow(match(**NETWORK.is_(vni), **prefix_match(prefix, "src")), b"")
 
 
 def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterable[str]) -> Iterator[Flow]:
@@ -214,13 +215,13 @@ def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterabl
         else:
             sources.append(ARP | {"arp_spa": ipv4_number(address)})
     for source in sources:
-        yield flow(Table.BORDER, _FORGED, match(**NETWORK.is_(network.vni), **source), b"")
+        yield InBorder.FORGED.flow(match(**NETWORK.is_(network.vni), **source), b"")
 
 
 def answer(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
     """Return the flow that answers foreign requests for an address."""
     request = match(**NETWORK.is_(vni), **request_for(address))
-    return flow(Table.BORDER, _RESOLUTION, request, answer_with(mac_number(mac), *actions))
+    return InBorder.LOCAL_ADDRESS.flow(request, answer_with(mac_number(mac), *actions))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -245,11 +246,11 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     past_rules = instructions(apply(OUT_PORT.set(member.ofport)), goto(Table.DELIVER))
     for mac in macs:
         to_member = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
-        yield flow(Table.BORDER_TO, 100, match(**to_member), goto(Table.L2))
+        yield InBorderTo.ENDPOINT.flow(match(**to_member), goto(Table.L2))
         if not border.is_of_plane:
             yield too_big(to_member)
         for reply in _REPLIES:
-            yield flow(Table.BORDER_TO, 110, match(**to_member, **reply), past_rules)
+            yield InBorderTo.REPLY_TO_ENDPOINT.flow(match(**to_member, **reply), past_rules)
     yield from _flooded_requests(lens, member)
 
 
@@ -264,9 +265,9 @@ def _flooded_requests(lens: Lens, member: ResolvedEndpoint) -> Iterator[Flow]:
         inside += clone(resubmit(Table.L2))
     unanswered = instructions(apply(inside), goto(Table.BORDER_FLOOD))
     for request in (REQUEST, SOLICITATION):
-        yield flow(Table.RESOLVE, _UNANSWERED_PRIORITY, match(in_port=member.ofport, **request), unanswered)
-    yield flow(
-        Table.BORDER_FLOOD, 100, match(in_port=member.ofport), instructions(meter(limit.id), apply(copies))
+        yield InResolve.UNANSWERED.flow(match(in_port=member.ofport, **request), unanswered)
+    yield InBorderFlood.REQUEST.flow(
+        match(in_port=member.ofport), instructions(meter(limit.id), apply(copies))
     )
 
 
@@ -278,17 +279,17 @@ def foreign_mac(lens: Lens, id: str) -> Iterator[Flow]:
     border, network = shared
     inside, mac = NETWORK.is_(network.vni), mac_number(foreign.mac)
     for reply in _REPLIES:
-        yield flow(Table.BORDER, _RESOLUTION, match(**inside, eth_src=mac, **reply), goto(Table.BORDER_TO))
+        yield InBorder.FOREIGN_REPLY.flow(match(**inside, eth_src=mac, **reply), goto(Table.BORDER_TO))
     if border.is_of_plane:
         return
     sent = instructions(apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT))
-    yield flow(Table.L2, _BELOW_MEMBERS, match(**inside, eth_dst=mac), sent)
+    yield InL2.FOREIGN_MAC.flow(match(**inside, eth_dst=mac), sent)
     for address in foreign.ips:
-        yield answering(network.vni, address, answer_with(mac), _BELOW_MEMBERS)
-        yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=_BELOW_MEMBERS)
+        yield answering(network.vni, address, answer_with(mac), InResolve.FOREIGN_ADDRESS)
+        yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED)
 
 
-def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: int) -> Iterator[Flow]:
+def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: Priority) -> Iterator[Flow]:
     """Yield the flows by which a network's shared routers reach a foreign address."""
     if (network := lens.network(id)) is None:
         return
@@ -296,7 +297,7 @@ def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: int) -> 
     resolved = instructions(apply(set_field("eth_dst", mac_number(mac))), goto(Table.L2))
     for router in stretching_routers(lens, id):
         routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **hop)
-        yield flow(Table.NEIGHBOUR, priority, routed, resolved)
+        yield priority.flow(routed, resolved)
 
 
 def foreign_prefix(lens: Lens, id: str) -> Iterator[Flow]:
@@ -310,9 +311,9 @@ def foreign_prefix(lens: Lens, id: str) -> Iterator[Flow]:
     as_router = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(border.vtep)))
     as_router += TUNNEL_PORT.set(border.ofport)
     links = [as_router + set_field("eth_dst", mac_number(mac)) + tunnel_to(vtep) for vtep, mac in foreign.via]
-    priority = route_priority(span(foreign.prefix).bits, is_learned=True)
+    priorities = route_priorities(span(foreign.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(foreign.prefix, "dst")}
-    yield from by_links(priority, destination, links, goto(Table.TRANSPORT))
+    yield from by_links(priorities, destination, links, goto(Table.TRANSPORT))
 
 
 def link_local(mac: str) -> str:

@@ -13,24 +13,19 @@ from collections.abc import Iterator
 
 from plait.features.border.flows import answer, into_router, next_hops, too_big
 from plait.features.border.model import Border, ForeignNeighbour
+from plait.features.border.priorities import InBorderTo, InEncapsulate, InExit, InNeighbour
 from plait.features.border.view import fabric_is_gateway, probe_mac, shared_network, stretching_routers
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import ADVERTISEMENT, ETH_TYPES, REPLY
-from plait.flows.pipeline import CONFINED_PRIORITY, Table
+from plait.flows.pipeline import Table
 from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import IN_PORT, WHOLE_PACKET, apply, goto, instructions, output
 from plait.wire.openflow.oxm import match
-
-_PROBED, _UNKNOWN = 91, 15
-"""In NEIGHBOUR: below the addresses that BGP announces, and below the flow of `reconcile/refill.py`."""
-_OWN_ADDRESS = 250
-"""In BORDER_TO: above all routes."""
-_NO_EGRESS = CONFINED_PRIORITY - 1
 
 
 def meters(lens: Lens, id: str) -> Iterator[Meter]:
@@ -48,12 +43,12 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     to_prober = {**NETWORK.is_(vni), "eth_dst": mac_number(probe_mac(lens.here_is(), id))}
     answered = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
     for reply in (REPLY, ADVERTISEMENT):
-        yield flow(Table.BORDER_TO, 110, match(**to_prober, **reply), answered)
+        yield InBorderTo.REPLY_TO_PROBE.flow(match(**to_prober, **reply), answered)
     # Between foreign machines in two networks, a packet leaves by the port that it came from.
     returning = match(in_port=border.ofport, **TUNNEL_PORT.is_(border.ofport))
-    yield flow(Table.ENCAPSULATE, 60, returning, apply(output(IN_PORT)))
+    yield InEncapsulate.BACK_TO_BORDER.flow(returning, apply(output(IN_PORT)))
     # A wide static route admits packets that ROUTE then sends to an external network, or to the host.
-    yield flow(Table.EXIT, _NO_EGRESS, match(in_port=border.ofport), b"")
+    yield InExit.FOREIGN_SENDER.flow(match(in_port=border.ofport), b"")
     for interface in lens.interfaces_on(id):
         if interface.router in routers:
             yield from _gateway(lens, border, interface, vni=vni, router=routers[interface.router])
@@ -64,7 +59,7 @@ def _gateway(
 ) -> Iterator[Flow]:
     routed = {**NETWORK.is_(vni), **ROUTER.is_(router), "eth_type": ETH_TYPES[interface.version]}
     resolve = apply(punt(Punt.FOREIGN_HOP, WHOLE_PACKET, meter=FOREIGN_HOPS_METER))
-    yield flow(Table.NEIGHBOUR, _UNKNOWN, match(**routed, **FROM_TUNNEL.is_(0)), resolve)
+    yield InNeighbour.UNKNOWN.flow(match(**routed, **FROM_TUNNEL.is_(0)), resolve)
     if not fabric_is_gateway(lens, interface):
         yield answer(vni, interface.address, interface.mac, ROUTER.set(router))
     sent = {**NETWORK.is_(vni), "eth_dst": mac_number(interface.mac), **prefix_match(interface.prefix, "src")}
@@ -73,9 +68,7 @@ def _gateway(
     answered = instructions(apply(ROUTER.set(router)), goto(Table.LOCAL))
     for own in lens.answers_for(interface.router):
         if (own.router, own.version) == (interface.router, interface.version):
-            yield flow(
-                Table.BORDER_TO, _OWN_ADDRESS, match(**sent | prefix_match(own.address, "dst")), answered
-            )
+            yield InBorderTo.ROUTER_ADDRESS.flow(match(**sent | prefix_match(own.address, "dst")), answered)
     # The next tunnel may have the other IP version.
     as_local = ROUTER.set(router) + FROM_TUNNEL.set(0) + tunnel_to("::" if ":" in border.vtep else "0.0.0.0")
     yield from into_router(lens, interface.router, sent, as_local)
@@ -84,4 +77,4 @@ def _gateway(
 def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to an address that this host has resolved."""
     if (known := lens.get(ForeignNeighbour, id)) is not None:
-        yield from next_hops(lens, known.network, known.address, mac=known.mac, priority=_PROBED)
+        yield from next_hops(lens, known.network, known.address, mac=known.mac, priority=InNeighbour.PROBED)

@@ -13,26 +13,31 @@ from collections.abc import Iterator
 from plait.apps.backend_choice import first_choice, select_group
 from plait.apps.balance import Target, target_of
 from plait.apps.tracking import OVERDUE
-from plait.features.border.flows import LEAVING_PRIORITY, answer, forged, into_tunnel, too_big
+from plait.features.border.flows import answer, forged, into_tunnel, too_big
 from plait.features.border.model import Border
+from plait.features.border.priorities import (
+    InBorderBackend,
+    InBorderSlot,
+    InBorderTo,
+    InEncapsulate,
+    InNeighbour,
+    InTransport,
+)
 from plait.features.border.view import border_backends, shared_network, shared_router, stretched_networks
 from plait.flows.actions import TO_DESTINATION, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
-from plait.flows.flow import Flow, Group, flow
-from plait.flows.matches import ETH_TYPES, NEW, at_balanced_port, in_state, priority_of, version_of
-from plait.flows.pipeline import FIRST, Table
+from plait.flows.flow import Flow, Group
+from plait.flows.matches import ETH_TYPES, NEW, at_balanced_port, in_state, version_of
+from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network
 from plait.model.routers import segment_between
-from plait.model.services import Service
+from plait.model.services import ANY_PORT, Service
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, ct_clear, goto, group, instructions, nat, set_field
 from plait.wire.openflow.oxm import match
-
-_ABOVE_ROUTES = 300
-"""In BORDER_TO."""
 
 
 def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
@@ -61,7 +66,7 @@ def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
             look_up = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
             if segment is not network:  # The foreign router's MAC means nothing in this network.
                 look_up = set_field("eth_src", mac_number(service.mac)) + look_up
-            yield flow(Table.BORDER_TO, _ABOVE_ROUTES, match(**request), apply(look_up))
+            yield InBorderTo.SERVICE.flow(match(**request), apply(look_up))
             yield from _replies(lens, border, segment, own_addresses, zone)
 
 
@@ -88,9 +93,10 @@ def _balanced(
     inside, version = NETWORK.is_(network.vni), version_of(address)
     known = match(**inside, eth_type=ETH_TYPES[version], **in_state(State.DESTINATION_TRANSLATED))
     to_backend = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
-    yield flow(Table.BORDER_BACKEND, 200, known, to_backend)
-    for table in (Table.NEIGHBOUR, Table.ENCAPSULATE):  # They follow a tracker: see `apps/tracking.py`.
-        yield flow(table, FIRST, match(**OVERDUE), b"")
+    yield InBorderBackend.ESTABLISHED.flow(known, to_backend)
+    # These tables follow a tracker: see `apps/tracking.py`.
+    for priority in (InNeighbour.EXPIRED_FRAGMENT, InEncapsulate.EXPIRED_FRAGMENT):
+        yield priority.flow(match(**OVERDUE), b"")
     backends = border_backends(lens, service).get(lens.here_is(), [])
     for port in service.balanced_ports:
         number = lens.service_number(service.id, port.protocol, port.number)
@@ -113,10 +119,11 @@ def _balanced(
         else:
             choose = apply(SERVICE.set(number), group(select.id))
             yield select
-            yield flow(Table.BORDER_SLOT, 50, match(**of_port), _translated(targets[0], zone))
-        yield flow(Table.BORDER_BACKEND, priority_of(port.number, 100), match(**to_port, **NEW), choose)
+            yield InBorderSlot.OTHER_SLOT.flow(match(**of_port), _translated(targets[0], zone))
+        priority = InBorderBackend.NEW_ANY_PORT if port.number == ANY_PORT else InBorderBackend.NEW
+        yield priority.flow(match(**to_port, **NEW), choose)
         for slot, target in enumerate(targets):
-            yield flow(Table.BORDER_SLOT, 100, match(**of_port, **LINK.is_(slot)), _translated(target, zone))
+            yield InBorderSlot.SLOT.flow(match(**of_port, **LINK.is_(slot)), _translated(target, zone))
 
 
 def _translated(target: Target, zone: int) -> bytes:
@@ -129,4 +136,4 @@ def _replies(lens: Lens, border: Border, segment: Network, backends: list[str], 
     leaving = {**NETWORK.is_(segment.vni), **TUNNEL_PORT.is_(border.ofport)}
     for address in backends:
         reply = match(**leaving, **prefix_match(address, "src"))
-        yield flow(Table.TRANSPORT, LEAVING_PRIORITY + 1, reply, restored)
+        yield InTransport.SERVICE_REPLY.flow(reply, restored)

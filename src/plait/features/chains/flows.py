@@ -50,6 +50,7 @@ from plait.features.chains.model import (
     MemberHealth,
     OnFailure,
 )
+from plait.features.chains.priorities import InChain, InChainEnd, InL2, InPortSecurity
 from plait.features.chains.view import (
     chains_of,
     classifying,
@@ -62,7 +63,7 @@ from plait.features.chains.view import (
 from plait.features.on_demand.flows import asked_network, asking
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import (
     ADVERTISEMENT,
     ARP,
@@ -74,6 +75,7 @@ from plait.flows.matches import (
     Fields,
 )
 from plait.flows.pipeline import ChainRefusal, Table
+from plait.flows.priority import Priority
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FIRST_CHOICE, NETWORK, POLICY, SECOND_CHOICE, STEP
 from plait.model.policy import Protocol
@@ -84,10 +86,7 @@ from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, goto, instructions, multipath, resubmit, set_field
 from plait.wire.openflow.oxm import Value, match
 
-_LOWEST_PRIORITY = 1000
-"""In L2: above all flows to endpoints."""
 _TO_CHAIN = goto(Table.CHAIN)
-_ABOVE_CHAINS = _LOWEST_PRIORITY + 2 * MAX_POSITION
 _DISCOVERY = SOLICITATION, ADVERTISEMENT | {"nw_ttl": 255}
 _PROBES_PER_S = 1000
 """Three times as many as all members of a function return at the shortest interval."""
@@ -147,7 +146,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         clause = apply(conjunction(_conjunction(number, direction, is_joined=is_joined), 1, 2))
         for mac in {endpoint.mac, *(mac for _, mac in endpoint.macs)}:
             to_mac = match(**NETWORK.is_(network.vni), eth_dst=mac_number(mac))
-            yield flow(Table.L2, _priority(chain, direction), to_mac, clause)
+            yield _priority(chain, direction).flow(to_mac, clause)
         if is_joined and has_members_here(lens, chain.id):
             yield from _to_receiver(endpoint, network.vni, step_mark(number, direction))
 
@@ -187,7 +186,7 @@ def _to_receiver(endpoint: ResolvedEndpoint, vni: int, mark: int) -> Iterator[Fl
     for address in endpoint.ips:
         found = apply(NETWORK.set(vni), set_field("eth_dst", mac_number(endpoint.mac_of(address))))
         asked = match(**STEP.is_(mark), **prefix_match(address, "dst"))
-        yield flow(Table.CHAIN_END, 100, asked, instructions(found, goto(Table.L2)))
+        yield InChainEnd.RECEIVER.flow(asked, instructions(found, goto(Table.L2)))
 
 
 class _OneDirection:
@@ -216,11 +215,11 @@ class _OneDirection:
         # A chain whose functions are all bypassed takes no packets.
         if (first := self._next(0)) is not None:
             choose, choices = self._into(first)
-            yield flow(Table.L2, priority, match(conj_id=joined), instructions(apply(choose), _TO_CHAIN))
+            yield priority.flow(match(conj_id=joined), instructions(apply(choose), _TO_CHAIN))
             yield from choices
             clauses += conjunction(joined, 2, 2)
         for policy, traffic in product(policies, _traffic(self._chain, self._direction)):
-            yield flow(Table.L2, priority, match(**POLICY.is_(policy), **traffic), apply(clauses))
+            yield priority.flow(match(**POLICY.is_(policy), **traffic), apply(clauses))
 
     def from_classifiers(self) -> Iterator[Flow]:
         """Yield the flows for packets of the ports on this host that classifiers name."""
@@ -242,7 +241,7 @@ class _OneDirection:
             for to, traffic in product(_frames_to(lens, receiver), _classified(each)):
                 matched = match(in_port=sender.ofport or 0, **to, **traffic)
                 if is_joined:
-                    yield flow(Table.L2, priority, matched, instructions(apply(choose), _TO_CHAIN))
+                    yield priority.flow(matched, instructions(apply(choose), _TO_CHAIN))
                 else:
                     yield from _refused(priority, matched, ChainRefusal.NOT_JOINED)
 
@@ -283,13 +282,13 @@ class _OneDirection:
             return STEP.set(mark), []
         actions, flows = STEP.set(mark), []
         slots = 1 + max(each.slot for each in function.members)
-        choices = [(FIRST_CHOICE, slots, [each.slot for each, _ in living])]
+        choices = [(InChain.FIRST_CHOICE, FIRST_CHOICE, slots, [each.slot for each, _ in living])]
         if len(living) < slots:
-            choices.append((SECOND_CHOICE, len(living), list(range(len(living)))))
-        for turn, (choice, links, of_living) in enumerate(choices):
+            choices.append((InChain.SECOND_CHOICE, SECOND_CHOICE, len(living), list(range(len(living)))))
+        for turn, (priority, choice, links, of_living) in enumerate(choices):
             actions += multipath(links, choice.field, choice.offset, choice.bits, of="addresses", basis=turn)
             for link, (_, way) in zip(of_living, living, strict=True):
-                flows.append(flow(Table.CHAIN, 100 - turn, match(**STEP.is_(mark), **choice.is_(link)), way))
+                flows.append(priority.flow(match(**STEP.is_(mark), **choice.is_(link)), way))
         return actions, flows
 
     def _way_to(self, function: Function, member: Member) -> bytes:
@@ -331,7 +330,7 @@ def _discovery_of(sender: ResolvedEndpoint) -> Iterator[Flow]:
     """ND would not survive a router. Without its input port it matches no classifier."""
     unchained = apply(set_field("in_port", 0), resubmit(Table.L2))
     for each in _DISCOVERY:
-        yield flow(Table.L2, _ABOVE_CHAINS, match(in_port=sender.ofport or 0, **UNICAST, **each), unchained)
+        yield InL2.DISCOVERY.flow(match(in_port=sender.ofport or 0, **UNICAST, **each), unchained)
 
 
 def _classified(classifier: Classifier) -> Iterator[Fields]:
@@ -373,9 +372,9 @@ def _ends(chain: Chain, direction: ChainDirection) -> tuple[tuple[str, ...], tup
     )
 
 
-def _priority(chain: Chain, direction: ChainDirection) -> int:
+def _priority(chain: Chain, direction: ChainDirection) -> Priority:
     """A packet that could be both counts as a request."""
-    return _LOWEST_PRIORITY + 2 * (MAX_POSITION - chain.position) + (direction is ChainDirection.REQUEST)
+    return InL2.CLASSIFIER.at(2 * (MAX_POSITION - chain.position) + (direction is ChainDirection.REQUEST))
 
 
 def _conjunction(number: int, direction: ChainDirection, *, is_joined: bool) -> int:
@@ -427,10 +426,10 @@ def _way_in(function: Function, entrance: ResolvedEndpoint, vni: int, direction:
     return instructions(apply(NETWORK.set(vni), macs, receiver(entrance.ofport)), goto(Table.RESTORE))
 
 
-def _refused(priority: int, matched: bytes, reason: ChainRefusal) -> Iterator[Flow]:
+def _refused(priority: Priority, matched: bytes, reason: ChainRefusal) -> Iterator[Flow]:
     """Yield a flow of L2, and the flow of CHAIN that drops its packets and so names the reason."""
-    yield flow(Table.L2, priority, matched, instructions(apply(STEP.set(reason)), goto(Table.CHAIN)))
-    yield flow(Table.CHAIN, 100, match(**STEP.is_(reason)), b"")
+    yield priority.flow(matched, instructions(apply(STEP.set(reason)), goto(Table.CHAIN)))
+    yield InChain.REFUSED.flow(match(**STEP.is_(reason)), b"")
 
 
 def _passage(
@@ -441,15 +440,15 @@ def _passage(
     if entrance is not None and (network := lens.network(entrance.network)) is not None:
         to_port = {**NETWORK.is_(network.vni), "eth_dst": mac_number(entrance.mac)}
         chained = match(**to_port, eth_src=CHAINED_MAC)
-        yield flow(Table.L2, 210, chained, _way_in(function, entrance, network.vni, direction))
+        yield InL2.TO_MEMBER.flow(chained, _way_in(function, entrance, network.vni, direction))
         # Ports without port security answer a router's ARP and ND themselves.
         delivered = instructions(apply(receiver(entrance.ofport or 0)), goto(Table.RESTORE))
         for each in (
             (ARP, *_DISCOVERY) if function.mode is FunctionMode.ROUTER and not entrance.security else ()
         ):
-            yield flow(Table.L2, 205, match(**to_port, **each), delivered)
+            yield InL2.MEMBER_DISCOVERY.flow(match(**to_port, **each), delivered)
         # A sender could otherwise skip the functions before this one.
-        yield from _refused(200, match(**to_port), ChainRefusal.NOT_CHAINED)
+        yield from _refused(InL2.NOT_CHAINED, match(**to_port), ChainRefusal.NOT_CHAINED)
     if exit is not None:
         yield from _out_of(exit, direction, *onward)
         yield from _probes(lens, function, exit, direction)
@@ -461,12 +460,13 @@ def _out_of(
     """The policy is cleared, so that no packet enters a chain a second time."""
     assert exit.ofport is not None
     onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
+    priority = InPortSecurity.FORWARDED if exit.security else InPortSecurity.OPEN_FORWARDED
     for eth_type in IP_TYPES:
         passed = match(in_port=exit.ofport, eth_type=eth_type, **UNICAST)
-        yield flow(Table.PORT_SECURITY, _exit_priority(exit), passed, instructions(onward, goto(table)))
+        yield priority.flow(passed, instructions(onward, goto(table)))
     for address in () if exit.security else exit.ips:
         own = match(in_port=exit.ofport, **prefix_match(address, "src"))
-        yield flow(Table.PORT_SECURITY, _exit_priority(exit) + 1, own, goto(Table.RESOLVE))
+        yield InPortSecurity.OPEN_OWN_ADDRESS.flow(own, goto(Table.RESOLVE))
 
 
 def _probes(
@@ -480,14 +480,10 @@ def _probes(
     meter = packets_per_s(number, _PROBES_PER_S)
     yield meter
     to_agent = apply(punt(Punt.PROBE, ETHERNET_HEADER_BYTES, meter=meter))
+    priority = InPortSecurity.PROBE if exit.security else InPortSecurity.OPEN_PROBE
     for sources in PROBE_ADDRESSES.values():
         probe = match(in_port=exit.ofport, **prefix_match(sources[direction], "src"))
-        yield flow(Table.PORT_SECURITY, _exit_priority(exit) + 2, probe, to_agent)
-
-
-def _exit_priority(exit: ResolvedEndpoint) -> int:
-    """Between a port's own addresses and its address pairs, or above the flow that admits everything."""
-    return 96 if exit.security else 305
+        yield priority.flow(probe, to_agent)
 
 
 def _here(lens: Lens, port: str) -> ResolvedEndpoint | None:

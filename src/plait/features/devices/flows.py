@@ -9,9 +9,9 @@ a service's backend later. Both tables follow the load balancer and the routers.
 
 from collections.abc import Iterator
 
+from plait.features.devices.priorities import InExit, InL2
 from plait.flows.address_numbers import mac_number
-from plait.flows.flow import Flow, flow
-from plait.flows.pipeline import CONFINED_PRIORITY, Table
+from plait.flows.flow import Flow
 from plait.flows.registers import NETWORK
 from plait.model.addresses import HOST_MACS
 from plait.model.view.lens import Lens
@@ -24,8 +24,8 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a device's port that is plugged in here."""
     if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or not port.is_of_device:
         return
-    yield flow(Table.EXIT, CONFINED_PRIORITY, match(in_port=ofport), b"")
-    yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, eth_dst=_HOSTS), b"")
+    yield InExit.DEVICE.flow(match(in_port=ofport), b"")
+    yield InL2.DEVICE.flow(match(in_port=ofport, eth_dst=_HOSTS), b"")
     for network in map(lens.network, lens.joined(port.network)):
         if network is not None and network.physical is not None:
-            yield flow(Table.L2, CONFINED_PRIORITY, match(in_port=ofport, **NETWORK.is_(network.vni)), b"")
+            yield InL2.DEVICE.flow(match(in_port=ofport, **NETWORK.is_(network.vni)), b"")

@@ -33,9 +33,18 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from plait.features.direct.priorities import (
+    InClassify,
+    InDirect,
+    InDirectFrom,
+    InDirectJoined,
+    InDirectSender,
+    InDirectTo,
+    InL2,
+)
 from plait.flows.actions import LARGEST_MTU_BYTES, SWAP_MACS, answer_with, check_mtu, set_address, tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, Fields, request_for, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
@@ -117,17 +126,17 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
     if here is None:
         return
     to_ranges = match(**here.from_uplink, eth_dst=mac_number(here.link.mac))
-    yield flow(Table.CLASSIFY, 120, to_ranges, goto(Table.DIRECT_FROM))
-    yield flow(Table.DIRECT, 300, match(**OVERSIZE.is_(1)), goto(Table.ENCAPSULATE))
+    yield InClassify.FROM_UPLINK.flow(to_ranges, goto(Table.DIRECT_FROM))
+    yield InDirect.OVERSIZE.flow(match(**OVERSIZE.is_(1)), goto(Table.ENCAPSULATE))
     for each in here.link.ranges:
         eth_type = ETH_TYPES[each.version]
         yield _answer(here, each.own)
         if each.gateway:
             yield _from_gateway(each.gateway)
         # Fragments may have to wait for their datagram, in TRANSPORT.
-        yield flow(Table.DIRECT_SENDER, 200, match(eth_type=eth_type, **FRAGMENT), _TO_TUNNEL)
+        yield InDirectSender.NEEDS_TUNNEL.flow(match(eth_type=eth_type, **FRAGMENT), _TO_TUNNEL)
         for ttl in _ON_LINK_TTLS:
-            yield flow(Table.DIRECT_SENDER, 200, match(eth_type=eth_type, nw_ttl=ttl), _TO_TUNNEL)
+            yield InDirectSender.NEEDS_TUNNEL.flow(match(eth_type=eth_type, nw_ttl=ttl), _TO_TUNNEL)
 
 
 def host(lens: Lens, id: str) -> Iterator[Flow]:
@@ -139,17 +148,17 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _echoes(id, own, theirs)
         if direct is not None and (id, own.version) not in direct.silent:
             ends = _numbered("src", own, SENDER_NUMBER.field), _numbered("dst", theirs, RECEIVER_NUMBER.field)
-            yield flow(Table.DIRECT, 100, match(**to_host), apply(*ends, leave))
+            yield InDirect.TO_HOST.flow(match(**to_host), apply(*ends, leave))
 
 
 def _echoes(host: str, own: DirectRange, theirs: DirectRange) -> Iterator[Flow]:
     """Return another host's probes, and hand this host's own to the agent (`probes.py`)."""
     probe = match(**_between("udp", (theirs.own, ECHO_PORT), (own.own, MESSAGE_PORT)))
     turned = _written("udp", (own.own, MESSAGE_PORT), (theirs.own, ECHO_PORT))
-    yield flow(Table.DIRECT_FROM, 110, probe, apply(turned, SWAP_MACS, output(IN_PORT)))
+    yield InDirectFrom.PROBE.flow(probe, apply(turned, SWAP_MACS, output(IN_PORT)))
     echo = match(**_between("udp", (theirs.own, MESSAGE_PORT), (own.own, ECHO_PORT)))
     punted = punt(Punt.DIRECT_ECHO, WHOLE_PACKET, note=host.encode())
-    yield flow(Table.DIRECT_FROM, 110, echo, apply(NETWORK.set(UNDERLAY), punted))
+    yield InDirectFrom.PROBE_REPLY.flow(echo, apply(NETWORK.set(UNDERLAY), punted))
 
 
 def paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, Fields, bytes]]:
@@ -175,10 +184,10 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
             continue
         pair = match(**SENDER.is_(each.vni), **NETWORK.is_(network.vni))
         if each.id == id:
-            yield flow(Table.DIRECT_JOINED, 100, pair, goto(Table.L2))
+            yield InDirectJoined.JOINED.flow(pair, goto(Table.L2))
         elif interfaces := lens.interfaces_on(id):
             routed = apply(set_field("eth_src", mac_number(interfaces[0].mac)))
-            yield flow(Table.DIRECT_JOINED, 100, pair, instructions(routed, goto(Table.L2)))
+            yield InDirectJoined.JOINED.flow(pair, instructions(routed, goto(Table.L2)))
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -208,7 +217,7 @@ def _own_endpoint(
             continue
         sent = match(in_port=ofport, **prefix_match(address, "src"))
         noted = apply(SENDER_NUMBER.set(endpoint.direct_number))
-        yield flow(Table.DIRECT_SENDER, 100, sent, instructions(noted, goto(Table.DIRECT)))
+        yield InDirectSender.SENDER.flow(sent, instructions(noted, goto(Table.DIRECT)))
         if own.is_single:
             continue
         underlay = own.address(endpoint.direct_number)
@@ -220,7 +229,7 @@ def _own_endpoint(
             FROM_TUNNEL.set(1),
         )
         to_it = match(**prefix_match(underlay, "dst"))
-        yield flow(Table.DIRECT_TO, 100, to_it, instructions(restored, goto(Table.DIRECT_JOINED)))
+        yield InDirectTo.RECEIVER.flow(to_it, instructions(restored, goto(Table.DIRECT_JOINED)))
 
 
 def _far_endpoint(
@@ -241,12 +250,12 @@ def _far_endpoint(
             RECEIVER_NUMBER.set(endpoint.direct_number),
             check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES)),
         )
-        yield flow(Table.L2, 105, to_it, instructions(noted, goto(Table.DIRECT_SENDER)))
+        yield InL2.REMOTE_ENDPOINT.flow(to_it, instructions(noted, goto(Table.DIRECT_SENDER)))
         if own.numbers_connections(theirs):
             continue
         from_it = match(**prefix_match(theirs.address(endpoint.direct_number), "src"))
         restored = apply(set_address("src", address), set_field("eth_src", mac), SENDER.set(network.vni))
-        yield flow(Table.DIRECT_FROM, 100, from_it, instructions(restored, goto(Table.DIRECT_TO)))
+        yield InDirectFrom.SENDER.flow(from_it, instructions(restored, goto(Table.DIRECT_TO)))
 
 
 def _numbered(end: str, within: DirectRange, register: str) -> bytes:
@@ -258,7 +267,7 @@ def _numbered(end: str, within: DirectRange, register: str) -> bytes:
 def _answer(here: DirectUplink, address: str) -> Flow:
     """The link's router asks for each address; other hosts know the MAC from this host's record."""
     answer = answer_with(mac_number(here.link.mac))
-    return flow(Table.CLASSIFY, 130, match(**here.from_uplink, **request_for(address)), answer)
+    return InClassify.UNDERLAY_REQUEST.flow(match(**here.from_uplink, **request_for(address)), answer)
 
 
 def _from_gateway(gateway: str) -> Flow:
@@ -270,7 +279,7 @@ def _from_gateway(gateway: str) -> Flow:
         else match(**SOLICITATION | {"icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}, nd_target=int(parsed))
     )
     punted = apply(NETWORK.set(UNDERLAY), punt(Punt.DIRECT_GATEWAY, WHOLE_PACKET))
-    return flow(Table.DIRECT_FROM, 200, answer, punted)
+    return InDirectFrom.GATEWAY_REPLY.flow(answer, punted)
 
 
 class Rewrite(NamedTuple):
@@ -303,13 +312,13 @@ def numbered_host(lens: Lens, id: str) -> Iterator[Flow]:
         unknown = punt(Punt.DIRECT_NUMBER, WHOLE_PACKET, note=id.encode())
         message = punt(Punt.DIRECT_MESSAGE, WHOLE_PACKET, note=id.encode())
         for first in _FIRST_PACKETS:
-            yield flow(Table.DIRECT, 110, match(**to_host, **first), apply(unnumbered))
+            yield InDirect.NEW_CONNECTION.flow(match(**to_host, **first), apply(unnumbered))
         from_host = {**prefix_match(theirs.public, "src"), **prefix_match(own.own, "dst")}
         for name, protocol in _PROTOCOLS.items():
             numbered = match(**from_host, ip_proto=protocol, **{f"{name}_dst": _ANY_NUMBER})
-            yield flow(Table.DIRECT_FROM, 110, numbered, apply(NETWORK.set(UNDERLAY), unknown))
+            yield InDirectFrom.UNKNOWN_NUMBER.flow(numbered, apply(NETWORK.set(UNDERLAY), unknown))
         to_agent = match(**from_host, ip_proto=PROTO_UDP, udp_dst=MESSAGE_PORT)
-        yield flow(Table.DIRECT_FROM, 110, to_agent, apply(NETWORK.set(UNDERLAY), message))
+        yield InDirectFrom.MESSAGE.flow(to_agent, apply(NETWORK.set(UNDERLAY), message))
 
 
 def connection(lens: Lens, id: str) -> Iterator[Flow]:
@@ -320,18 +329,18 @@ def connection(lens: Lens, id: str) -> Iterator[Flow]:
         return
     out, back = rewrites.outbound, rewrites.inbound
     if known.is_tunnelled:
-        yield flow(Table.DIRECT, 200, match(**out.fields), goto(Table.TRANSPORT))
+        yield InDirect.CONNECTION.flow(match(**out.fields), goto(Table.TRANSPORT))
         return
     onward = goto(Table.DIRECT_JOINED)
-    yield flow(Table.DIRECT, 200, match(**out.fields), apply(out.actions))
-    yield flow(Table.DIRECT_FROM, 200, match(**back.fields), instructions(apply(back.actions), onward))
+    yield InDirect.CONNECTION.flow(match(**out.fields), apply(out.actions))
+    yield InDirectFrom.CONNECTION.flow(match(**back.fields), instructions(apply(back.actions), onward))
     if known.ends.protocol == "tcp":
         shown = punt(Punt.DIRECT_CLOSING, ETHERNET_HEADER_BYTES, note=id.encode())
-        for priority, flag in ((210, TCP_FIN), (220, TCP_RST)):
+        for priority, flag in ((InDirect.CONNECTION_FIN, TCP_FIN), (InDirect.CONNECTION_RESET, TCP_RST)):
             closing = match(**out.fields, tcp_flags=(flag, flag))
-            yield flow(Table.DIRECT, priority, closing, apply(shown, out.actions))
+            yield priority.flow(closing, apply(shown, out.actions))
         reset = match(**back.fields, tcp_flags=(TCP_RST, TCP_RST))
-        yield flow(Table.DIRECT_FROM, 220, reset, instructions(apply(back.actions, shown), onward))
+        yield InDirectFrom.CONNECTION_RESET.flow(reset, instructions(apply(back.actions, shown), onward))
 
 
 def rewrites_of(lens: Lens, connection: DirectConnection) -> Rewrites | None:

@@ -4,15 +4,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from plait.apps.security_groups import ONWARD, prefix_clauses
+from plait.features.domains.priorities import InEgressRules, InIngressRules
 from plait.features.domains.view import ADDRESS, DomainAddress
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ANSWERING, ETH_TYPES, Fields
-from plait.flows.pipeline import Table
 from plait.flows.registers import POLICY
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
-
-_ABOVE_RULES = 5000
 
 
 def address(lens: Lens, id: str) -> Iterator[Flow]:
@@ -37,10 +35,13 @@ def narrow_cache(lens: Lens, id: str) -> Iterator[Flow]:
     number = lens.policy_number(id) if lens.is_policy(id) else None
     if number is None or not any(lens.members("domain rules", group) for group in id.split(",")):
         return
-    for table, way, end in ((Table.EGRESS_RULES, ONWARD, "dst"), (Table.INGRESS_RULES, ANSWERING, "src")):
+    for priority, way, end in (
+        (InEgressRules.NARROW_CACHE, ONWARD, "dst"),
+        (InIngressRules.NARROW_CACHE, ANSWERING, "src"),
+    ):
         for version, bits in ((4, 32), (6, 128)):
             unrouted: Fields = {
                 f"ipv{version}_{end}": (127 << 24 if version == 4 else 0, (1 << bits - 1) - 1)
             }
             fields = {**POLICY.is_(number), **way, "eth_type": ETH_TYPES[version], **unrouted}
-            yield flow(table, _ABOVE_RULES, match(**fields), b"")
+            yield priority.flow(match(**fields), b"")

@@ -11,19 +11,17 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.apps.host_services import aliases, to_services
+from plait.features.forward.priorities import InResolve
 from plait.features.forward.view import ForwardedPort
 from plait.flows.address_numbers import prefix_match
 from plait.flows.alias import CHECK_PORTS
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.model.host_address import checked_from
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP
 from plait.wire.openflow.actions import apply, goto, instructions
 from plait.wire.openflow.oxm import match
-
-_REPLY_PRIORITY = 81
-"""In RESOLVE: above the answers to health checks, whose meter would throttle a transfer."""
 
 
 class EndpointPath(NamedTuple):
@@ -61,4 +59,4 @@ def replies(lens: Lens, id: str) -> Iterator[Flow]:
             tcp_dst=CHECK_PORTS,
         )
         onward = instructions(apply(to_services(services, path.alias)), goto(Table.DELIVER))
-        yield flow(Table.RESOLVE, _REPLY_PRIORITY, reply, onward)
+        yield InResolve.REPLY.flow(reply, onward)

@@ -13,12 +13,12 @@ from ipaddress import IPv6Address
 from typing import Any
 
 from plait.apps.host_services import aliases, from_services, to_services
-from plait.apps.resolve import HOST_PRIORITY
+from plait.features.metadata.priorities import InHost, InResolve
 from plait.features.metadata.view import addresses
 from plait.flows.actions import answer_with
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import LINK_LOCAL, alias_v6
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import meter_of_reader
@@ -31,13 +31,9 @@ from plait.wire.openflow.oxm import match
 HTTP_PORT = 80
 _TO_DELIVER = goto(Table.DELIVER)
 _REQUEST: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_dst": HTTP_PORT}
-_REQUEST_PRIORITY = 80
-"""In RESOLVE, as questions for names."""
 _REFUSAL: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_src": HTTP_PORT, "tcp_flags": (TCP_RST, TCP_RST)}
 """By which the kernel refuses connections while no agent listens. A guest that gets none tries again, and so
 finds the next agent."""
-_REFUSAL_PRIORITY = 110
-"""In HOST, above all that goes to endpoints."""
 
 
 def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
@@ -50,7 +46,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     ofport, mac = endpoint.ofport, mac_number(services.mac)
     answer = answer_with(mac)
     for address in addresses(lens):
-        yield flow(Table.RESOLVE, HOST_PRIORITY, match(in_port=ofport, **request_for(address)), answer)
+        yield InResolve.ADDRESS.flow(match(in_port=ofport, **request_for(address)), answer)
     beside = tuple(_link_local(endpoint, ofport))
     for own, alias in (*aliases(endpoint), *beside):
         onward = apply(to_services(services, alias))
@@ -58,8 +54,8 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         for address in addresses(lens):
             if (":" in address) == (":" in own):
                 sent = {"in_port": ofport, **prefix_match(own, "src"), **prefix_match(address, "dst")}
-                yield flow(Table.RESOLVE, _REQUEST_PRIORITY, match(**sent, **_REQUEST), way)
-        yield flow(Table.HOST, _REFUSAL_PRIORITY, match(**prefix_match(alias, "dst"), **_REFUSAL), b"")
+                yield InResolve.REQUEST.flow(match(**sent, **_REQUEST), way)
+        yield InHost.RESET.flow(match(**prefix_match(alias, "dst"), **_REFUSAL), b"")
     for own, alias in beside:
         yield from_services(endpoint, ofport, own, alias)
 

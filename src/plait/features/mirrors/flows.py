@@ -21,10 +21,11 @@ from collections.abc import Iterator
 
 from plait.apps import PortTap, qos
 from plait.features.mirrors.model import MirrorDirection, Mirroring
+from plait.features.mirrors.priorities import InClassify, InDeliver, InMirror
 from plait.features.mirrors.view import has_source_here, mirrors_of, parts_of
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OUT_PORT
 from plait.model.collectors import Collector
@@ -75,9 +76,9 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     to_port = OUT_PORT.is_(endpoint.ofport)
     limit = qos.rate_limit(lens, endpoint, TrafficDirection.INGRESS)
     delivered = apply(copied, output_reg(OUT_PORT.field, 0, 16))
-    yield flow(Table.DELIVER, 102, match(**to_port), instructions(limit, delivered))
+    yield InDeliver.MIRRORED_PORT.flow(match(**to_port), instructions(limit, delivered))
     # The port does not receive its own multicast.
-    yield flow(Table.DELIVER, 103, match(**to_port, in_port=endpoint.ofport), b"")
+    yield InDeliver.OWN_PACKET.flow(match(**to_port, in_port=endpoint.ofport), b"")
 
 
 def mirror(lens: Lens, id: str) -> Iterator[Flow]:
@@ -104,9 +105,9 @@ def host(lens: Lens, id: str) -> Iterator[Flow]:
     if not collectors or (living := lens.host(id)) is None:
         return
     sent = prefix_match(living.vtep, "src")
-    yield flow(Table.MIRROR, 120, match(**sent, ip_proto=PROTO_GRE), b"")
+    yield InMirror.COLLECTOR_TUNNEL.flow(match(**sent, ip_proto=PROTO_GRE), b"")
     for port in sorted({Transport.VXLAN.standard_port, *(each.port for each in collectors if each.port)}):
-        yield flow(Table.MIRROR, 120, match(**sent, ip_proto=PROTO_UDP, udp_dst=port), b"")
+        yield InMirror.COLLECTOR_TUNNEL.flow(match(**sent, ip_proto=PROTO_UDP, udp_dst=port), b"")
 
 
 def _to_port(
@@ -118,11 +119,11 @@ def _to_port(
     copy = NETWORK.is_(of.vni)
     # The switch can't cut what goes to a patch port, which a subport is.
     out = output(ofport) if port.has_patch_ports else _output(lens, ofport, lens.mtu_bytes(network))
-    yield flow(Table.MIRROR, 100, match(**copy), apply(out))
-    yield flow(Table.MIRROR, 110, match(**copy, eth_dst=mac_number(target.mac)), b"")
+    yield InMirror.TO_TARGET.flow(match(**copy), apply(out))
+    yield InMirror.FOR_TARGET.flow(match(**copy, eth_dst=mac_number(target.mac)), b"")
     arrived = instructions(apply(NETWORK.set(of.vni), FROM_TUNNEL.set(1)), goto(Table.MIRROR))
     for tunnel in lens.tunnels_in(network.transport):
-        yield flow(Table.CLASSIFY, 100, match(in_port=tunnel, tun_id=of.vni), arrived)
+        yield InClassify.REMOTE_COPY.flow(match(in_port=tunnel, tun_id=of.vni), arrived)
 
 
 def _to_host(lens: Lens, vni: int, host: LiveHost, network: Network) -> Iterator[Flow]:
@@ -130,13 +131,13 @@ def _to_host(lens: Lens, vni: int, host: LiveHost, network: Network) -> Iterator
     if (tunnel := lens.tunnel_to(host, network.transport)) is not None:
         out = _output(lens, tunnel, lens.tunnel_mtu_bytes(network))
         away = apply(set_field("tun_id", vni), tunnel_to(host.vtep), out)
-        yield flow(Table.MIRROR, 100, match(**NETWORK.is_(vni), **FROM_TUNNEL.is_(0)), away)
+        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni), **FROM_TUNNEL.is_(0)), away)
 
 
 def _to_collector(lens: Lens, vni: int, collector: Collector, here: LiveHost) -> Iterator[Flow]:
     if (tunnel := lens.collector_ports().get(collector)) is not None:
         out = _output(lens, tunnel, here.underlay_mtu_bytes - collector.overhead_bytes)
-        yield flow(Table.MIRROR, 100, match(**NETWORK.is_(vni)), apply(out))
+        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni)), apply(out))
 
 
 def _output(lens: Lens, ofport: int, mtu_bytes: int | None) -> bytes:

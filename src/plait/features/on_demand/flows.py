@@ -22,9 +22,19 @@ from ipaddress import IPv6Address
 
 from plait.apps.security_groups import from_or_to
 from plait.apps.service_connections import networks_of_clients
+from plait.features.on_demand.priorities import (
+    InAsk,
+    InChainEnd,
+    InEgressRules,
+    InIngressRules,
+    InL2,
+    InNeighbour,
+    InResolve,
+    InService,
+)
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
-from plait.flows.flow import Flow, Meter, flow
+from plait.flows.flow import Flow, Meter
 from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
@@ -48,17 +58,27 @@ from plait.wire.openflow.actions import apply, controller, instructions, meter, 
 from plait.wire.openflow.oxm import match
 
 _RULES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
-_LOWEST = 10
-_PRIORITIES = {
-    Table.RESOLVE: 58,
-    Table.SERVICE: 150,
-    **dict.fromkeys(_RULES, 5850),
+_LOOKUP = {
+    Table.CHAIN_END: InChainEnd.LOOKUP,
+    Table.RESOLVE: InResolve.LOOKUP,
+    Table.SERVICE: InService.LOOKUP,
+    Table.EGRESS_RULES: InEgressRules.LOOKUP,
+    Table.NEIGHBOUR: InNeighbour.LOOKUP,
+    Table.L2: InL2.LOOKUP,
+    Table.INGRESS_RULES: InIngressRules.LOOKUP,
 }
-"""The priority of the flows that ask, if not `_LOWEST`; those that spare the question have the next one.
+"""Lookups are below the flows of known endpoints, but above all rules and the flows of a service.
 
-They are below the flows of known endpoints, but above all rules and the flows of a service. Later fragments,
-which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the same path.
+Later fragments, which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the
+same path.
 """
+_SKIP_LOOKUP = {
+    Table.RESOLVE: InResolve.SKIP_LOOKUP,
+    Table.EGRESS_RULES: InEgressRules.SKIP_LOOKUP,
+    Table.NEIGHBOUR: InNeighbour.SKIP_LOOKUP,
+    Table.L2: InL2.SKIP_LOOKUP,
+    Table.INGRESS_RULES: InIngressRules.SKIP_LOOKUP,
+}
 _LINK_LOCAL = "fe80::/64"
 
 HINT_HEADER = bytes(12) + ETH_EXPERIMENTAL.to_bytes(2, "big")
@@ -76,11 +96,11 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     for number, bound in enumerate(METERS_OF_FIRST_PACKETS):
         of_ports = NAT_ZONE.is_(number, len(METERS_OF_FIRST_PACKETS) - 1)
         yield bound
-        yield flow(Table.ASK, 100, match(**of_ports), instructions(meter(bound.id), WAIT))
+        yield InAsk.WAIT.flow(match(**of_ports), instructions(meter(bound.id), WAIT))
     yield HINTS_METER
     hint = match(**FROM_TUNNEL.is_(1), eth_dst=0, eth_type=ETH_EXPERIMENTAL)
     to_agent = punt(Punt.HINT, _HINT_MAX_BYTES, meter=HINTS_METER)
-    yield flow(Table.L2, _LOWEST + 2, hint, apply(to_agent))
+    yield InL2.HINT.flow(hint, apply(to_agent))
 
 
 def network(lens: Lens, id: str) -> Iterator[Flow]:
@@ -164,15 +184,11 @@ def _other_sides(lens: Lens, network: Network, prefixes: Iterable[str]) -> Itera
 def asking(table: Table, fields: Fields, about: Network) -> Flow:
     """Return the flow by which packets wait in a table until the agent has looked up their endpoint."""
     wait = QUESTION.set(about.vni << 8 | table) + resubmit(Table.ASK)
-    return flow(
-        table, _PRIORITIES.get(table, _LOWEST), _before_asking(table, fields), apply(wait, _again(table))
-    )
+    return _LOOKUP[table].flow(_before_asking(table, fields), apply(wait, _again(table)))
 
 
 def _spare(table: Table, fields: Fields) -> Flow:
-    return flow(
-        table, _PRIORITIES.get(table, _LOWEST) + 1, _before_asking(table, fields), apply(_again(table))
-    )
+    return _SKIP_LOOKUP[table].flow(_before_asking(table, fields), apply(_again(table)))
 
 
 def _before_asking(table: Table, fields: Fields) -> bytes:

@@ -5,8 +5,9 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from plait.diagnose.extension import Diagnosis
-from plait.features.plugins.flows import FIRST_RULE_PRIORITY, TABLES
+from plait.features.plugins.flows import TABLES
 from plait.features.plugins.loading import load, name_of
+from plait.features.plugins.priorities import InPluginEgress
 from plait.features.plugins.view import Plugins, outcomes
 from plait.flows.flow import Flow
 from plait.flows.registers import PLUGIN
@@ -39,7 +40,7 @@ class PluginDiagnosis(Diagnosis):
         plugin, _, error = outcomes(Lens(view), owner.id)[at]
         if error:
             return f"plugin {plugin.name!r} fails for this endpoint ({error})"
-        return f"it matches rule {FIRST_RULE_PRIORITY - flow.priority + 1} of plugin {plugin.name!r}"
+        return f"it matches rule {InPluginEgress.RULE.numbers.stop - flow.priority} of plugin {plugin.name!r}"
 
     def caveats(self, hosts: Iterable[LiveHost]) -> Iterator[str]:
         for name in sorted({name_of(each) for host in hosts for each in host.plugins}):

@@ -9,9 +9,10 @@ Rule 1: a packet is dropped, or continues where it left the pipeline, with the s
 from collections.abc import Iterator
 from ipaddress import ip_network
 
+from plait.features.plugins.priorities import InDeliver, InPluginEgress, InPluginIngress, InResolve
 from plait.features.plugins.view import outcomes
 from plait.flows.address_numbers import prefix_match
-from plait.flows.flow import Flow, flow
+from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES, ICMP, IP_TYPES, LATER_FRAGMENT, Fields
 from plait.flows.pipeline import Table
 from plait.flows.registers import OUT_PORT, PLUGIN, SCREENED
@@ -21,9 +22,11 @@ from plait.plugin import MAX_RULES, Action, Rule, Stage
 from plait.wire.openflow.actions import apply, goto, instructions, resubmit, set_field
 from plait.wire.openflow.oxm import match
 
-FIRST_RULE_PRIORITY = MAX_RULES + 1
 TABLES = {Stage.EGRESS: Table.PLUGIN_EGRESS, Stage.INGRESS: Table.PLUGIN_INGRESS}
-_ABOVE_OUTPUTS = 110
+_PRIORITIES: dict[Stage, type[InPluginEgress] | type[InPluginIngress]] = {
+    Stage.EGRESS: InPluginEgress,
+    Stage.INGRESS: InPluginIngress,
+}
 _ONWARD = {
     Stage.EGRESS: resubmit(Table.SERVICE),
     # The next copy of a multicast packet has the same registers.
@@ -44,9 +47,10 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
                 for index, rule in rules:
                     mark = b"" if rule.dscp is None else set_field("ip_dscp", rule.dscp)
                     done = apply(mark, onward) if rule.action == Action.PASS else b""
+                    priority = _PRIORITIES[stage].RULE.at(MAX_RULES - 1 - index)
                     for fields in _matches(rule):
-                        yield flow(table, FIRST_RULE_PRIORITY - index, match(**scope, **fields), done)
-                yield flow(table, 1, match(**scope), apply(onward))
+                        yield priority.flow(match(**scope, **fields), done)
+                yield _PRIORITIES[stage].NO_RULE.flow(match(**scope), apply(onward))
                 onward, first = PLUGIN.set(number) + resubmit(table), number
         if first is not None:
             yield from _diversion(lens, stage, of_port, first)
@@ -58,12 +62,12 @@ def _diversion(lens: Lens, stage: Stage, of_port: Fields, first: int) -> Iterato
     for eth_type in IP_TYPES:
         packets = of_port | {"eth_type": eth_type}
         if stage is Stage.EGRESS:
-            yield flow(Table.RESOLVE, 1, match(**packets), divert)
+            yield InResolve.TO_PLUGINS.flow(match(**packets), divert)
         else:
-            yield flow(Table.DELIVER, _ABOVE_OUTPUTS, match(**packets, **SCREENED.is_(0)), divert)
+            yield InDeliver.TO_PLUGINS.flow(match(**packets, **SCREENED.is_(0)), divert)
     if stage is Stage.INGRESS and (services := lens.host_services()) is not None and services.ofport:
         from_host = match(in_port=services.ofport, **of_port)
-        yield flow(TABLES[stage], FIRST_RULE_PRIORITY + 1, from_host, apply(_ONWARD[stage]))
+        yield InPluginIngress.HOST_SERVICES.flow(from_host, apply(_ONWARD[stage]))
 
 
 def _matches(rule: Rule) -> Iterator[Fields]:

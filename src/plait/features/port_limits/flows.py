@@ -13,9 +13,16 @@ port.
 from collections.abc import Iterator
 
 from plait.features.on_demand.flows import WAIT
+from plait.features.port_limits.priorities import (
+    InAsk,
+    InBackend,
+    InEgressRules,
+    InExitNew,
+    InIngressRules,
+    InShare,
+)
 from plait.flows.connection import State
-from plait.flows.flow import Flow, Meter, flow
-from plait.flows.pipeline import CROWDED_PRIORITY, Table
+from plait.flows.flow import Flow, Meter
 from plait.flows.punt import Punt, packets_per_s
 from plait.flows.registers import PUNTED_FOR
 from plait.flows.zones import nat_zone
@@ -36,16 +43,20 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     for each in restraint.meters:
         yield packets_per_s(each.id, each.packets_per_s, burst=each.burst)
         if each.reason == Punt.ASK:
-            yield flow(Table.ASK, 110, match(in_port=endpoint.ofport), instructions(meter(each.id), WAIT))
+            yield InAsk.THROTTLED_PORT.flow(
+                match(in_port=endpoint.ofport), instructions(meter(each.id), WAIT)
+            )
         else:
             sent = match(in_port=endpoint.ofport, **PUNTED_FOR.is_(each.reason))
-            yield flow(Table.SHARE, 100, sent, meter(each.id))
+            yield InShare.THROTTLED_PORT.flow(sent, meter(each.id))
 
 
 def no_new_connections(ofport: int) -> Iterator[Flow]:
     """Drop first packets from and to a port, before any flow commits or translates them."""
-    for table, zone in (
-        *((table, ofport) for table in (Table.EGRESS_RULES, Table.INGRESS_RULES)),
-        *((table, nat_zone(ofport)) for table in (Table.BACKEND, Table.EXIT_NEW)),
+    for priority, zone in (
+        (InEgressRules.CONNECTION_LIMIT, ofport),
+        (InIngressRules.CONNECTION_LIMIT, ofport),
+        (InBackend.CONNECTION_LIMIT, nat_zone(ofport)),
+        (InExitNew.CONNECTION_LIMIT, nat_zone(ofport)),
     ):
-        yield flow(table, CROWDED_PRIORITY, match(ct_state=_NEW, ct_zone=zone), b"")
+        yield priority.flow(match(ct_state=_NEW, ct_zone=zone), b"")

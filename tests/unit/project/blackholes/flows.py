@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
+from plait.features.blackholes.priorities import InPortSecurity
 from plait.features.blackholes.records import OF_NETWORK
 
 from plait.flows.address_numbers import prefix_match
-from plait.flows.flow import Flow, flow
-from plait.flows.pipeline import Table
+from plait.flows.flow import Flow
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
 
@@ -16,4 +16,4 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is not None and endpoint.ofport is not None:
         for each in lens.members(OF_NETWORK, endpoint.network).values():
             sent = match(in_port=endpoint.ofport, **prefix_match(each.address, "dst"))
-            yield flow(Table.PORT_SECURITY, 400, sent, b"")
+            yield InPortSecurity.BLOCKED.flow(sent, b"")

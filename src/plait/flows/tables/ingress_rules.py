@@ -1,0 +1,73 @@
+"""Ingress rules: the receiver's host applies the receiver's security groups."""
+
+from plait.flows.pipeline import Table
+from plait.flows.priority import Priority, PriorityRange, Return, TableDeclaration, expired_fragment
+from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
+
+
+class UntrackedTable(TableDeclaration, table=Table.UNTRACKED):
+    """A packet for a port with a stateless security group loses the conntrack state that earlier tables have
+    left.
+    """
+
+    matches = "ct_state"
+    next_tables = (Table.INGRESS_RULES,)
+    miss = "clear the conntrack state, and continue to INGRESS_RULES"
+
+    EXPIRED_FRAGMENT = expired_fragment()
+    """An expired fragment that conntrack has appended to another packet is dropped."""
+
+
+class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
+    """The security groups of the receiver allow or drop the packet.
+
+    The previous table has set OUT_PORT, POLICY and DOMAIN for the receiver, and has passed conntrack in its
+    policy zone. Every packet is evaluated, so a changed rule also applies to open connections. A packet in
+    its connection's original direction matches the ingress rules. A reply matches the egress rules, with
+    addresses and ports reversed.
+    """
+
+    matches = (
+        f"reg0 reg2 reg5 reg8 conj_id ct_state ct_zone eth_dst eth_src ip_frag {PROTOCOL} {ADDRESSES} {PORTS}"
+    )
+    next_tables = (Table.INGRESS_ADMIT, Table.RESTORE, Table.ASK)
+    returns = (
+        Return(
+            Table.INGRESS_RULES,
+            "A packet is matched once more after an on-demand lookup. LOOKED_UP_SENDER prevents a second "
+            "one.",
+        ),
+    )
+    miss = "drop: no rule of the receiver's security groups allows it"
+
+    EXPIRED_FRAGMENT = expired_fragment()
+    """An expired fragment that conntrack has appended to another packet is dropped."""
+    INVALID = Priority(6000)
+    """A packet that conntrack finds invalid is dropped."""
+    RELATED = Priority(5900)
+    """An ICMP error about a known connection goes to RESTORE."""
+    LATER_FRAGMENT = Priority(5800)
+    """A fragment other than the first has no ports to match, and goes to INGRESS_ADMIT, which marks it for
+    reassembly."""
+    RULE = PriorityRange(10, 2011)
+    """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped; the agent gets a
+    copy to log. The priority is 10 plus twice the rule's own, plus 1 if it denies. A rule about a group is a
+    conjunction of its members' addresses and its protocol and ports."""
+    DEFAULT = Priority(5)
+    """A packet that no rule matches gets the default of the receiver's groups: it goes to INGRESS_ADMIT, or
+    is dropped and counted."""
+
+
+class IngressAdmitTable(TableDeclaration, table=Table.INGRESS_ADMIT):
+    """An allowed new connection is committed to the receiver's policy zone."""
+
+    matches = f"ct_state ip_frag {PROTOCOL}"
+    next_tables = (Table.RESTORE,)
+    miss = "continue to RESTORE"
+
+    STATELESS_FRAGMENT = Priority(120)
+    """A fragment without conntrack state gets NEEDS_REASSEMBLY, and goes to RESTORE."""
+    FRAGMENT = Priority(110)
+    """Any other fragment is committed, gets NEEDS_REASSEMBLY, and goes to RESTORE."""
+    NEW = Priority(100)
+    """A packet of a new connection is committed, and goes to RESTORE."""
