@@ -22,7 +22,7 @@ from struct import error as StructError  # noqa: N812 - a class of that name
 
 import msgspec
 
-from plait.apps.catalogue import APPS_BY_KIND, FAR_APPS_BY_KIND, MEMBERS, OBSERVING
+from plait.apps.catalogue import APPS_BY_KIND, MEMBERS, OBSERVING, REMOTE_APPS_BY_KIND
 from plait.apps.observing import concerned, taps_wanted
 from plait.apps.taps import Tap, tapped
 from plait.flows.clauses import together
@@ -220,7 +220,7 @@ class Compiler:
         failed = self._failures.pop(owner, None)
         kind, id = owner
         is_plugged_in = self._view.get(Attachment, id) is not None
-        apps = (APPS_BY_KIND if is_plugged_in else FAR_APPS_BY_KIND)[kind]
+        apps = (APPS_BY_KIND if is_plugged_in else REMOTE_APPS_BY_KIND)[kind]
         if taps is not None:
             apps += tuple(app for app in OBSERVING if app.kind == kind)
         for app in apps:

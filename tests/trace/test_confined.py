@@ -30,7 +30,7 @@ from tests.trace.scenes.outside_scene import (
 from tests.trace.switches.real_hosts import RealHosts
 from tests.trace.switches.real_switch import OpenVSwitch
 
-from plait.apps.external import ANSWERED_MAC
+from plait.apps.external import PUBLISHED_REPLY_MAC
 from plait.compile import compile_all
 from plait.diagnose.connection import ConnectionCheck
 from plait.flows import packet as packets
@@ -78,7 +78,7 @@ def link_local(mac: str) -> str:
 
 
 def answer(port: int, flags: int) -> Packet:
-    return changed(tcp(EXITS["h1"][0], port, CLIENT[0], 5000), eth_dst=ANSWERED_MAC, tcp_flags=flags)
+    return changed(tcp(EXITS["h1"][0], port, CLIENT[0], 5000), eth_dst=PUBLISHED_REPLY_MAC, tcp_flags=flags)
 
 
 FORBIDDEN = {

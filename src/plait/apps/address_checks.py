@@ -16,7 +16,7 @@ from typing import NamedTuple
 from plait.apps import address_backends
 from plait.apps.egress import outside
 from plait.apps.external import is_guarded
-from plait.apps.gateway_hosts import answers
+from plait.apps.gateway_hosts import is_active_gateway_host
 from plait.apps.host_services import meter_of_checks, to_services
 from plait.flows.actions import set_address
 from plait.flows.address_numbers import packed, prefix_match
@@ -73,7 +73,7 @@ def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> Out
         return None
     gateway, version = router.gateway, version_of(address)
     if gateway.hosts:
-        public = gateway.address(version) if answers(lens, gateway, external) else None
+        public = gateway.address(version) if is_active_gateway_host(lens, gateway, external) else None
         zone = lens.shared_zone(f"router/{router.id}")
     else:
         here = outside(lens, external.id) if gateway.snat or version == 6 else None
@@ -90,7 +90,7 @@ def _is_of_host(lens: Lens, external: Network, address: str) -> bool:
     return exit is not None and any(each.address == address for each in exit.addresses)
 
 
-def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows of this host's checks of the backends at some addresses."""
     backends = [each for each in lens.backends_at(id) if each.port is None]
     services = lens.host_services() if backends else None

@@ -16,7 +16,7 @@ _HEADER_BYTES = 14
 _METER = packets_per_s(Punt.ARRIVAL, 1000)
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows that show the agent that an expected machine runs here."""
     expected = lens.members("arrivals", "")
     if expected:

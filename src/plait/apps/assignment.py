@@ -44,7 +44,7 @@ DHCPV6: Fields = {
 }
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Send the requests to the agent that the network's subnets need answered."""
     network = lens.network(id)
     if network is None:
@@ -62,7 +62,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         yield ResolveTable.ROUTER_SOLICITATION.flow(match(**here, **ROUTER_SOLICITATION), asked)
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Send an endpoint's announcements of the single addresses of its pairs to the agent."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

@@ -38,13 +38,13 @@ from plait.apps.affinity import ClientTable, client_table
 from plait.apps.backend_choice import first_choice, hashed, select_group
 from plait.apps.backend_failover import with_failover
 from plait.apps.nat_exceptions import link_of
-from plait.apps.resolve import answering
+from plait.apps.resolve import responder_flow
 from plait.apps.service_connections import TURNED, networks_of_clients
 from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import TO_DESTINATION, answer_with, to_agent
+from plait.flows.actions import TO_DESTINATION, responder_instructions, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, WHOLE, at_balanced_port, version_of
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, UNFRAGMENTED, at_balanced_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, MAY_MIGRATE, NETWORK, ROUTER, SERVICE
@@ -80,7 +80,7 @@ class _NumberedPort(NamedTuple):
     clients: ClientTable = ClientTable()
 
 
-def service(lens: Lens, id: str) -> Iterator[Flow]:
+def service_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Match packets to a service's addresses, IPv4 and IPv6."""
     service, ports = _numbered(lens, id)
     if service is None:
@@ -90,7 +90,7 @@ def service(lens: Lens, id: str) -> Iterator[Flow]:
             yield from _asked(vni, address, ports)
 
 
-def backends(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Balance new connections over a service's backends, IPv4 and IPv6.
 
     Separate from `service`, whose flows stay as they are when a backend is added or removed.
@@ -101,7 +101,7 @@ def backends(lens: Lens, id: str) -> Iterator[Flow | Group]:
     backends = lens.backends(id)
     here = [found for each in backends for found in _ofports(lens, service, each)]
     allowed = [each for each in backends if not service.is_local or is_here(lens, service, each)]
-    taking = taking_of(lens, service, allowed)
+    taking = active_backends(lens, service, allowed)
     preferred = [each for each in taking if service.prefers_local and is_here(lens, service, each)]
     ports = [
         each._replace(clients=client_table(service, each.port, backends, side="inside")) for each in ports
@@ -109,8 +109,8 @@ def backends(lens: Lens, id: str) -> Iterator[Flow | Group]:
     is_certain = _is_certain(ports, backends)
     for address in service.ips:
         by_port = {
-            each: dealt(backends, preferred, address, each.port)
-            or dealt(backends, taking, address, each.port)
+            each: targets_by_slot(backends, preferred, address, each.port)
+            or targets_by_slot(backends, taking, address, each.port)
             for each in ports
         }
         for numbered, by_slot in by_port.items():
@@ -146,9 +146,9 @@ def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]
     return (service if ports else None), ports
 
 
-def taking_of(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
+def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
     """The backends that take new connections."""
-    living = [each for each in backends if not each.is_draining and is_living(lens, service, each)]
+    living = [each for each in backends if not each.is_draining and is_healthy(lens, service, each)]
     unchecked = unchecked_of(lens, service, living)
     return lens.attended([each for each in living if each.key not in unchecked], lambda each: each.port)
 
@@ -157,7 +157,7 @@ def unchecked_of(lens: Lens, service: Service, backends: Sequence[Backend]) -> s
     """See `passed_over`."""
     if all(each.port is not None for each in backends):
         return set()
-    living = [each for each in backends if not each.is_draining and is_living(lens, service, each)]
+    living = [each for each in backends if not each.is_draining and is_healthy(lens, service, each)]
     return passed_over(service, living, lambda each: health_of_address(lens, each) is not None)
 
 
@@ -183,7 +183,7 @@ def target_of(backend: Backend, address: str, port: ServicePort) -> Target | Non
     return None if own is None or number is None else Target(backend.key, own, number, backend.slots[0])
 
 
-def dealt(
+def targets_by_slot(
     backends: tuple[Backend, ...], taking: list[Backend], address: str, port: ServicePort
 ) -> list[Target | None]:
     """By slot the target of a new connection to a port, in the family of `address`; None: it takes none.
@@ -198,7 +198,7 @@ def dealt(
     return links if any(links) else []
 
 
-def is_living(lens: Lens, service: Service, backend: Backend) -> bool:
+def is_healthy(lens: Lens, service: Service, backend: Backend) -> bool:
     """Whether packets reach the backend, and its health check has not failed.
 
     An unknown one counts as living until a packet has asked for the service, so its connections stay.
@@ -220,7 +220,7 @@ def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]
     look_up = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
     for port, number, _ in ports:
         way = apply(SERVICE.set(number), look_up)
-        asked = match(**here, **WHOLE, **at_balanced_port(port.protocol, "dst", port.number))
+        asked = match(**here, **UNFRAGMENTED, **at_balanced_port(port.protocol, "dst", port.number))
         priority = ServiceTable.ANY_PORT if port.number == ANY_PORT else ServiceTable.PORT
         yield priority.flow(asked, way)
         if port.protocol is Protocol.UDP and len(_of_udp(ports)) > 1:
@@ -312,7 +312,7 @@ def _in_fragments(
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
     for each in served:
-        put_together = match(**new, **WHOLE, **at_balanced_port(Protocol.UDP, "dst", each.port.number))
+        put_together = match(**new, **UNFRAGMENTED, **at_balanced_port(Protocol.UDP, "dst", each.port.number))
         is_any_port = each.port.number == ANY_PORT
         priority = BackendTable.NEW_REASSEMBLED_ANY_PORT if is_any_port else BackendTable.NEW_REASSEMBLED
         yield priority.flow(put_together, known(each))
@@ -358,7 +358,7 @@ def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: 
             yield HairpinTable.OWN_BACKEND.flow(itself, turned)
 
 
-def service_address(lens: Lens, id: str) -> Iterator[Flow]:
+def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """All of one service, of both families, on hosts that take part in its network."""
     service = lens.service(id)
     if service is None or not lens.takes_part(service.network):
@@ -368,7 +368,7 @@ def service_address(lens: Lens, id: str) -> Iterator[Flow]:
         return
     mac = mac_number(service.mac)
     versions = set(map(version_of, service.ips))
-    yield from (answering(network.vni, address, answer_with(mac)) for address in service.ips)
+    yield from (responder_flow(network.vni, address, responder_instructions(mac)) for address in service.ips)
     to_mac: dict[str, Value] = {**NETWORK.is_(network.vni), "eth_dst": mac}
     on_link = {subnet.prefix for subnet in lens.subnets(service.network)}
     for prefix in sorted(on_link):

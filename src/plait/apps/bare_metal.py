@@ -37,7 +37,7 @@ from plait.wire.openflow.oxm import match
 _REQUESTS = ARP, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between the uplink and the port of one machine."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not endpoint.is_bare_metal:

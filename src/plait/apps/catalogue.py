@@ -42,148 +42,153 @@ _RESOLVED, _FORWARD = FeatureKey("resolved address"), FeatureKey("forward")
 _FOREIGN_MAC, _FOREIGN_PREFIX = FeatureKey("foreign mac"), FeatureKey("foreign prefix")
 _FOREIGN_NEIGHBOUR = FeatureKey("foreign neighbor")
 
-WAYS_TO_ENDPOINTS = (
-    App(4, "resolve", "station", resolve.endpoint),
-    App(5, "l2", "station", l2.endpoint),
-    App(19, "neighbour", "station", resolve.next_hop),
+ENDPOINT_FORWARDING = (
+    App(4, "resolve", "station", resolve.endpoint_flows),
+    App(5, "l2", "station", l2.endpoint_flows),
+    App(19, "neighbour", "station", resolve.next_hop_flows),
 )
 """Their flows send packets to an endpoint, and forbid nothing if it is on another host."""
 
-PORT_SECURITY = App(3, "port_security", "station", port_security.endpoint, is_local=True)
+PORT_SECURITY = App(3, "port_security", "station", port_security.endpoint_flows, is_local=True)
 """Its flows show which port has an OpenFlow port number."""
 
-RULES = App(21, "rules", "rule", security_groups.rule)
+RULES = App(21, "rules", "rule", security_groups.rule_flows)
 """Its flows decide, and count, for rules."""
 
-DEFAULTS = App(22, "defaults", "policy", security_groups.defaults)
+DEFAULTS = App(22, "defaults", "policy", security_groups.default_flows)
 """Its flows decide, and count, for all ports in the same groups, where no rule does."""
 
-MEMBERS = App(23, "members", "station", security_groups.member)
+MEMBERS = App(23, "members", "station", security_groups.member_flows)
 """Of an endpoint's apps, only this one reads which rules refer to its groups. It is their last, because
 the compiler may run it alone."""
 
-SERVICES = App(32, "services", "service", balance.service)
+SERVICES = App(32, "services", "service", balance.service_flows)
 """Its flows count the packets to a service."""
 
-ASKED_SERVICES = App(122, "asked services", "backends", load("on_demand.flows:backends"))
-OPEN_QUESTIONS = App(124, "open questions", "question", load("on_demand.flows:question"))
-SPARING = (App(123, "asked endpoints", "station", load("on_demand.flows:endpoint")), OPEN_QUESTIONS)
+SERVICE_LOOKUPS = App(122, "asked services", "backends", load("on_demand.flows:backend_lookup_flows"))
+NEGATIVE_CACHE = App(124, "open questions", "question", load("on_demand.flows:negative_cache_flows"))
+LOOKUP_CACHES = (
+    App(123, "asked endpoints", "station", load("on_demand.flows:endpoint_flows")),
+    NEGATIVE_CACHE,
+)
 """Their flows spare packets a question that is answered, and count them. They follow from no intent."""
 
-DIRECT_CONNECTIONS = App(135, "direct connections", "direct connection", load("direct.flows:connection"))
+DIRECT_CONNECTIONS = App(
+    135, "direct connections", "direct connection", load("direct.flows:connection_flows")
+)
 """Its flows count the packets by which idle connections are found."""
 
 BORDER = (
-    App(210, "shared networks", "network", load("border.flows:network")),
-    App(211, "shared routers", "router", load("border.flows:router")),
-    App(212, "shared endpoints", "station", load("border.flows:endpoint")),
-    App(213, "shared services", "service", load("border.service_flows:service")),
-    App(214, "foreign machines", _FOREIGN_MAC, load("border.flows:foreign_mac")),
-    App(215, "foreign prefixes", _FOREIGN_PREFIX, load("border.flows:foreign_prefix")),
+    App(210, "shared networks", "network", load("border.flows:network_flows")),
+    App(211, "shared routers", "router", load("border.flows:router_flows")),
+    App(212, "shared endpoints", "station", load("border.flows:endpoint_flows")),
+    App(213, "shared services", "service", load("border.service_flows:service_flows")),
+    App(214, "foreign machines", _FOREIGN_MAC, load("border.flows:foreign_mac_flows")),
+    App(215, "foreign prefixes", _FOREIGN_PREFIX, load("border.flows:foreign_prefix_flows")),
     App(216, "meters of the border", "switch", load("border.gateway_flows:meters")),
-    App(217, "stretched networks", "network", load("border.gateway_flows:network")),
-    App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour")),
+    App(217, "stretched networks", "network", load("border.gateway_flows:network_flows")),
+    App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour_flows")),
 )
 """Their flows follow from BGP, so a trace from the store lacks them."""
 
 APPS: tuple[App, ...] = (
-    App(1, "switch", "switch", switch.switch),
-    App(2, "transport", "network", transport.network),
-    App(67, "other ports", "host", transport.host),
-    App(161, "confined hosts", "confinement", screen.host),
+    App(1, "switch", "switch", switch.switch_flows),
+    App(2, "transport", "network", transport.network_flows),
+    App(67, "other ports", "host", transport.host_flows),
+    App(161, "confined hosts", "confinement", screen.host_flows),
     PORT_SECURITY,
-    *WAYS_TO_ENDPOINTS,
-    App(6, "multicast", "network", multicast.network),
-    App(112, "multicast routing", "network", multicast.routes),
-    App(115, "flooding", "network", flooding.network),
-    App(116, "flooded requests", "station", flooding.endpoint, is_local=True),
-    App(7, "assignment", "network", assignment.network),
-    App(8, "claims", "station", assignment.endpoint, is_local=True),
-    App(17, "gateway", "interface", route.gateway),
-    App(18, "route", "router", route.router),
-    App(20, "tracking", "switch", tracking.switch),
+    *ENDPOINT_FORWARDING,
+    App(6, "multicast", "network", multicast.network_flows),
+    App(112, "multicast routing", "network", multicast.route_flows),
+    App(115, "flooding", "network", flooding.network_flows),
+    App(116, "flooded requests", "station", flooding.endpoint_flows, is_local=True),
+    App(7, "assignment", "network", assignment.network_flows),
+    App(8, "claims", "station", assignment.endpoint_flows, is_local=True),
+    App(17, "gateway", "interface", route.gateway_flows),
+    App(18, "route", "router", route.router_flows),
+    App(20, "tracking", "switch", tracking.switch_flows),
     RULES,
     DEFAULTS,
-    App(24, "address groups", "prefix", security_groups.address_group_prefix),
-    App(25, "rule slots", "slot", security_groups.rule_slot),
-    App(190, "domains", _RESOLVED, load("domains.flows:address")),
-    App(191, "cache of domains", "policy", load("domains.flows:narrow_cache")),
-    App(40, "qos", "station", qos.endpoint, is_local=True),
-    App(41, "floating qos", "floating", qos.floating),
-    App(27, "external", "network", external.network),
-    App(28, "exit", "exit", snat.host_addresses),
-    App(74, "host uplink", "network", external.host_uplink),
-    App(29, "leaving", "station", snat.endpoint, is_local=True),
-    App(44, "host as gateway", "network", host_routes.gateway),
-    App(46, "link-local routes", "interface", host_routes.link_local),
-    App(45, "routed by the host", "station", host_routes.endpoint, is_local=True),
-    App(30, "floating", "floating", floating_ips.floating),
-    App(141, "floating by router", "floating", floating_ips.by_router),
-    App(142, "floating relay", "floating", floating_relay.relay),
-    App(143, "to floating relays", "router", floating_relay.to_relays),
-    App(144, "DNS of guests", "station", guest_dns.endpoint, is_local=True),
-    App(73, "next hops outside", "router", egress.next_hops),
-    App(72, "shared floating", "floating", floating_ips.shared_floating),
-    App(118, "floating from inside", "floating", floating_ips.from_inside),
-    App(31, "published", "publication", published.publication),
-    App(26, "uplink", "neighbour", physical.neighbour),
-    App(60, "answers from outside", "network", physical.announcements),
-    App(76, "withheld addresses", "withheld", physical.withheld),
-    App(68, "physical network", "network", physical.network),
-    App(69, "endpoints on physical networks", "station", physical.endpoint, is_local=True),
-    App(71, "routers on physical networks", "interface", physical.interface),
+    App(24, "address groups", "prefix", security_groups.address_group_prefix_flows),
+    App(25, "rule slots", "slot", security_groups.rule_slot_flows),
+    App(190, "domains", _RESOLVED, load("domains.flows:address_flows")),
+    App(191, "cache of domains", "policy", load("domains.flows:cache_narrowing_flows")),
+    App(40, "qos", "station", qos.endpoint_flows, is_local=True),
+    App(41, "floating qos", "floating", qos.floating_ip_meters),
+    App(27, "external", "network", external.network_flows),
+    App(28, "exit", "exit", snat.host_address_flows),
+    App(74, "host uplink", "network", external.host_uplink_flows),
+    App(29, "leaving", "station", snat.endpoint_flows, is_local=True),
+    App(44, "host as gateway", "network", host_routes.gateway_flows),
+    App(46, "link-local routes", "interface", host_routes.link_local_route_flows),
+    App(45, "routed by the host", "station", host_routes.endpoint_flows, is_local=True),
+    App(30, "floating", "floating", floating_ips.floating_ip_flows),
+    App(141, "floating by router", "floating", floating_ips.via_router_mac_flows),
+    App(142, "floating relay", "floating", floating_relay.relay_flows),
+    App(143, "to floating relays", "router", floating_relay.to_relay_flows),
+    App(144, "DNS of guests", "station", guest_dns.endpoint_flows, is_local=True),
+    App(73, "next hops outside", "router", egress.external_next_hop_flows),
+    App(72, "shared floating", "floating", floating_ips.shared_floating_ip_flows),
+    App(118, "floating from inside", "floating", floating_ips.inside_sender_flows),
+    App(31, "published", "publication", published.publication_flows),
+    App(26, "uplink", "neighbour", physical.neighbour_flows),
+    App(60, "answers from outside", "network", physical.announcement_flows),
+    App(76, "withheld addresses", "withheld", physical.withheld_address_flows),
+    App(68, "physical network", "network", physical.network_flows),
+    App(69, "endpoints on physical networks", "station", physical.endpoint_flows, is_local=True),
+    App(71, "routers on physical networks", "interface", physical.interface_flows),
     SERVICES,
-    App(66, "backends", "backends", balance.backends),
-    App(33, "service addresses", "service", balance.service_address),
-    App(34, "service backends", "backends of port", service_connections.backend_answers),
-    App(35, "service rules", "switch", service_connections.switch),
-    App(36, "published services", "publication", published.published_service),
-    App(42, "refusals", "switch", service_connections.refusals),
-    App(37, "host services", "switch", host_services.switch),
-    App(38, "host's addresses", "network", host_services.network),
-    App(39, "to host services", "station", host_services.endpoint, is_local=True),
-    App(65, "answers to checks", "backends of port", host_services.checks),
-    App(165, "checks outside", "backends of port", address_checks.checks),
-    App(70, "metadata", "station", load("metadata.flows:endpoint"), is_local=True),
-    App(77, "forwarded replies", _FORWARD, load("forward.flows:replies")),
-    App(78, "devices", "station", load("devices.flows:endpoint"), is_local=True),
-    App(61, "gateway hosts", "router", gateway_hosts.router),
-    App(140, "routed ingress", "station", gateway_routes.endpoint, is_local=True),
-    App(62, "peers", "switch", transport.bfd),
-    App(160, "tunnel probes", "switch", transport.probes),
-    App(63, "routers elsewhere", "router", route.remote_routers),
-    App(64, "remote prefixes", "remote prefix", route.remote_prefix),
-    App(75, "subports", "station", port_security.subport, is_local=True),
-    App(79, "arrivals", "switch", arrivals.switch),
-    App(117, "bare metal", "station", bare_metal.endpoint, is_local=True),
-    App(150, "chains", _CHAIN, load("chains.flows:chain")),
-    App(151, "ends of chains", "station", load("chains.flows:endpoint")),
-    App(120, "ask", "switch", load("on_demand.flows:switch")),
-    App(121, "asked networks", "network", load("on_demand.flows:network")),
-    ASKED_SERVICES,
-    *SPARING,
-    App(125, "asked ends of chains", _CHAIN, load("chains.flows:lookups")),
-    App(130, "direct link", "switch", load("direct.flows:switch")),
-    App(131, "direct hosts", "host", load("direct.flows:host")),
-    App(132, "direct networks", "network", load("direct.flows:network")),
-    App(133, "direct endpoints", "station", load("direct.flows:endpoint")),
-    App(134, "hosts with numbered connections", "host", load("direct.flows:numbered_host")),
+    App(66, "backends", "backends", balance.backend_flows),
+    App(33, "service addresses", "service", balance.service_address_flows),
+    App(34, "service backends", "backends of port", service_connections.backend_reply_flows),
+    App(35, "service rules", "switch", service_connections.switch_flows),
+    App(36, "published services", "publication", published.published_service_flows),
+    App(42, "refusals", "switch", service_connections.refusal_flows),
+    App(37, "host services", "switch", host_services.switch_flows),
+    App(38, "host's addresses", "network", host_services.network_flows),
+    App(39, "to host services", "station", host_services.endpoint_flows, is_local=True),
+    App(65, "answers to checks", "backends of port", host_services.health_check_reply_flows),
+    App(165, "checks outside", "backends of port", address_checks.health_check_flows),
+    App(70, "metadata", "station", load("metadata.flows:endpoint_flows"), is_local=True),
+    App(77, "forwarded replies", _FORWARD, load("forward.flows:reply_flows")),
+    App(78, "devices", "station", load("devices.flows:endpoint_flows"), is_local=True),
+    App(61, "gateway hosts", "router", gateway_hosts.router_flows),
+    App(140, "routed ingress", "station", gateway_routes.endpoint_flows, is_local=True),
+    App(62, "peers", "switch", transport.bfd_flows),
+    App(160, "tunnel probes", "switch", transport.probe_flows),
+    App(63, "routers elsewhere", "router", route.remote_router_flows),
+    App(64, "remote prefixes", "remote prefix", route.remote_prefix_flows),
+    App(75, "subports", "station", port_security.subport_flows, is_local=True),
+    App(79, "arrivals", "switch", arrivals.switch_flows),
+    App(117, "bare metal", "station", bare_metal.endpoint_flows, is_local=True),
+    App(150, "chains", _CHAIN, load("chains.flows:chain_flows")),
+    App(151, "ends of chains", "station", load("chains.flows:endpoint_flows")),
+    App(120, "ask", "switch", load("on_demand.flows:switch_flows")),
+    App(121, "asked networks", "network", load("on_demand.flows:network_flows")),
+    SERVICE_LOOKUPS,
+    *LOOKUP_CACHES,
+    App(125, "asked ends of chains", _CHAIN, load("chains.flows:receiver_lookup_flows")),
+    App(130, "direct link", "switch", load("direct.flows:switch_flows")),
+    App(131, "direct hosts", "host", load("direct.flows:host_flows")),
+    App(132, "direct networks", "network", load("direct.flows:network_flows")),
+    App(133, "direct endpoints", "station", load("direct.flows:endpoint_flows")),
+    App(134, "hosts with numbered connections", "host", load("direct.flows:numbered_host_flows")),
     DIRECT_CONNECTIONS,
-    App(170, "restraints", "station", load("port_limits.flows:endpoint"), is_local=True),
+    App(170, "restraints", "station", load("port_limits.flows:endpoint_flows"), is_local=True),
     App(171, "meters of logs", "switch", security_groups.log_meters),
-    App(110, "mirrored ports", "station", load("mirrors.flows:endpoint"), is_local=True),
-    App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror")),
-    App(113, "tunnels to collectors", "host", load("mirrors.flows:host")),
-    App(180, "plugins", "station", load("plugins.flows:endpoint"), is_local=True),
+    App(110, "mirrored ports", "station", load("mirrors.flows:endpoint_flows"), is_local=True),
+    App(111, "mirrors", _MIRROR, load("mirrors.flows:mirror_flows")),
+    App(113, "tunnels to collectors", "host", load("mirrors.flows:host_flows")),
+    App(180, "plugins", "station", load("plugins.flows:endpoint_flows"), is_local=True),
     *BORDER,
     MEMBERS,
 )
 """All apps. Numbers are part of cookies on switches: never give one to another app."""
 
 OBSERVING: tuple[App, ...] = (
-    App(80, "observations", "switch", observing.switch),
-    App(81, "observed networks", "network", observing.network),
-    App(82, "observed endpoints", "station", observing.endpoint),
+    App(80, "observations", "switch", observing.switch_flows),
+    App(81, "observed networks", "network", observing.network_flows),
+    App(82, "observed endpoints", "station", observing.endpoint_flows),
 )
 """Apps that run only while the host is observed."""
 
@@ -195,6 +200,8 @@ _IN_ORDER: tuple[KeyKind, ...] = (
     *(_FOREIGN_MAC, _FOREIGN_PREFIX, _FOREIGN_NEIGHBOUR),
 )
 APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in _IN_ORDER}
-FAR_APPS_BY_KIND = {kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()}
+REMOTE_APPS_BY_KIND = {
+    kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()
+}
 """The apps of owners that are not plugged in on this host."""
 APP_NAMES: dict[int, str] = {app.number: app.name for app in (*APPS, *OBSERVING)}

@@ -24,7 +24,7 @@ from plait.flows.actions import swap_ends
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, WHOLE, at_balanced_port
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, UNFRAGMENTED, at_balanced_port
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
 from plait.flows.tables.load_balancer import HairpinTable, ServiceTable
@@ -79,7 +79,7 @@ def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis:
         to_address = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
         yield ServiceTable.DIRECT_FRAGMENT.flow(match(**to_address, **FRAGMENT), apply(_LOOK_UP))
         for protocol, target in ports:
-            to_port = {**to_address, **WHOLE, **at_balanced_port(protocol, "dst", target)}
+            to_port = {**to_address, **UNFRAGMENTED, **at_balanced_port(protocol, "dst", target)}
             if (protocol, target) == (Protocol.TCP, ANY_PORT):
                 # This also matches the answers to the backend's own connections, which need no entry.
                 yield ServiceTable.DIRECT_ANY_PORT_TCP.flow(match(**to_port), apply(_LOOK_UP))

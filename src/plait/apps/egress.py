@@ -43,7 +43,7 @@ class ExternalHere(msgspec.Struct, frozen=True):
     exit: HostSnatAddresses
 
 
-def next_hops(lens: Lens, id: str) -> Iterator[Flow]:
+def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a router's static routes whose next hops are on its external network."""
     router = lens.router(id)
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)

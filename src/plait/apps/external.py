@@ -22,7 +22,7 @@ from plait.flows.flow import Flow
 from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES, NEW
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, OVERSIZE, TO_OURS, UNJUDGED
+from plait.flows.registers import FROM_TUNNEL, LINK, NEEDS_REASSEMBLY, NETWORK, OVERSIZE, TO_POOL
 from plait.flows.tables.admission import ClassifyTable, PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import GatewayTable
@@ -41,12 +41,12 @@ from plait.wire.openflow.oxm import Value, match
 
 CAME_BY_TUNNEL = 1
 """ct_mark of a connection in a port's zone: it came in by the host whose underlay address is the label."""
-ANSWERED_MAC = 0x02_50_4C_00_00_01
+PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
 """Between hosts: the destination MAC of answers from a published port, which distinguishes them."""
 _KNOWN = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """All of it that is the same for every endpoint; without it, nothing passes."""
     external = lens.network(id)
     if external is None or external.physical is None or not external.enabled:
@@ -65,7 +65,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _outside(external, subnet)
 
 
-def here_too(external: Network, address: dict[str, Value], mac: int) -> Flow:
+def hairpin_flow(external: Network, address: dict[str, Value], mac: int) -> Flow:
     """To an address of this host, from this host: it does not leave, but comes in again. `mac` has it.
 
     By no port, because a switch sends nothing back by the port that it came by; and without its connection,
@@ -88,7 +88,7 @@ def back_in(mac: int) -> bytes:
     actions = (
         set_field("eth_dst", mac),
         set_field("in_port", CAME_BACK_IN),
-        UNJUDGED.set(0),
+        NEEDS_REASSEMBLY.set(0),
         LINK.set(0),
         ct_clear(),
     )
@@ -101,7 +101,7 @@ def _exit(external: Network) -> Iterator[Flow]:
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
         yield ExitTable.LOCAL_EGRESS.flow(match(**of_network, eth_type=eth_type), apply(_KNOWN))
         yield ExitTable.TUNNELLED_INGRESS.flow(match(**from_tunnel, eth_type=eth_type), goto(Table.ENTER))
-        answer = match(**from_tunnel, eth_type=eth_type, eth_dst=ANSWERED_MAC)
+        answer = match(**from_tunnel, eth_type=eth_type, eth_dst=PUBLISHED_REPLY_MAC)
         yield ExitTable.PUBLISHED_REPLY.flow(answer, goto(Table.LEAVE))
         too_big = match(**of_network, **OVERSIZE.is_(1), eth_type=eth_type)
         yield ExitTable.OVERSIZE.flow(too_big, to_agent(Punt.TOO_BIG, quoted_bytes))
@@ -114,7 +114,7 @@ def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
     of_network = NETWORK.is_(external.vni)
     for prefix in ours(subnet):
         to_ours = match(**of_network, **prefix_match(prefix, "dst"))
-        yield ExitTable.TO_POOL.flow(to_ours, apply(TO_OURS.set(1), _KNOWN))
+        yield ExitTable.TO_POOL.flow(to_ours, apply(TO_POOL.set(1), _KNOWN))
     if subnet.gateway is not None:
         to_gateway = match(**of_network, **prefix_match(subnet.gateway, "dst"))
         yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(_KNOWN))
@@ -124,7 +124,7 @@ def _back(external: Network, here: LiveHost) -> Flow:
     """The label is the far end's address; both ends of a tunnel are of one family."""
     field, bits = ("tun_ipv6_dst", 128) if here.vtep_is_v6 else ("tun_dst", 32)
     far_end = move("ct_label", field, bits)
-    back = instructions(apply(far_end, set_field("eth_dst", ANSWERED_MAC)), goto(Table.TRANSPORT))
+    back = instructions(apply(far_end, set_field("eth_dst", PUBLISHED_REPLY_MAC)), goto(Table.TRANSPORT))
     return ExitNewTable.REPLY_BY_TUNNEL.flow(match(**NETWORK.is_(external.vni), ct_mark=CAME_BY_TUNNEL), back)
 
 
@@ -164,7 +164,7 @@ def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
     return min(sizes, default=uplink_mtu_bytes(external))
 
 
-def host_uplink(lens: Lens, id: str) -> Iterator[Flow]:
+def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of the host uplink, if this host has its link."""
     external = lens.network(id)
     if external is None or not is_host_uplink(external) or (uplink := lens.uplink(external)) is None:

@@ -26,9 +26,9 @@ from typing import NamedTuple
 
 from plait.apps import nat_exceptions
 from plait.apps.egress import outside
-from plait.apps.external import from_beside, here_too
+from plait.apps.external import from_beside, hairpin_flow
 from plait.apps.floating_relay import RELAYED_MAC, is_first_relay, relayed_here, relaying_routers
-from plait.apps.gateway_hosts import answers, hairpin
+from plait.apps.gateway_hosts import hairpin, is_active_gateway_host
 from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
 from plait.apps.qos import through
 from plait.apps.router_rules import CAME_BACK_IN
@@ -82,7 +82,7 @@ def is_answered_here(lens: Lens, floating: FloatingAddress) -> bool:
     if (here := floating_here(lens, floating.id)) is not None:
         return not here.relayed_by
     relayed = relayed_here(lens, floating.id)
-    return has_it(lens, floating) if relayed is None else is_first_relay(lens, relayed)
+    return is_active_gateway(lens, floating) if relayed is None else is_first_relay(lens, relayed)
 
 
 def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
@@ -91,7 +91,7 @@ def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
     return ":" in address and any(each.gateway.is_routed(address) for each in gateways)
 
 
-def floating(lens: Lens, id: str) -> Iterator[Flow]:
+def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a floating IP, if it belongs to an endpoint of this host."""
     here = floating_here(lens, id)
     if here is None:
@@ -101,7 +101,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
     of_network, zone = NETWORK.is_(external.vni), nat_zone(to.ofport)
     if not relayed_by:
         yield from answered(external.vni, floating.address, mac)
-    yield here_too(external, prefix_match(floating.address, "dst"), mac)
+    yield hairpin_flow(external, prefix_match(floating.address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
     yield EnterTable.FLOATING_IP.flow(match(**of_network, **receiver), entered(lens, to.network))
@@ -133,7 +133,7 @@ def floating(lens: Lens, id: str) -> Iterator[Flow]:
         yield priority.flow(match(**sender, **routed), onward)
 
 
-def by_router(lens: Lens, id: str) -> Iterator[Flow]:
+def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a gateway host for packets to a floating IP that were sent to its router's MAC."""
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
@@ -148,7 +148,7 @@ def by_router(lens: Lens, id: str) -> Iterator[Flow]:
         routed = match(**NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst"))
         if holder is not None or floating_here(lens, id) or relayed_here(lens, id):
             yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, resubmit(Table.ENTER)))
-        elif answers(lens, gateway, external):
+        elif is_active_gateway_host(lens, gateway, external):
             back_out = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
             yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, back_out))
 
@@ -160,20 +160,20 @@ class PublicAddress(NamedTuple):
     mac: str
 
 
-def shared_floating(lens: Lens, id: str) -> Iterator[Flow]:
+def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a floating IP, if this is a gateway host of its router."""
     floating = lens.floating(id)
     external = None if floating is None else external_of(lens, floating)
     if floating is None or external is None:
         return
     mac = mac_number(floating.mac)
-    if has_it(lens, floating):
+    if is_active_gateway(lens, floating):
         yield from answered(external.vni, floating.address, mac)
     zone = lens.shared_zone(f"router/{floating.router}")
     yield from shared(lens, external, floating.address, mac, zone)
 
 
-def from_inside(lens: Lens, id: str) -> Iterator[Flow]:
+def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield a gateway host's flows to a floating IP, for senders behind a router without SNAT."""
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
@@ -184,13 +184,13 @@ def from_inside(lens: Lens, id: str) -> Iterator[Flow]:
     yield from hairpin(lens, external, floating.address, networks)
 
 
-def has_it(lens: Lens, floating: FloatingAddress) -> bool:
+def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
     """Whether this is the first of the router's gateway hosts that lives."""
     router = None if floating.router is None else lens.router(floating.router)
     external = external_of(lens, floating)
     if router is None or router.gateway is None or external is None:
         return False
-    return answers(lens, router.gateway, external)
+    return is_active_gateway_host(lens, router.gateway, external)
 
 
 def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:

@@ -12,7 +12,7 @@ The first live relay answers ARP and ND. A relay tracks no connection, so its fa
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.external import from_beside, here_too
+from plait.apps.external import from_beside, hairpin_flow
 from plait.apps.gateway_hosts import bucket_to, is_first, live_hosts
 from plait.apps.ingress import gateways_on, going_into
 from plait.apps.snat import answered
@@ -88,7 +88,7 @@ def is_first_relay(lens: Lens, relayed: RelayedHere) -> bool:
     return any(is_first(lens, _relays(lens, host, router, external)) for router in routers)
 
 
-def to_relays(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the path from this host's floating IPs to the gateway hosts of a router."""
     router = lens.router(id)
     if router is None or router.gateway is None or not router.gateway.hosts:
@@ -103,7 +103,7 @@ def to_relays(lens: Lens, id: str) -> Iterator[Flow | Group]:
         yield OutsideTable.TO_RELAY.flow(relayed, apply(group(_GROUPS | router.vni)))
 
 
-def relay(lens: Lens, id: str) -> Iterator[Flow]:
+def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield a relay's flows for both directions of a floating IP."""
     relayed = relayed_here(lens, id)
     network = None if relayed is None else lens.network(relayed.floating.port_network or "")
@@ -114,7 +114,7 @@ def relay(lens: Lens, id: str) -> Iterator[Flow]:
     of_external, receiver = NETWORK.is_(external.vni), {"eth_dst": mac, **address}
     if is_first_relay(lens, relayed):
         yield from answered(external.vni, floating.address, mac)
-    yield here_too(external, address, mac)
+    yield hairpin_flow(external, address, mac)
     yield from from_beside(lens, external, address, mac)
     fits = apply(going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
     yield EnterTable.FLOATING_IP.flow(

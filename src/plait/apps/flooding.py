@@ -51,7 +51,7 @@ from plait.wire.openflow.oxm import match
 _TO_L2 = goto(Table.L2)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows that copy a network's frames."""
     network = lens.network(id)
     if network is None or not _floods(lens, id):
@@ -118,7 +118,7 @@ def _from_wire(network: Network, uplink: int) -> Iterator[Flow]:
         )
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that send on what an endpoint of this host asks, if the host can't answer it."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not _floods(lens, endpoint.network):

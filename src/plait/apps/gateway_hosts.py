@@ -23,7 +23,7 @@ from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from plait.apps import gateway_routes, nat_exceptions
-from plait.apps.external import from_beside, here_too
+from plait.apps.external import from_beside, hairpin_flow
 from plait.apps.router_rules import CAME_BACK_IN
 from plait.apps.snat import answered, leaving
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
@@ -70,7 +70,7 @@ class _Sources(NamedTuple):
     is_routed: bool
 
 
-def router(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Both sides of one router."""
     router = lens.router(id)
     gateway = None if router is None else router.gateway
@@ -108,7 +108,7 @@ def hairpin(lens: Lens, external: Network, address: str, networks: Container[str
             )
 
 
-def answers(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
+def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
     """Whether this host is the first that lives, and so has the router's addresses outside."""
     return lens.uplink(external) is not None and is_first(lens, _preferred(lens, gateway, external))
 
@@ -226,8 +226,8 @@ def _here(
     if version == 6:
         yield nat_exceptions.mtu_exiting(came)
     yield leaving({**of_external, **prefix_match(address, "src")}, mac)
-    yield here_too(external, prefix_match(address, "dst"), mac)
-    if answers(lens, gateway, external):
+    yield hairpin_flow(external, prefix_match(address, "dst"), mac)
+    if is_active_gateway_host(lens, gateway, external):
         yield from answered(external.vni, address, mac)
         yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     to = {**of_external, "eth_dst": mac, **prefix_match(address, "dst")}

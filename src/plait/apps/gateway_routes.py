@@ -117,7 +117,7 @@ def _untranslated(lens: Lens, router: Router, external: Network, route: Route, m
     yield EnterFitTable.ROUTED_PREFIX.flow(fitting, instructions(routed, goto(Table.ENTER_BACKEND)))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to an endpoint of this host for packets that a gateway host has routed in."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

@@ -16,7 +16,7 @@ from plait.flows.actions import set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import DETOUR_PORT
 from plait.flows.flow import Flow
-from plait.flows.matches import ANSWERING, WHOLE, at_port, version_of
+from plait.flows.matches import CT_REPLY, UNFRAGMENTED, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import DETOURED
 from plait.flows.tables.admission import HostTable
@@ -43,7 +43,7 @@ _DNS_PORT = 53
 _IS_DETOURED = 1 << 16
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a tenant's port on this host."""
     port = lens.port(id)
     if port is None or port.tenant is None or port.is_bare_metal:
@@ -63,7 +63,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             to_services(services, alias),
         )
         onward = instructions(meter(meter_of_names(lens, id)), detour, goto(Table.DELIVER))
-        query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **WHOLE}
+        query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **UNFRAGMENTED}
         for server in of_version:
             sent = match(in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst"))
             yield ResolveTable.GUEST_DNS_QUERY.flow(sent, onward)
@@ -78,7 +78,7 @@ def _can_answer_as(server: str) -> bool:
 
 def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
     """Yield the flows that restore a query which the resolver has returned."""
-    returned = {**prefix_match(alias, "dst"), **at_port(Protocol.UDP, "src", DETOUR_PORT), **WHOLE}
+    returned = {**prefix_match(alias, "dst"), **at_port(Protocol.UDP, "src", DETOUR_PORT), **UNFRAGMENTED}
     look_up = apply(
         DETOURED.set(_IS_DETOURED),
         move("udp_dst", DETOURED.field, 16),
@@ -97,4 +97,4 @@ def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
         set_field("in_port", ofport),
         resubmit(Table.CLASSIFY),
     )
-    yield HostTable.RESTORED_QUERY.flow(match(**returned, **ANSWERING), restore)
+    yield HostTable.RESTORED_QUERY.flow(match(**returned, **CT_REPLY), restore)

@@ -17,13 +17,13 @@ from collections.abc import Iterator
 
 from plait.apps.egress import ExternalHere, outside
 from plait.apps.ingress import behind, delivered, entered, gateway_of
-from plait.apps.resolve import answering
+from plait.apps.resolve import responder_flow
 from plait.apps.snat import leaving
-from plait.flows.actions import answer_with
+from plait.flows.actions import responder_instructions
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow
-from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ICMP, NEW, WHOLE, version_of
+from plait.flows.matches import CT_REPLY, ECHO_REQUESTS, ICMP, NEW, UNFRAGMENTED, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
 from plait.flows.tables.dnat import EnterFitTable, EnterTable
@@ -42,7 +42,7 @@ from plait.wire.openflow.actions import apply, ct, goto, instructions
 from plait.wire.openflow.oxm import match
 
 
-def link_local(lens: Lens, id: str) -> Iterator[Flow]:
+def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the routes from the subnet of a router's interface to link-local addresses."""
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
@@ -56,7 +56,7 @@ def link_local(lens: Lens, id: str) -> Iterator[Flow]:
             yield _to_host(network.vni, interface.prefix, address, here)
 
 
-def gateway(lens: Lens, id: str) -> Iterator[Flow]:
+def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows from a network's routed subnets to the host."""
     if (network := lens.network(id)) is None:
         return
@@ -74,10 +74,10 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
         ping = ECHO_REQUESTS[version_of(subnet.prefix)]
         for taken in (ping, {"ip_proto": PROTO_FRAGMENT}) if ":" in subnet.prefix else (ICMP[4],):
             yield ResolveTable.HOST_GATEWAY_ICMP.flow(match(**asked | taken), goto(Table.SERVICE))
-        yield ResolveTable.HOST_GATEWAY_PING.flow(match(**asked | ping | WHOLE), goto(Table.LOCAL))
+        yield ResolveTable.HOST_GATEWAY_PING.flow(match(**asked | ping | UNFRAGMENTED), goto(Table.LOCAL))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between an endpoint of this host and the host."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -86,12 +86,12 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
         if (to := behind(lens, endpoint, address, _as_interface(subnet))) is None:
             continue
         on_link, mac = NETWORK.is_(here.network.vni), mac_number(here.exit.mac)
-        yield answering(here.network.vni, address, answer_with(mac))
+        yield responder_flow(here.network.vni, address, responder_instructions(mac))
         receiver = {"in_port": here.uplink, **prefix_match(address, "dst")}
         sender = {**on_link, "in_port": to.ofport, **prefix_match(address, "src")}
         if subnet.router_mac is None:
             receiver |= prefix_match(subnet.gateway, "src")
-            yield ExitNewTable.HOST_ROUTED.flow(match(**sender, **ANSWERING), goto(Table.LEAVE))
+            yield ExitNewTable.HOST_ROUTED.flow(match(**sender, **CT_REPLY), goto(Table.LEAVE))
         else:
             tracked = apply(ct(commit=True, zone=nat_zone(to.ofport), table=Table.LEAVE))
             # A service's connection is tracked already, and a second one with its replies would clash.

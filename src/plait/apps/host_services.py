@@ -14,9 +14,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from plait.apps import address_backends
-from plait.apps.resolve import answering
-from plait.apps.tracking import filter_of, way_into
-from plait.flows.actions import answer_with, set_address
+from plait.apps.resolve import responder_flow
+from plait.apps.tracking import filter_of, ingress_policy_actions
+from plait.flows.actions import responder_instructions, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import (
     CHECK_PORTS,
@@ -58,7 +58,7 @@ _PACKETS_OF_CHECK = 200
 """Twice what a backend can send in both families before a check closes: a TCP window of 64 KB in each."""
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Send packets from the host's services to HOST."""
     services = lens.host_services()
     if services is not None and services.ofport:
@@ -79,7 +79,7 @@ def _names_for_outsiders(services: HostServices, uplink: int) -> Iterator[Flow |
     yield HostTable.TO_BRIDGE_CONTAINER.flow(match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*back))
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The addresses at which endpoints of a network meet their host: they have a MAC, and answer pings.
 
     Also where no router has them.
@@ -93,7 +93,9 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     addresses |= {link_local(version=each.version) for each in subnets if resolver_of(network, each) is None}
     mac = mac_number(services.mac)
     for address in sorted(addresses):
-        yield answering(network.vni, address, answer_with(mac), ResolveTable.HOST_SERVICES_ADDRESS)
+        yield responder_flow(
+            network.vni, address, responder_instructions(mac), ResolveTable.HOST_SERVICES_ADDRESS
+        )
         if network.physical is not None and (uplink := lens.uplink(network)) is not None:
             # Every host would answer with the same MAC.
             from_wire = match(**NETWORK.is_(network.vni), in_port=uplink, **request_for(address))
@@ -104,7 +106,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
         )
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between an endpoint of this host and the host's services."""
     endpoint = lens.endpoint(id)
     services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
@@ -129,7 +131,7 @@ def meter_of_names(lens: Lens, port: str) -> int:
     return next((each.id for each in own if each.reason == Punt.NAME), NAMES_METER.id)
 
 
-def checks(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Send an endpoint's answers to health checks back to this host, by a meter of its own.
 
     Separate from the endpoint's other flows, which stay as they are when it becomes a backend or is removed.
@@ -203,7 +205,7 @@ def _by_rules(lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Net
     assert endpoint.ofport is not None
     if (of := filter_of(lens, endpoint)) is None:
         return b""
-    to_endpoint_rules = way_into(endpoint.ofport, of._replace(domain=0))
+    to_endpoint_rules = ingress_policy_actions(endpoint.ofport, of._replace(domain=0))
     return apply(to_endpoint(endpoint, endpoint.ofport, address), NETWORK.set(network.vni), to_endpoint_rules)
 
 

@@ -9,7 +9,7 @@ The sender is in no domain: a machine outside with the address of a group's memb
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, receiver, way_into
+from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, ingress_policy_actions, receiver
 from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
@@ -110,7 +110,7 @@ def delivered(
     if to.filter.policy and to.filter.is_stateful:
         if translation:
             actions += ct(*translation, commit=commit, zone=zone)
-        return apply(actions, way_into(to.ofport, to.filter))
+        return apply(actions, ingress_policy_actions(to.ofport, to.filter))
     actions += to.filter.marks + receiver(to.ofport)
     following = Table.UNTRACKED if to.filter.policy else Table.RESTORE
     if not translation:

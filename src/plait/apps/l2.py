@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import product
 
-from plait.apps.tracking import UNFILTERED, filter_of, receiver, way_into
+from plait.apps.tracking import UNFILTERED, filter_of, ingress_policy_actions, receiver
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
@@ -25,7 +25,7 @@ _TO_RESTORE = goto(Table.RESTORE)
 _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to one endpoint."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.is_bare_metal:
@@ -52,7 +52,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     elif filter is not None:
         # Above the flow of a port that is not filtered, which may stand for a moment beside it.
         # Only IP reaches a filtered port: ARP is answered on the sender's host.
-        way = apply(way_into(endpoint.ofport, filter))
+        way = apply(ingress_policy_actions(endpoint.ofport, filter))
         for each, eth_type in product(destinations, IP_TYPES):
             yield L2Table.FILTERED_ENDPOINT.flow(match(**each, eth_type=eth_type), way)
 

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.apps.address_backends import holder_of
-from plait.apps.balance import is_living, unchecked_of
+from plait.apps.balance import is_healthy, unchecked_of
 from plait.apps.host_routes import routed_addresses
 from plait.apps.ingress import gateways_on
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
@@ -235,7 +235,7 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
     return frozenset(
         each
         for backend in backends
-        if (is_living(lens, service, backend) and backend.key not in unchecked) == living
+        if (is_healthy(lens, service, backend) and backend.key not in unchecked) == living
         for port in backend.served(service)
         if port.protocol is Protocol.UDP
         for each in _to(service, port, backend)

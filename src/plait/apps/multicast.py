@@ -41,7 +41,7 @@ from typing import NamedTuple
 
 from plait.apps.hooks import FEATURE_PORT_TAPS
 from plait.apps.qos import rate_limit
-from plait.apps.tracking import ZONE_OF_RECEIVER, PortFilter, filter_of, way_into
+from plait.apps.tracking import ZONE_OF_RECEIVER, PortFilter, filter_of, ingress_policy_actions
 from plait.flows.actions import check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, multicast_mac, prefix_match
 from plait.flows.flow import Flow, Group
@@ -94,7 +94,7 @@ class PacketCopy(NamedTuple):
     is_last: bool = False
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows to the multicast groups of one network that have subscribers."""
     network = lens.network(id)
     if network is None:
@@ -157,7 +157,7 @@ def copies_to(
 def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFilter) -> PacketCopy:
     """A copy for a port of this host, as fast as it may receive."""
     if filter.policy and filter.is_stateful:
-        return PacketCopy(way_into(port, filter), changes_packet=False, is_last=True)
+        return PacketCopy(ingress_policy_actions(port, filter), changes_packet=False, is_last=True)
     following = Table.UNTRACKED if filter.policy else Table.DELIVER
     actions = filter.marks + OUT_PORT.set(port)
     is_copied = any(tap.has_copies(lens, endpoint.id) for tap in FEATURE_PORT_TAPS)
@@ -180,7 +180,7 @@ class _FarNetwork(NamedTuple):
     interface: RouterInterface
 
 
-def routes(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def route_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the routes of multicast that endpoints of this host send in a network, subnet by subnet."""
     interfaces = lens.multicast_interfaces(id)
     network = lens.network(id)

@@ -38,7 +38,7 @@ from plait.flows.actions import to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.alias import ALIASES_V4, ALIASES_V6
 from plait.flows.flow import Flow
-from plait.flows.matches import ECHO_REQUESTS, FRAGMENT, ICMPV4, ICMPV6, NEW, RELATED, WHOLE
+from plait.flows.matches import ECHO_REQUESTS, FRAGMENT, ICMPV4, ICMPV6, NEW, RELATED, UNFRAGMENTED
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt
@@ -87,7 +87,7 @@ def fragments_entering(to: Mapping[str, Value], fits: bytes, *, is_published: bo
     yield EnterBackendTable.FRAGMENTED_PING.flow(match(**request, ct_nw_proto=protocol), goto(Table.LOCAL))
     if is_published:
         again = apply(LINK.set(0), resubmit(Table.ENTER))
-        yield EnterBackendTable.REASSEMBLED_REQUEST.flow(match(**request, **WHOLE), again)
+        yield EnterBackendTable.REASSEMBLED_REQUEST.flow(match(**request, **UNFRAGMENTED), again)
         asked = to_agent(Punt.FRAGMENT)
         yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), asked)
 

@@ -20,7 +20,7 @@ from plait.apps.taps import Tap, number_of
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import ANSWERING, ARP, ETH_TYPES, MULTICAST, Fields, version_of
+from plait.flows.matches import ARP, CT_REPLY, ETH_TYPES, MULTICAST, Fields, version_of
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt, packets_per_s, punt
@@ -100,7 +100,7 @@ def concerned(view: View) -> Iterator[Key]:
 # -- apps
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the entry to each observation, and all its flows that depend on no port or network."""
     everything = lens.observed()
     ways_in = (
@@ -129,7 +129,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             yield from _connections(each)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """A network's domain, its project, and its subnets where a filter names it."""
     network, domain = lens.network(id), lens.domain(id)
     if network is None or domain is None:
@@ -146,7 +146,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
                 yield from _passing(each, priority, _in_network(lens, id, prefixes, sides))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The project of a port of this host, and any endpoint that a filter names."""
     port, ofport, endpoint = lens.port(id), lens.ofport(id), lens.endpoint(id)
     known = endpoint or port
@@ -294,7 +294,7 @@ def _connections(of: Observation) -> Iterator[Flow | Meter]:
     allowed = _has(Tap.ALLOW)
     tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in ETH_TYPES.values()]
     opening: list[Fields] = [each | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for each in tcp]
-    yield _flow(of, SampleTable.REPLY, allowed | ANSWERING)
+    yield _flow(of, SampleTable.REPLY, allowed | CT_REPLY)
     yield from _sampling(of, Lane.OPENING, SampleTable.TCP_SYN, opening)
     yield from _sampling(of, Lane.STREAM, SampleTable.TCP_STREAM, tcp)
     yield from _sampling(of, Lane.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST])

@@ -30,7 +30,7 @@ from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
-from plait.apps.external import here_too
+from plait.apps.external import hairpin_flow
 from plait.apps.gateway_routes import routed_in_mac
 from plait.apps.resolve import watch_sender
 from plait.apps.tracking import ZONE_OF_TRANSLATED
@@ -57,7 +57,7 @@ from plait.flows.matches import (
 )
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
-from plait.flows.registers import FROM_TUNNEL, NETWORK, NEXT_HOP, UNJUDGED
+from plait.flows.registers import FROM_TUNNEL, NEEDS_REASSEMBLY, NETWORK, NEXT_HOP
 from plait.flows.tables.admission import PortSecurityTable
 from plait.flows.tables.dnat import EnterTable
 from plait.flows.tables.local_replies import ResolveTable
@@ -73,7 +73,7 @@ from plait.wire.openflow.oxm import Value, decode_match, match
 _TO_AGENT = to_agent(Punt.NEIGHBOUR)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """All of it that is the same for every endpoint; nothing while no endpoint of the network is here."""
     network = lens.network(id)
     uplink = None if network is None else lens.uplink(network)
@@ -83,7 +83,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield from _in(lens, network, uplink)
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The path of replies to an endpoint here, and of packets of others here that leave their networks."""
     endpoint = lens.endpoint(id)
     network = None if endpoint is None else lens.network(endpoint.network)
@@ -101,14 +101,14 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
-            yield here_too(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
+            yield hairpin_flow(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
         # The answer of a published port may have come by a tunnel.
         for own in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
             came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
             yield EnterTable.PHYSICAL_ENDPOINT.flow(came_back, goto(Table.L2))
 
 
-def interface(lens: Lens, id: str) -> Iterator[Flow]:
+def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """A router on a physical network: it is on every host, so nothing leaves with its own MAC, which switches
     there would see in many places; nor does it answer questions from the wire."""
     interface = lens.interface(id)
@@ -151,8 +151,8 @@ def _out(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     yield L2Table.TO_UPLINK.flow(match(**of_network), apply(out))
     for eth_type in IP_TYPES:
         # As before a tunnel: fragments that no filter could judge wait for the others (`tracking.py`).
-        hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
-        unjudged = match(**of_network, **UNJUDGED.is_(1), eth_type=eth_type)
+        hold = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
+        unjudged = match(**of_network, **NEEDS_REASSEMBLY.is_(1), eth_type=eth_type)
         yield L2Table.REASSEMBLE_FOR_UPLINK.flow(unjudged, hold)
 
 
@@ -182,7 +182,7 @@ def _in(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
         yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(offered, to_endpoints)
 
 
-def announcements(lens: Lens, id: str) -> Iterator[Flow]:
+def announcement_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """An external network that this host has an uplink to: neighbours' announcements go to the agent."""
     network = lens.network(id)
     if network is None or (uplink := lens.uplink(network)) is None:
@@ -193,7 +193,7 @@ def announcements(lens: Lens, id: str) -> Iterator[Flow]:
     yield ResolveTable.UPLINK_REPLY.flow(match(**from_outside, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
 
 
-def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
+def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """A neighbour whose MAC is known: packets go there, and it may announce another one."""
     known = lens.neighbour(id)
     network = lens.network(known.network) if known is not None else None
@@ -224,7 +224,7 @@ def neighbour_of(match: bytes) -> tuple[int, str] | None:
     return vni, str(IPv6Address(b"".join(part.to_bytes(4, "big") for part in numbers)))
 
 
-def withheld(lens: Lens, id: str) -> Iterator[Flow]:
+def withheld_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """One withheld address. Its flows precede those that answer for it."""
     withheld = lens.withheld(id)
     network = None if withheld is None else lens.network(withheld.network)

@@ -65,7 +65,7 @@ _SHOWN_BYTES = ETHERNET_HEADER_BYTES + 40
 """The part of a refused packet that identifies its sender."""
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Classification and admission of a port that is plugged in here."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -241,7 +241,7 @@ def _admit_pairs_of_v6(endpoint: ResolvedEndpoint, port: int) -> Iterator[Flow]:
             )
 
 
-def subport(lens: Lens, id: str) -> Iterator[Flow]:
+def subport_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield both directions of a subport of this host, while its parent has one."""
     subport = lens.endpoint(id)
     if subport is None or subport.ofport is None:

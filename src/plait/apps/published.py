@@ -49,8 +49,16 @@ from plait.apps import address_backends, nat_exceptions
 from plait.apps.affinity import ClientTable, client_table
 from plait.apps.backend_choice import Hashed, first_choice, hashed, select_group
 from plait.apps.backend_failover import with_failover
-from plait.apps.balance import Target, dealt, is_here, is_living, second_choice, taking_of, target_of
-from plait.apps.external import ANSWERED_MAC, CAME_BY_TUNNEL, is_guarded
+from plait.apps.balance import (
+    Target,
+    active_backends,
+    is_healthy,
+    is_here,
+    second_choice,
+    target_of,
+    targets_by_slot,
+)
+from plait.apps.external import CAME_BY_TUNNEL, PUBLISHED_REPLY_MAC, is_guarded
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivered, going_into, inside
 from plait.apps.nat_exceptions import link_of
@@ -59,7 +67,7 @@ from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ANSWERING, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
+from plait.flows.matches import CT_REPLY, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER, SERVICE
@@ -109,7 +117,7 @@ _FORGET_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
 tracker with the port 0, because it can't find the packet's bridge."""
 
 
-def publication(lens: Lens, id: str) -> Iterator[Flow]:
+def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a port that is published for an endpoint."""
     publication = lens.publication(id)
     if publication is None or publication.port is None:
@@ -285,7 +293,7 @@ class _PublishedService(NamedTuple):
         )
 
 
-def published_service(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows of a port that is published for a service."""
     publication = lens.publication(id)
     if publication is None or publication.service is None:
@@ -321,7 +329,7 @@ def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Ite
     # Answers are looked up, too: of fragments all, because a tracker has to see the whole datagram.
     port = at_port(publication.protocol, "src", publication.number)
     seen = apply(ct(zone=zone, table=Table.LEAVE))
-    from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": ANSWERED_MAC}
+    from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": PUBLISHED_REPLY_MAC}
     replies = ExitTable.PUBLISHED_SERVICE_REPLY, ExitNewTable.PUBLISHED_SERVICE_REPLY
     accepts = ExitTable.PUBLISHED_SERVICE_ACCEPT, ExitNewTable.PUBLISHED_SERVICE_ACCEPT
     answers = [(replies, port, seen), (replies, FRAGMENT, seen)]
@@ -331,7 +339,7 @@ def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Ite
     for (remote, local), which, looked_up in answers:
         back = {**prefix_match(front.address, "src"), **which}
         yield remote.flow(match(**from_tunnel, **back), looked_up)
-        yield local.flow(match(**of_external, **ANSWERING, **back), looked_up)
+        yield local.flow(match(**of_external, **CT_REPLY, **back), looked_up)
     yield from _chosen(lens, published, backends, front.address, zone)
     if any(each.port is None for each in backends):
         yield from _answers_of_addresses(lens, external, version, zone)
@@ -376,8 +384,8 @@ def _chosen(
     reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
     if lens.is_confined():
         reached = [backend for backend, _, receiver in receivers if receiver and receiver.path(lens)]
-    taking = _preferred(lens, published.service, taking_of(lens, published.service, reached))
-    by_slot = dealt(backends, taking, address, published.port)
+    taking = _preferred(lens, published.service, active_backends(lens, published.service, reached))
+    by_slot = targets_by_slot(backends, taking, address, published.port)
     clients = client_table(published.service, published.port, backends, side="outside")
     yield from clients.flows(version_of(address))
     yield from _new_connections(lens, published, by_slot, clients, address)
@@ -389,7 +397,7 @@ def _chosen(
         commit = clients.remember(target.slot) + ct(remembered, commit=True, zone=zone)
         if receiver and target in by_slot and (path := receiver.path(lens, commit)) is not None:
             paths[target.slot] = path
-        keeps_connections = backend.is_draining or is_living(lens, published.service, backend)
+        keeps_connections = backend.is_draining or is_healthy(lens, published.service, backend)
         kept = receiver.path(lens) if receiver and keeps_connections else None
         if kept is not None:
             yield EnterSlotTable.LABELLED.flow(match(**of_port, ct_label=label), kept)

@@ -32,7 +32,7 @@ _FRAMES_MIN = 2
 """A burst of less than a frame would let nothing pass."""
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """The meters of a port that is plugged in here, and its ingress; `port_security.py` has its egress."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -47,7 +47,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
                 )
 
 
-def floating(lens: Lens, id: str) -> Iterator[Meter]:
+def floating_ip_meters(lens: Lens, id: str) -> Iterator[Meter]:
     """The meters of a floating IP whose endpoint is here."""
     for way in TrafficDirection:
         if (meter := _of_floating(lens, id, way)) is not None:

@@ -34,7 +34,7 @@ _ANY_MAC = b"\xfe" * 6
 _AROUND_MAC = (apply(set_field("eth_dst", _ANY_MAC)) + _TO_ANSWER).split(_ANY_MAC)
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Answers for every address of an endpoint, here or elsewhere, as long as packets can reach it."""
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -86,7 +86,9 @@ def _resolve_v6(vni: int, address: int, mac: int, answer: bytes, *, here: bool) 
         yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
-def answering(vni: int, address: str, answer: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS) -> Flow:
+def responder_flow(
+    vni: int, address: str, answer: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS
+) -> Flow:
     """Return the flow that answers for an address which is no endpoint's, such as a router's."""
     return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), answer)
 
@@ -100,7 +102,7 @@ def watch_sender(vni: int, address: int, **more: int) -> Flow:
     return ResolveTable.ADDRESS_CONFLICT.flow(sent, to_agent(Punt.NEIGHBOUR))
 
 
-def answers(vni: int, address: str) -> tuple[bytes, ...]:
+def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
     """Return the keys of all flows that can answer ARP or ND requests for `address` in a network."""
     if ":" in address:
         asked = _solicitations(vni)(ipv6_number(address))
@@ -121,7 +123,7 @@ def _solicitations(vni: int) -> Callable[[int], bytes]:
     return match_by("nd_target", **NETWORK.is_(vni), **SOLICITATION)
 
 
-def next_hop(lens: Lens, id: str) -> Iterator[Flow]:
+def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The addresses of an endpoint, of the families that its network has a router or a service for.
 
     No flows while packets can't reach it, so that senders receive an ICMP error.

@@ -39,10 +39,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ipaddress import IPv6Address
 
 from plait.apps import egress
-from plait.apps.resolve import answering
+from plait.apps.resolve import responder_flow
 from plait.apps.router_rules import NO_HOST, NO_ROUTE, RoutePriorities, route_priorities
 from plait.apps.transport import into_tunnel
-from plait.flows.actions import TO_DESTINATION, answer_with, check_mtu, set_next_hop, tunnel_to
+from plait.flows.actions import TO_DESTINATION, check_mtu, responder_instructions, set_next_hop, tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow
@@ -67,7 +67,7 @@ LINKS_PER_HOP = 4
 """So that several next hops share what one that is gone had; the others keep what they have."""
 
 
-def router(lens: Lens, id: str) -> Iterator[Flow]:
+def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """All of one router's routes, of both families."""
     router = lens.router(id)
     if router is None:
@@ -165,7 +165,7 @@ def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: Mark 
     return actions
 
 
-def gateway(lens: Lens, id: str) -> Iterator[Flow]:
+def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows into one router from one subnet, for packets of the subnet's family."""
     interface = lens.interface(id)
     if interface is None or not lens.takes_part(interface.network):
@@ -176,7 +176,7 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
     mac = mac_number(interface.mac)
     here = NETWORK.is_(network.vni)
     # ANSWER_ND recognises answers of a router by the register.
-    answer = answer_with(mac, ROUTER.set(router.vni))
+    answer = responder_instructions(mac, ROUTER.set(router.vni))
     to_mac = {**here, "eth_dst": mac, "eth_type": ETH_TYPES[interface.version]}
     own, pings = [interface.address], [ICMPV4]
     if interface.version == 6:
@@ -185,7 +185,7 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
         to_link_local = match(**here, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
         yield RouteTable.OWN_ADDRESS.flow(to_link_local, goto(Table.LOCAL))
     for address in own:
-        yield answering(network.vni, address, answer)
+        yield responder_flow(network.vni, address, answer)
         for ping in pings:
             yield ResolveTable.GATEWAY_PING.flow(
                 match(**to_mac | prefix_match(address, "dst") | ping), goto(Table.LOCAL)
@@ -200,7 +200,7 @@ def gateway(lens: Lens, id: str) -> Iterator[Flow]:
         yield GatewayTable.CACHED_HOST_MAC.flow(remembered, instructions(as_router, goto(Table.ROUTE)))
 
 
-def remote_routers(lens: Lens, id: str) -> Iterator[Flow]:
+def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between one router and those elsewhere, in both directions."""
     router = lens.router(id)
     if router is None or not router.speaks_bgp:
@@ -220,7 +220,7 @@ def remote_routers(lens: Lens, id: str) -> Iterator[Flow]:
     yield from into_tunnel(lens, segment, tunnel)
 
 
-def remote_prefix(lens: Lens, id: str) -> Iterator[Flow]:
+def remote_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the route to one prefix."""
     learned = lens.remote_prefix(id)
     router = None if learned is None else lens.router(learned.router)

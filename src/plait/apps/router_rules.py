@@ -20,7 +20,7 @@ from plait.flows.actions import SWAP_MACS, check_mtu, to_agent
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow
-from plait.flows.matches import ECHO_REQUESTS, ICMP, LATER_FRAGMENT, WHOLE, in_state
+from plait.flows.matches import ECHO_REQUESTS, ICMP, LATER_FRAGMENT, UNFRAGMENTED, in_state
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt
@@ -126,7 +126,7 @@ def _echo(version: int) -> Iterator[Flow]:
     )
     answer = apply(*turn_around, set_field(f"icmpv{version}_type", reply), output(IN_PORT))
     yield LocalTable.PING.flow(match(**request), answer)
-    tracked = match(**request, **WHOLE, **in_state(State.TRACKED))
+    tracked = match(**request, **UNFRAGMENTED, **in_state(State.TRACKED))
     yield LocalTable.TRACKED_PING.flow(
         tracked, instructions(apply(check_mtu(_FITS_BYTES)), goto(Table.LARGE_ECHO))
     )

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from plait.apps import gateway_hosts, transport
 from plait.apps.address_backends import network_for
 from plait.apps.assignment import DHCPV6
-from plait.apps.external import ANSWERED_MAC
+from plait.apps.external import PUBLISHED_REPLY_MAC
 from plait.apps.floating_ips import public_address
 from plait.apps.floating_relay import RELAYED_MAC, relayed_here
 from plait.apps.switch import OF_ROUTERS_ONLY
@@ -39,7 +39,7 @@ from plait.flows.matches import (
 )
 from plait.flows.pipeline import Table
 from plait.flows.punt import SCREEN_METER, UNDERLAY, Punt, punt
-from plait.flows.registers import NETWORK, QUESTION
+from plait.flows.registers import LOOKUP, NETWORK
 from plait.flows.tables.admission import ClassifyTable, ScreenTable
 from plait.model.external import Publication
 from plait.model.grants import Confinement
@@ -63,7 +63,7 @@ class Permit(NamedTuple):
     flow: Flow
 
 
-def host(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def host_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows for the tunnels from one confined host."""
     confinement = lens.get(Confinement, id)
     if confinement is None or not confinement.mesh_address or id == lens.here_is():
@@ -74,7 +74,7 @@ def host(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     yield ScreenTable.BFD.flow(match(**sender, tun_id=0), goto(Table.PEERS))
     yield from (permit.flow for permit in permits(lens, confinement))
     shown = punt(Punt.SCREENED, _SHOWN_BYTES, note=id.encode(), meter=SCREEN_METER)
-    refused = apply(NETWORK.set(UNDERLAY), move("tun_id", QUESTION.field, 24), shown)
+    refused = apply(NETWORK.set(UNDERLAY), move("tun_id", LOOKUP.field, 24), shown)
     yield SCREEN_METER
     yield from (
         ScreenTable.NEVER_TUNNELLED.flow(match(**sender, **fields), refused) for fields in _NEVER_TUNNELLED
@@ -139,7 +139,7 @@ def _answers(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
                 if (front := public_address(lens, publication, version)) is None:
                     continue
                 for fields in _answers_of(publication, version):
-                    answer = fields | {"eth_dst": ANSWERED_MAC}
+                    answer = fields | {"eth_dst": PUBLISHED_REPLY_MAC}
                     yield external.vni, front.address, answer, transport.arrival(external)
 
 

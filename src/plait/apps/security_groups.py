@@ -43,7 +43,7 @@ from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, pr
 from plait.flows.clauses import apart, in_parts
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import ANSWERING, ETH_TYPES, IP_TYPES, Fields
+from plait.flows.matches import CT_REPLY, ETH_TYPES, IP_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, meter_of_logs, punt
 from plait.flows.registers import DOMAIN, NETWORK, POLICY
@@ -92,7 +92,7 @@ class RuleSide(msgspec.Struct, frozen=True):
 
     @property
     def way(self) -> Fields:
-        return ONWARD if self.is_onward else ANSWERING
+        return ONWARD if self.is_onward else CT_REPLY
 
 
 _SIDES = {
@@ -138,7 +138,7 @@ def from_or_to(table: Table, prefix: str) -> Fields:
     return {**prefix_match(prefix, "dst" if table is Table.EGRESS_RULES else "src")}
 
 
-def rule(lens: Lens, id: str) -> Iterator[Flow]:
+def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of one rule, for every policy of this host that includes its group."""
     rule = lens.rule(id)
     if rule is None:
@@ -172,7 +172,7 @@ def _decide(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) 
         yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields), verdict)
 
 
-def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
+def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Send one kind of traffic to the address sets that its rules name.
 
     Rules of equal rank about the same traffic share one flow for each policy. Where one of them has no other
@@ -203,7 +203,7 @@ def rule_slot(lens: Lens, id: str) -> Iterator[Flow]:
                 yield _TABLES[side.table].RULE.at(slot.rank).flow(match(**fields, **more), part)
 
 
-def member(lens: Lens, id: str) -> Iterator[Flow]:
+def member_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The groups that an endpoint's addresses are in."""
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.groups:
@@ -237,7 +237,7 @@ def _seen_in_vrf(
             yield from ((other, each) for each in addresses if home_in_vrf(each, subnets, near) == home)
 
 
-def address_group_prefix(lens: Lens, id: str) -> Iterator[Flow]:
+def address_group_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The address groups that a prefix is in."""
     return prefix_clauses(lens, lens.address_groups_with(id), id)
 
@@ -293,7 +293,7 @@ def _clauses(
                 yield _TABLES[table].RULE.at(rank).flow(match(**fields, **more) if more else matched, clauses)
 
 
-def defaults(lens: Lens, id: str) -> Iterator[Flow]:
+def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The defaults of one policy, in both directions; what is denied has flows too, to be counted.
 
     One group that denies is enough. One group that is not stateful is enough, too, for packets to come from

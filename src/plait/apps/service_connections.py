@@ -44,13 +44,13 @@ from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow
 from plait.flows.matches import (
-    ANSWERING,
+    CT_REPLY,
     FRAGMENT,
     ICMP_ERRORS,
     IP_TYPES,
     NEW,
     SYN,
-    WHOLE,
+    UNFRAGMENTED,
     at_balanced_port,
     at_port,
     in_state,
@@ -123,12 +123,12 @@ SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_
 _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP_ACK, _FLAGS)}
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that depend on no service."""
     itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
-        yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **ANSWERING), itself)
+        yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **CT_REPLY), itself)
         translated = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
         yield BackendTable.ICMP_ERROR.flow(match(**ip, ct_state=_UNTRANSLATED), translated)
         for state in _KNOWN:
@@ -147,7 +147,7 @@ def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
             yield network.vni
 
 
-def backend_answers(lens: Lens, id: str) -> Iterator[Flow]:
+def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """All of one endpoint, or of one backend by address, whichever services it is a backend of."""
     ports_of: dict[str, set[tuple[Protocol, int]]] = {}
     backends, vnis = lens.backends_at(id), set[int]()
@@ -208,10 +208,10 @@ def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
             **at_port(Protocol.TCP, "dst", target),
         }
         onward = instructions(apply(*sorted(actions)[:_MAX_COPIES]), goto(Table.EGRESS))
-        yield ServiceTable.DIRECT_EXTERNAL_SYN.flow(match(**to_port, **WHOLE, **SYN), onward)
+        yield ServiceTable.DIRECT_EXTERNAL_SYN.flow(match(**to_port, **UNFRAGMENTED, **SYN), onward)
 
 
-def refusals(lens: Lens, id: str) -> Iterator[Flow]:
+def refusal_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that are the same on every host."""
     accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     look_up = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))

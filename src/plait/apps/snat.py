@@ -25,18 +25,18 @@ from itertools import chain
 
 from plait.apps import nat_exceptions
 from plait.apps.egress import ExternalHere, outside
-from plait.apps.external import from_beside, here_too, smallest_mtu_bytes
+from plait.apps.external import from_beside, hairpin_flow, smallest_mtu_bytes
 from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, inside
-from plait.apps.resolve import answering, watch_sender
-from plait.flows.actions import answer_with, check_mtu, to_agent
+from plait.apps.resolve import responder_flow, watch_sender
+from plait.flows.actions import check_mtu, responder_instructions, to_agent
 from plait.flows.address_numbers import ipv4_number, mac_number, packed, prefix_match
 from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
 from plait.flows.connection import State
 from plait.flows.flow import Flow
-from plait.flows.matches import ANSWERING, ECHO_REQUESTS, ETH_TYPES, ICMP_ERRORS, INVALID, NEW, version_of
+from plait.flows.matches import CT_REPLY, ECHO_REQUESTS, ETH_TYPES, ICMP_ERRORS, INVALID, NEW, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import NETWORK, ROUTER, TO_OURS
+from plait.flows.registers import NETWORK, ROUTER, TO_POOL
 from plait.flows.tables.dnat import EnterBackendTable, EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
@@ -51,7 +51,7 @@ from plait.wire.openflow.oxm import Value, match
 _KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}
 
 
-def host_addresses(lens: Lens, id: str) -> Iterator[Flow]:
+def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """This host's addresses on one external network."""
     here = outside(lens, id.partition("/")[0])
     if here is None:
@@ -71,7 +71,7 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
     fits = check_mtu(mtu_bytes)
     to = {**NETWORK.is_(external.vni), "eth_dst": mac, **prefix_match(address, "dst")}
     source = {**NETWORK.is_(external.vni), **prefix_match(address, "src")}
-    yield here_too(external, prefix_match(address, "dst"), mac)
+    yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     version = version_of(address)
     yield EnterTable.PING.flow(match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
@@ -89,7 +89,7 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
             # It may be about what a published port answered.
             unknown = match(**to | error, **INVALID)
             yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown, to_agent(Punt.PUBLISHED_ERROR))
-    yield ExitNewTable.PUBLISHED_REPLY.flow(match(**source, **ANSWERING), goto(Table.LEAVE))
+    yield ExitNewTable.PUBLISHED_REPLY.flow(match(**source, **CT_REPLY), goto(Table.LEAVE))
     yield leaving(source, mac)
 
 
@@ -101,12 +101,12 @@ def leaving(source: dict[str, Value], mac: int, *, bounded: bytes = b"") -> Flow
 
 def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
     """Answer ARP requests and solicitations from an external network for an address of this host."""
-    yield answering(vni, address, answer_with(mac))
+    yield responder_flow(vni, address, responder_instructions(mac))
     if ":" not in address:
         yield watch_sender(vni, ipv4_number(address))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Both families of one endpoint, by every router of its network that has egress."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -124,7 +124,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             is_rivalled = sum(each.interface.subnet == interface.subnet for each in gateways) > 1
             for address in own:
                 yield from _routed(lens, here, to, address, router if is_rivalled else None)
-            yield from _translated(lens, here, to, router, TO_OURS.is_(1))
+            yield from _translated(lens, here, to, router, TO_POOL.is_(1))
         elif not gateway.hosts and (interface.version == 6 or gateway.snat):
             yield from _translated(lens, here, to, router)
 
@@ -166,7 +166,7 @@ def _routed(
     """`only_by`: this router, if another one on the subnet has a gateway too, and may translate."""
     external, mac = here.network, mac_number(here.exit.mac)
     yield from answered(external.vni, address, mac)
-    yield here_too(external, prefix_match(address, "dst"), mac)
+    yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
     yield EnterTable.ROUTED_ADDRESS.flow(

@@ -59,7 +59,7 @@ _FROM_ROUTER, _SOLICITED, _OVERRIDE = 0x80000000, 0x40000000, 0x20000000
 _TARGET_LINK_LAYER_ADDRESS = 2
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
     """The same on every host."""
     yield from METERS
     yield FORK

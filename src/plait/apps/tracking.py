@@ -32,7 +32,7 @@ from plait.flows.flow import Flow
 from plait.flows.matches import FRAGMENT, INVALID, IP_TYPES, LATER_FRAGMENT, MULTICAST, NEW, RELATED
 from plait.flows.pipeline import Table
 from plait.flows.priority import EXPIRED_FRAGMENTS, Priority
-from plait.flows.registers import DOMAIN, NAT_ZONE, OUT_PORT, POLICY, UNJUDGED
+from plait.flows.registers import DOMAIN, NAT_ZONE, NEEDS_REASSEMBLY, OUT_PORT, POLICY
 from plait.flows.tables import DECLARATIONS
 from plait.flows.tables.egress_rules import EgressAdmitTable, EgressRulesTable, EgressTable
 from plait.flows.tables.ingress_rules import IngressAdmitTable, IngressRulesTable
@@ -68,7 +68,7 @@ _AFTER_TRACKERS = tuple(
 )
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that are the same on every host."""
     yield EgressTable.UNFILTERED.flow(match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
@@ -83,10 +83,12 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
         yield rules.RELATED.flow(match(**RELATED), goto(onward))
         for eth_type in IP_TYPES:
             yield rules.LATER_FRAGMENT.flow(match(eth_type=eth_type, **LATER_FRAGMENT), ADMIT[rules.table])
-            unjudged = instructions(apply(UNJUDGED.set(1), remember), goto(onward))
+            unjudged = instructions(apply(NEEDS_REASSEMBLY.set(1), remember), goto(onward))
             yield admit.FRAGMENT.flow(match(eth_type=eth_type, **FRAGMENT), unjudged)
             alone = match(eth_type=eth_type, **FRAGMENT, **_UNTRACKED)
-            yield admit.STATELESS_FRAGMENT.flow(alone, instructions(apply(UNJUDGED.set(1)), goto(onward)))
+            yield admit.STATELESS_FRAGMENT.flow(
+                alone, instructions(apply(NEEDS_REASSEMBLY.set(1)), goto(onward))
+            )
             known = instructions(apply(remember), goto(onward))
             yield admit.NEW.flow(match(eth_type=eth_type, **NEW), known)
     yield from _holding()
@@ -101,13 +103,13 @@ def _holding() -> Iterator[Flow]:
     count as having come twice.
     """
     for eth_type in IP_TYPES:
-        unjudged: dict[str, Value] = {"eth_type": eth_type, **UNJUDGED.is_(1)}
+        unjudged: dict[str, Value] = {"eth_type": eth_type, **NEEDS_REASSEMBLY.is_(1)}
         for priority, which in (
             (L2Table.REASSEMBLE_MULTICAST, MULTICAST),
             (TransportTable.REASSEMBLE, {}),
             (LocalTable.REASSEMBLE, {}),
         ):
-            hold = apply(UNJUDGED.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
+            hold = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
             yield priority.flow(match(**unjudged, **which), hold)
         # Below the flow for answers of a service's backend: they go through a tracker.
         hold = apply(ct(zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
@@ -149,7 +151,7 @@ def receiver(ofport: int) -> bytes:
     return OUT_PORT.set(ofport) + NAT_ZONE.set(nat_zone(ofport))
 
 
-def way_into(ofport: int, of: PortFilter) -> bytes:
+def ingress_policy_actions(ofport: int, of: PortFilter) -> bytes:
     """The actions that send an IP packet to a filtered port: by its connection, if that counts, to its
     policy."""
     tracked = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)

@@ -45,7 +45,7 @@ _TO_AGENT = apply(NETWORK.set(UNDERLAY), punt(Punt.TUNNEL_PROBE, ETHERNET_HEADER
 _TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ipv6_dst", 128)}
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """In from tunnels and out to them, for one network of this host."""
     network = lens.network(id)
     if network is None:
@@ -66,7 +66,7 @@ def arrival(network: Network) -> bytes:
     )
 
 
-def host(lens: Lens, id: str) -> Iterator[Flow]:
+def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to a host whose tunnels use other UDP ports than this one's, or have moved."""
     living = lens.host(id)
     if living is None or id == lens.here_is():
@@ -105,7 +105,7 @@ def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
             yield TransportTable.OFFLOADED_TCP.flow(tcp, sent(OVERSIZE.set(0)))
 
 
-def bfd(lens: Lens, id: str) -> Iterator[Flow]:
+def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """For all hosts that this one watches."""
     tunnels: set[int] = set()
     for host, _, way in lens.peer_ports():
@@ -125,7 +125,7 @@ def bfd(lens: Lens, id: str) -> Iterator[Flow]:
         yield ClassifyTable.BFD_IN.flow(match(in_port=tunnel, tun_id=0), goto(Table.PEERS))
 
 
-def probes(lens: Lens, id: str) -> Iterator[Flow]:
+def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Two flows for each port into tunnels.
 
     Echoes read the sender's address only in the IP versions of this host's own addresses. The kernel's

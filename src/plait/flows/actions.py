@@ -55,7 +55,7 @@ def check_mtu(mtu_bytes: int) -> bytes:
     return check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
 
 
-def answer_with(mac: int, *actions: bytes) -> bytes:
+def responder_instructions(mac: int, *actions: bytes) -> bytes:
     """Return the instructions that answer an ARP request or a solicitation with this MAC."""
     return instructions(apply(set_field("eth_dst", mac), *actions), goto(Table.ANSWER))
 

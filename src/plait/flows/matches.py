@@ -20,7 +20,7 @@ UNICAST: Fields = {"eth_dst": (0, 1 << 40)}
 MULTICAST: Fields = {"eth_dst": (1 << 40, 1 << 40)}
 """Broadcast is included."""
 
-WHOLE: Fields = {"ip_frag": 0}
+UNFRAGMENTED: Fields = {"ip_frag": 0}
 FRAGMENT: Fields = {"ip_frag": (1, 1)}
 LATER_FRAGMENT: Fields = {"ip_frag": (2, 2)}
 
@@ -65,7 +65,7 @@ def in_state(state: State) -> Fields:
 
 
 NEW, INVALID = in_state(State.NEW), in_state(State.INVALID)
-RELATED, ANSWERING = in_state(State.RELATED), in_state(State.REPLY)
+RELATED, CT_REPLY = in_state(State.RELATED), in_state(State.REPLY)
 
 
 def version_of(address: str) -> int:

@@ -16,7 +16,7 @@ On a large host, nine in ten flows only lead to remote endpoints.
 """
 
 from plait.apps.assignment import DISCOVERY_BYTES
-from plait.apps.catalogue import WAYS_TO_ENDPOINTS
+from plait.apps.catalogue import ENDPOINT_FORWARDING
 from plait.compile import app_of
 from plait.flows.matches import REQUEST, SOLICITATION
 from plait.flows.pipeline import Table
@@ -44,7 +44,7 @@ SCAFFOLD = (
 )
 """In L2 it is below the flows of physical networks, whose endpoints on other hosts have no flows."""
 
-_POSTPONED_APPS = frozenset(app.number for app in WAYS_TO_ENDPOINTS)
+_POSTPONED_APPS = frozenset(app.number for app in ENDPOINT_FORWARDING)
 
 
 def can_wait(view: View) -> CanWait:

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from tests.histories.servers import LABELS, VOLUME, on_servers, settle
 
-from plait.apps.balance import is_living
+from plait.apps.balance import is_healthy
 from plait.diagnose.status import overview
 from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
@@ -117,7 +117,7 @@ async def test_a_superseded_copy_serves_no_site_while_the_store_still_has_its_ba
         (backend,) = lens.backends(service.id)
         plan = SitePlan(lens, [route], [service], own={proxy.network: proxy}, devices=(), former={})
         by_proxy = (proxy.network, backend.ips[0]) in plan.upstreams
-        return {"by the switch": is_living(lens, service, backend), "by the proxy": by_proxy}
+        return {"by the switch": is_healthy(lens, service, backend), "by the proxy": by_proxy}
 
     assert is_chosen() == {"by the switch": True, "by the proxy": True}
     await h1.set_store(False)

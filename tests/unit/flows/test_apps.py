@@ -5,7 +5,7 @@ from pathlib import Path
 
 import plait.apps
 from plait.apps.catalogue import APPS
-from plait.apps.tracking import switch
+from plait.apps.tracking import switch_flows
 from plait.flows.pipeline import Table
 from plait.flows.priority import EXPIRED_FRAGMENTS
 from plait.model.view.lens import Lens
@@ -25,6 +25,6 @@ def test_every_table_behind_a_tracker_drops_expired_fragments() -> None:
         re.findall(r"following = Table\.(\w+)", source)
     )
     behind = {Table[name] for name in named} - {Table.AFFINITY}  # `learn` names it, and no tracker.
-    drops = {each.table for each in switch(Lens(View("h1")), "") if each.priority == EXPIRED_FRAGMENTS}
+    drops = {each.table for each in switch_flows(Lens(View("h1")), "") if each.priority == EXPIRED_FRAGMENTS}
     assert Table.UNTRACKED in behind
     assert behind <= drops

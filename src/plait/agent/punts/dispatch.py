@@ -10,7 +10,7 @@ import structlog
 from plait.agent.faults import OnFailure, raise_again
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
-from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, NETWORK, NEXT_HOP, OUT_PORT, QUESTION, ROUTER
+from plait.flows.registers import HAS_ICMP_MTU, ICMP_MTU, LOOKUP, NETWORK, NEXT_HOP, OUT_PORT, ROUTER
 from plait.flows.zones import LAST_PORT, nat_zone
 from plait.model.entities import Port
 from plait.model.view.view import View
@@ -155,7 +155,7 @@ def _decode_punt(packet: PacketIn) -> Punted:
         _next_hop_v6(metadata),
         _unmasked(metadata.get(ICMP_MTU.field, 0)) & ~HAS_ICMP_MTU,
         _unmasked(metadata.get("ct_mark", 0)),
-        _unmasked(metadata.get(QUESTION.field, 0)),
+        _unmasked(metadata.get(LOOKUP.field, 0)),
         _vtep(metadata),
     )
 

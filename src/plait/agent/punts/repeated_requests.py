@@ -30,7 +30,7 @@ class RepeatedRequests(ConnectionPart):
     def answer(self, punted: Punted) -> Onward | None:
         """Hold the question, unless its answer was being sent to the switch while it was asked."""
         question = Question(
-            punted.ofport, resolve.answers(punted.vni, decode_question(punted.frame)), punted.frame
+            punted.ofport, resolve.responder_keys(punted.vni, decode_question(punted.frame)), punted.frame
         )
         if self._has_answer(question):
             return _resubmitted(question)
@@ -80,7 +80,7 @@ def _missed_key(punted: Punted) -> bytes:
     if len(punted.frame) < ETHERNET_HEADER_BYTES:
         raise MalformedMessage("frame", 0, "shorter than its header")
     if punted.table == Table.RESOLVE:
-        return resolve.answers(punted.vni, decode_question(punted.frame))[0]
+        return resolve.responder_keys(punted.vni, decode_question(punted.frame))[0]
     if punted.table == Table.L2:
         return l2.ways(punted.vni, punted.frame[:6].hex(":"))[0]
     if int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6:

@@ -21,7 +21,7 @@ from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.egress import outside
 from plait.apps.floating_ips import is_answered_here
-from plait.apps.gateway_hosts import answers
+from plait.apps.gateway_hosts import is_active_gateway_host
 from plait.apps.ingress import gateways_on, inside
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, HostSnatAddresses
@@ -191,7 +191,12 @@ def _router_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     router = lens.router(id)
     gateway = None if router is None else router.gateway
     external = None if gateway is None else lens.network(gateway.network)
-    if gateway is None or external is None or gateway.mac is None or not answers(lens, gateway, external):
+    if (
+        gateway is None
+        or external is None
+        or gateway.mac is None
+        or not is_active_gateway_host(lens, gateway, external)
+    ):
         return
     yield from (AddressBinding(external.id, assigned.address, gateway.mac) for assigned in gateway.addresses)
 

@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
-from plait.apps.resolve import answering
+from plait.apps.resolve import responder_flow
 from plait.apps.route import by_links
 from plait.apps.router_rules import QUOTED_BYTES, route_priorities
 from plait.apps.switch import OF_ROUTERS_ONLY
@@ -44,7 +44,7 @@ from plait.features.border.view import (
     stretching_routers,
     subnets_around,
 )
-from plait.flows.actions import LARGEST_MTU_BYTES, answer_with, check_mtu, to_agent, tunnel_to
+from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, responder_instructions, to_agent, tunnel_to
 from plait.flows.address_numbers import (
     ALL_NODES_MAC,
     ipv4_number,
@@ -104,7 +104,7 @@ from plait.wire.openflow.oxm import Value, match
 _REPLIES = (REPLY, ADVERTISEMENT)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the tunnels of a shared network, and the guards of the addresses that no endpoint has."""
     if (shared := shared_network(lens, id)) is None:
         return
@@ -127,7 +127,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield InBorder.ANNOUNCEMENT.flow(match(**inside, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), claimed)
 
 
-def router(lens: Lens, id: str) -> Iterator[Flow]:
+def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the tunnels of a shared router. They reach its own subnets and routes, and not its peers'."""
     if (shared := shared_router(lens, id)) is None:
         return
@@ -221,10 +221,10 @@ def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterabl
 def answer(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
     """Return the flow that answers foreign requests for an address."""
     request = match(**NETWORK.is_(vni), **request_for(address))
-    return InBorder.LOCAL_ADDRESS.flow(request, answer_with(mac_number(mac), *actions))
+    return InBorder.LOCAL_ADDRESS.flow(request, responder_instructions(mac_number(mac), *actions))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the guards of a member's addresses, and on its own host its paths across the border."""
     member = lens.endpoint(id)
     network = None if member is None else lens.network(member.network)
@@ -271,7 +271,7 @@ def _flooded_requests(lens: Lens, member: ResolvedEndpoint) -> Iterator[Flow]:
     )
 
 
-def foreign_mac(lens: Lens, id: str) -> Iterator[Flow]:
+def foreign_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to one foreign machine, and for its ARP and ND replies."""
     foreign = lens.get(ForeignMac, id)
     if foreign is None or (shared := shared_network(lens, foreign.segment)) is None:
@@ -285,7 +285,7 @@ def foreign_mac(lens: Lens, id: str) -> Iterator[Flow]:
     sent = instructions(apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT))
     yield InL2.FOREIGN_MAC.flow(match(**inside, eth_dst=mac), sent)
     for address in foreign.ips:
-        yield answering(network.vni, address, answer_with(mac), InResolve.FOREIGN_ADDRESS)
+        yield responder_flow(network.vni, address, responder_instructions(mac), InResolve.FOREIGN_ADDRESS)
         yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED)
 
 
@@ -300,7 +300,7 @@ def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: Priority
         yield priority.flow(routed, resolved)
 
 
-def foreign_prefix(lens: Lens, id: str) -> Iterator[Flow]:
+def foreign_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the route to one foreign prefix (RFC 9136, section 4.4.1)."""
     foreign = lens.get(ForeignPrefix, id)
     if foreign is None or (shared := shared_router(lens, foreign.segment)) is None:

@@ -34,7 +34,7 @@ def meters(lens: Lens, id: str) -> Iterator[Meter]:
         yield from (FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER)
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows between a stretched network's foreign machines and its shared routers."""
     routers = {router.id: router.vni for router in stretching_routers(lens, id)}
     if not routers or (shared := shared_network(lens, id)) is None:
@@ -74,7 +74,7 @@ def _gateway(
     yield from into_router(lens, interface.router, sent, as_local)
 
 
-def neighbour(lens: Lens, id: str) -> Iterator[Flow]:
+def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to an address that this host has resolved."""
     if (known := lens.get(ForeignNeighbour, id)) is not None:
         yield from next_hops(lens, known.network, known.address, mac=known.mac, priority=InNeighbour.PROBED)

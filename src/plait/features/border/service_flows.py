@@ -40,7 +40,7 @@ from plait.wire.openflow.actions import apply, ct, ct_clear, goto, group, instru
 from plait.wire.openflow.oxm import match
 
 
-def service(lens: Lens, id: str) -> Iterator[Flow | Group]:
+def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     """Yield the flows of one service, if its network or a router of that is shared."""
     service = lens.service(id)
     network = None if service is None else lens.network(service.network)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from plait.apps.balance import taking_of
+from plait.apps.balance import active_backends
 from plait.features import FeatureKey
 from plait.features.border.model import BgpNeighbour, Border, ForeignNeighbour
 from plait.features.border.records import NEIGHBOURS
@@ -136,7 +136,7 @@ def overlapped_subnet(lens: Lens, foreign: ForeignPrefix) -> Subnet | None:
 def border_backends(lens: Lens, service: Service) -> dict[str, list[Backend]]:
     """Return the backends that can serve foreign clients, by host. The first host announces the service."""
     by_host: dict[str, list[Backend]] = {}
-    taking = taking_of(lens, service, lens.backends(service.id))
+    taking = active_backends(lens, service, lens.backends(service.id))
     for backend in sorted(taking, key=lambda backend: backend.slots):
         endpoint = lens.endpoint(backend.port) if backend.port else None
         if endpoint is None or endpoint.network != service.network:

@@ -117,7 +117,7 @@ class ChainDirection(IntEnum):
         )
 
 
-def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def chain_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """The flows of a chain that begins on this host, or has a member here."""
     chain, number = lens.get(Chain, id), number_of(lens, id)
     if chain is None or number is None:
@@ -128,7 +128,7 @@ def chain(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         yield from course.from_members()
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """An endpoint as a receiver: packets to it enter its chains, and return to it after the last function."""
     endpoint = lens.endpoint(id)
     chains = chains_of(lens, endpoint.groups) if endpoint is not None and endpoint.groups else ()
@@ -151,7 +151,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
             yield from _to_receiver(endpoint, network.vni, step_mark(number, direction))
 
 
-def lookups(lens: Lens, id: str) -> Iterator[Flow]:
+def receiver_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the on-demand lookups of receivers, on hosts that have a member of the chain."""
     number = number_of(lens, id) if lens.get(Chain, id) is not None else None
     if number is None or not lens.asks_at_all() or not has_members_here(lens, id):

@@ -20,7 +20,7 @@ from plait.wire.openflow.oxm import match
 _HOSTS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a device's port that is plugged in here."""
     if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or not port.is_of_device:
         return

@@ -42,7 +42,14 @@ from plait.features.direct.priorities import (
     InDirectTo,
     InL2,
 )
-from plait.flows.actions import LARGEST_MTU_BYTES, SWAP_MACS, answer_with, check_mtu, set_address, tunnel_to
+from plait.flows.actions import (
+    LARGEST_MTU_BYTES,
+    SWAP_MACS,
+    check_mtu,
+    responder_instructions,
+    set_address,
+    tunnel_to,
+)
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, Fields, request_for, to_vtep
@@ -120,7 +127,7 @@ def here_of(lens: Lens) -> DirectUplink | None:
     return None if uplink is None else DirectUplink(direct, uplink)
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """This host on its link, and the packets that stay in tunnels."""
     here = here_of(lens)
     if here is None:
@@ -139,7 +146,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow]:
             yield InDirectSender.NEEDS_TUNNEL.flow(match(eth_type=eth_type, nw_ttl=ttl), _TO_TUNNEL)
 
 
-def host(lens: Lens, id: str) -> Iterator[Flow]:
+def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows to another host, for each family of which both have a range."""
     direct = lens.direct_here()
     for own, theirs, to_host, leave in paths_to(lens, id):
@@ -174,7 +181,7 @@ def paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, 
             yield own, theirs, {"eth_type": ETH_TYPES[own.version], **to_vtep(living.vtep)}, leave
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The networks whose endpoints may send to those of this one, on this host."""
     network = lens.network(id)
     if network is None or not network.is_direct or here_of(lens) is None or not lens.takes_part(id):
@@ -190,7 +197,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
             yield InDirectJoined.JOINED.flow(pair, instructions(routed, goto(Table.L2)))
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """An endpoint with a number, here or elsewhere."""
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.direct_number:
@@ -266,7 +273,7 @@ def _numbered(end: str, within: DirectRange, register: str) -> bytes:
 
 def _answer(here: DirectUplink, address: str) -> Flow:
     """The link's router asks for each address; other hosts know the MAC from this host's record."""
-    answer = answer_with(mac_number(here.link.mac))
+    answer = responder_instructions(mac_number(here.link.mac))
     return InClassify.UNDERLAY_REQUEST.flow(match(**here.from_uplink, **request_for(address)), answer)
 
 
@@ -303,7 +310,7 @@ class _End(NamedTuple):
     address: str
 
 
-def numbered_host(lens: Lens, id: str) -> Iterator[Flow]:
+def numbered_host_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The packets to and from another host that the agent gets. Those of strangers never reach it."""
     for own, theirs, to_host, _ in paths_to(lens, id):
         if not own.numbers_connections(theirs):
@@ -321,7 +328,7 @@ def numbered_host(lens: Lens, id: str) -> Iterator[Flow]:
         yield InDirectFrom.MESSAGE.flow(to_agent, apply(NETWORK.set(UNDERLAY), message))
 
 
-def connection(lens: Lens, id: str) -> Iterator[Flow]:
+def connection_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """One connection. The agent is shown its end, to forget it sooner."""
     known = lens.direct_connection(id)
     rewrites = None if known is None or not known.has_flows else rewrites_of(lens, known)

@@ -330,7 +330,7 @@ def _service(lens: Lens, id: str) -> NamedService | None:
 def _is_living(lens: Lens, service: Service, backend: Backend) -> bool:
     """Whether it gets new connections: what its host says of it, and whether there still is such a host."""
     if backend.port is None:
-        return not backend.is_draining and balance.is_living(lens, service, backend)
+        return not backend.is_draining and balance.is_healthy(lens, service, backend)
     health = lens.backend_health(backend.service, backend.key)
     endpoint = lens.endpoint(backend.port)
     if backend.is_draining or endpoint is None or (health is not None and not health.is_alive):

@@ -7,13 +7,13 @@ from plait.apps.security_groups import ONWARD, prefix_clauses
 from plait.features.domains.priorities import InEgressRules, InIngressRules
 from plait.features.domains.view import ADDRESS, DomainAddress
 from plait.flows.flow import Flow
-from plait.flows.matches import ANSWERING, ETH_TYPES, Fields
+from plait.flows.matches import CT_REPLY, ETH_TYPES, Fields
 from plait.flows.registers import POLICY
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
 
 
-def address(lens: Lens, id: str) -> Iterator[Flow]:
+def address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Put an address into the sets of the domains that it was resolved for."""
     sets = defaultdict[int | None, list[str]](list)
     for record in lens.members(ADDRESS, id).values():
@@ -24,7 +24,7 @@ def address(lens: Lens, id: str) -> Iterator[Flow]:
         yield from prefix_clauses(lens, ids, id, tcp_port=port)
 
 
-def narrow_cache(lens: Lens, id: str) -> Iterator[Flow]:
+def cache_narrowing_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Make the datapath cache a policy's verdicts for single addresses, if one of its rules has a domain.
 
     Open vSwitch caches a drop for the widest prefix that its flows permit, and revalidates it only after it
@@ -37,7 +37,7 @@ def narrow_cache(lens: Lens, id: str) -> Iterator[Flow]:
         return
     for priority, way, end in (
         (InEgressRules.NARROW_CACHE, ONWARD, "dst"),
-        (InIngressRules.NARROW_CACHE, ANSWERING, "src"),
+        (InIngressRules.NARROW_CACHE, CT_REPLY, "src"),
     ):
         for version, bits in ((4, 32), (6, 128)):
             unrouted: Fields = {

@@ -45,7 +45,7 @@ def paths(lens: Lens, port: str) -> list[EndpointPath]:
     return list(found.values())
 
 
-def replies(lens: Lens, id: str) -> Iterator[Flow]:
+def reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that return the packets of a forwarded TCP port to the host's services."""
     forwarded = lens.get(ForwardedPort, id)
     if forwarded is None or (services := lens.host_services()) is None or not services.ofport:

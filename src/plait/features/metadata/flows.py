@@ -15,7 +15,7 @@ from typing import Any
 from plait.apps.host_services import aliases, from_services, to_services
 from plait.features.metadata.priorities import InHost, InResolve
 from plait.features.metadata.view import addresses
-from plait.flows.actions import answer_with
+from plait.flows.actions import responder_instructions
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import LINK_LOCAL, alias_v6
 from plait.flows.flow import Flow
@@ -36,7 +36,7 @@ _REFUSAL: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_src": HTTP_PORT, "tcp_fl
 finds the next agent."""
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of one guest, in both directions."""
     endpoint = lens.endpoint(id)
     port = lens.port(id) if endpoint is not None and endpoint.ofport is not None else None
@@ -44,7 +44,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or endpoint.ofport is None or services is None:
         return
     ofport, mac = endpoint.ofport, mac_number(services.mac)
-    answer = answer_with(mac)
+    answer = responder_instructions(mac)
     for address in addresses(lens):
         yield InResolve.ADDRESS.flow(match(in_port=ofport, **request_for(address)), answer)
     beside = tuple(_link_local(endpoint, ofport))

@@ -64,7 +64,7 @@ TAP = PortTap(
 )
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows for a source's ingress; `TAP` has its egress."""
     endpoint = lens.endpoint(id)
     if (
@@ -81,7 +81,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     yield InDeliver.OWN_PACKET.flow(match(**to_port, in_port=endpoint.ofport), b"")
 
 
-def mirror(lens: Lens, id: str) -> Iterator[Flow]:
+def mirror_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a mirror's copies, on the hosts of its sources and of its target."""
     parts, here = parts_of(lens, id), lens.here()
     if not parts or here is None:
@@ -99,7 +99,7 @@ def mirror(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _to_host(lens, first.vni, there, network)
 
 
-def host(lens: Lens, id: str) -> Iterator[Flow]:
+def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Rule 4 for the tunnels from one host; nothing while this host sends to no collector."""
     collectors = lens.collector_ports()
     if not collectors or (living := lens.host(id)) is None:

@@ -12,7 +12,7 @@ from plait.agent.feeds.reach import ReachFeed
 from plait.agent.options.cluster import ClusterOptions
 from plait.agent.part import ConnectionPart
 from plait.agent.switch.access import SwitchLink
-from plait.apps.catalogue import ASKED_SERVICES, OPEN_QUESTIONS, SERVICES
+from plait.apps.catalogue import NEGATIVE_CACHE, SERVICE_LOOKUPS, SERVICES
 from plait.compile import cookie, cookies_of
 from plait.features.on_demand.expiry import IdleExpiry
 from plait.features.on_demand.inquiries import Inquiries
@@ -21,7 +21,7 @@ from plait.features.on_demand.networks import AskedNetworks
 from plait.features.on_demand.waiting import Hints, WaitingPackets
 from plait.flows.flow import flow_key
 from plait.flows.pipeline import Table
-from plait.flows.registers import ASKED, NETWORK
+from plait.flows.registers import LOOKED_UP, NETWORK
 from plait.model.entities import ASKS, Network
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.services import Service
@@ -83,8 +83,8 @@ async def recall(engine: Engine, inquiries: Inquiries, switch: OpenFlowConnectio
         here = match(**NETWORK.is_(network.vni))
         ways = await switch.dump_flows(table=Table.L2, match=here)
         # A switch that has not used on-demand lookup yet has the flows of the whole network.
-        if any(ASKED.field in decode_match(each.match) for each in ways):
-            marks, mask = cookies_of(OPEN_QUESTIONS.number)
+        if any(LOOKED_UP.field in decode_match(each.match) for each in ways):
+            marks, mask = cookies_of(NEGATIVE_CACHE.number)
             spared = await switch.dump_flows(cookie=marks, cookie_mask=mask, match=here)
             known += _questions(engine, network, ways)
             repeated += _questions(engine, network, spared)
@@ -118,6 +118,6 @@ def _asked_services(engine: Engine, flows: list[FlowStats]) -> Iterator[Question
         entry.cookie for key, entry in engine.compiler.flows.items() if key[0] == Table.SERVICE
     } - there
     for service in engine.view.all(Service):
-        asks = cookie(ASKED_SERVICES.number, Key("backends", service.id))
+        asks = cookie(SERVICE_LOOKUPS.number, Key("backends", service.id))
         if asks in missing and cookie(SERVICES.number, Key("service", service.id)) in there:
             yield Question(service.network, LookupKind.SERVICE, service.id)

@@ -14,7 +14,7 @@ from time import monotonic
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.access import SwitchLink
-from plait.apps.catalogue import SERVICES, SPARING
+from plait.apps.catalogue import LOOKUP_CACHES, SERVICES
 from plait.compile import cookies_of
 from plait.features.on_demand.inquiries import Inquiries
 from plait.flows.flow import flow_key
@@ -88,7 +88,7 @@ class IdleExpiry(Part):
             if network is not None:
                 flows += await switch.dump_flows(table=Table.L2, match=match(**NETWORK.is_(network.vni)))
         has_services = any(each.about is LookupKind.SERVICE for each in self._inquiries.all)
-        for app in (*SPARING, SERVICES) if has_services else SPARING:
+        for app in (*LOOKUP_CACHES, SERVICES) if has_services else LOOKUP_CACHES:
             cookie, mask = cookies_of(app.number)
             flows += await switch.dump_flows(cookie=cookie, cookie_mask=mask)
         before, self._packets = self._packets, Counter()

@@ -39,14 +39,14 @@ from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
 from plait.flows.registers import (
-    ASKED,
-    ASKED_RECEIVER,
-    ASKED_SENDER,
     DOMAIN,
     FROM_TUNNEL,
+    LOOKED_UP,
+    LOOKED_UP_RECEIVER,
+    LOOKED_UP_SENDER,
+    LOOKUP,
     NAT_ZONE,
     NETWORK,
-    QUESTION,
     Register,
 )
 from plait.model.entities import Network
@@ -89,7 +89,7 @@ WAIT = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))
 """A meter has to come before it: Open vSwitch 3.1 ignores that of a `controller` action that pauses."""
 
 
-def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """The table ASK and the flows for hints, on hosts that ask for endpoints of any network."""
     if not lens.asks_at_all():
         return
@@ -103,7 +103,7 @@ def switch(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     yield InL2.HINT.flow(hint, apply(to_agent))
 
 
-def network(lens: Lens, id: str) -> Iterator[Flow]:
+def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The questions about a network's endpoints."""
     network = asked_network(lens, id)
     if network is None:
@@ -118,7 +118,7 @@ def network(lens: Lens, id: str) -> Iterator[Flow]:
     yield from (asking(table, fields, network) for table, fields in _other_sides(lens, network, prefixes))
 
 
-def backends(lens: Lens, id: str) -> Iterator[Flow]:
+def backend_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """The question for a service's backends, until the agent follows them."""
     service = lens.service(id)
     if service is None or not lens.asks_at_all():
@@ -131,7 +131,7 @@ def backends(lens: Lens, id: str) -> Iterator[Flow]:
             yield asking(Table.SERVICE, {**NETWORK.is_(vni), **prefix_match(address, "dst")}, network)
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Let rules judge the packets from and to a known endpoint."""
     endpoint = lens.endpoint(id)
     network = None if endpoint is None else asked_network(lens, endpoint.network)
@@ -142,7 +142,7 @@ def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
     yield from (_spare(*each) for each in _other_sides(lens, network, (*endpoint.ips, *link_locals)))
 
 
-def question(lens: Lens, id: str) -> Iterator[Flow]:
+def negative_cache_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Keep packets from the agent whose address or MAC is known to have no owner."""
     question = lens.question(id)
     network = None if question is None else asked_network(lens, question.network)
@@ -183,7 +183,7 @@ def _other_sides(lens: Lens, network: Network, prefixes: Iterable[str]) -> Itera
 
 def asking(table: Table, fields: Fields, about: Network) -> Flow:
     """Return the flow by which packets wait in a table until the agent has looked up their endpoint."""
-    wait = QUESTION.set(about.vni << 8 | table) + resubmit(Table.ASK)
+    wait = LOOKUP.set(about.vni << 8 | table) + resubmit(Table.ASK)
     return _LOOKUP[table].flow(_before_asking(table, fields), apply(wait, _again(table)))
 
 
@@ -193,8 +193,8 @@ def _spare(table: Table, fields: Fields) -> Flow:
 
 def _before_asking(table: Table, fields: Fields) -> bytes:
     """Return the match of packets that have not asked yet. In L2, those from a tunnel never ask."""
-    unset = (ASKED, FROM_TUNNEL) if table is Table.L2 else (_mark(table),)
-    return match(**fields, **{ASKED.field: (0, sum(1 << each.offset for each in unset))})
+    unset = (LOOKED_UP, FROM_TUNNEL) if table is Table.L2 else (_mark(table),)
+    return match(**fields, **{LOOKED_UP.field: (0, sum(1 << each.offset for each in unset))})
 
 
 @cache
@@ -204,4 +204,6 @@ def _again(table: Table) -> bytes:
 
 def _mark(table: Table) -> Register:
     """Return the bit that is set once a packet has asked in a table."""
-    return {Table.EGRESS_RULES: ASKED_RECEIVER, Table.INGRESS_RULES: ASKED_SENDER}.get(table, ASKED)
+    return {Table.EGRESS_RULES: LOOKED_UP_RECEIVER, Table.INGRESS_RULES: LOOKED_UP_SENDER}.get(
+        table, LOOKED_UP
+    )

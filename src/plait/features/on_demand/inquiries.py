@@ -32,7 +32,7 @@ from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
 from plait.apps.l2 import ways
-from plait.apps.resolve import answers
+from plait.apps.resolve import responder_keys
 from plait.features.on_demand.lookups import lookup_of
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
@@ -315,7 +315,7 @@ class Inquiries(Part):
         network, flows = self._engine.view.get(Network, question.network), self._engine.compiler.flows
         if network is None or question.about not in (LookupKind.ADDRESS, LookupKind.MAC):
             return []
-        of_subject = (answers if question.about is LookupKind.ADDRESS else ways)(
+        of_subject = (responder_keys if question.about is LookupKind.ADDRESS else ways)(
             network.vni, question.subject
         )
         return [flows[key].owner for key in of_subject if key in flows and flows[key].owner.kind == "station"]

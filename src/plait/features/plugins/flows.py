@@ -15,7 +15,7 @@ from plait.flows.address_numbers import prefix_match
 from plait.flows.flow import Flow
 from plait.flows.matches import ETH_TYPES, ICMP, IP_TYPES, LATER_FRAGMENT, Fields
 from plait.flows.pipeline import Table
-from plait.flows.registers import OUT_PORT, PLUGIN, SCREENED
+from plait.flows.registers import OUT_PORT, PASSED_PLUGINS, PLUGIN
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.plugin import MAX_RULES, Action, Rule, Stage
@@ -30,11 +30,11 @@ _PRIORITIES: dict[Stage, type[InPluginEgress] | type[InPluginIngress]] = {
 _ONWARD = {
     Stage.EGRESS: resubmit(Table.SERVICE),
     # The next copy of a multicast packet has the same registers.
-    Stage.INGRESS: SCREENED.set(1) + resubmit(Table.DELIVER) + SCREENED.set(0),
+    Stage.INGRESS: PASSED_PLUGINS.set(1) + resubmit(Table.DELIVER) + PASSED_PLUGINS.set(0),
 }
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of all plugins for a port that is plugged in here."""
     if not (found := outcomes(lens, id)) or (ofport := lens.ofport(id)) is None:
         return
@@ -64,7 +64,7 @@ def _diversion(lens: Lens, stage: Stage, of_port: Fields, first: int) -> Iterato
         if stage is Stage.EGRESS:
             yield InResolve.TO_PLUGINS.flow(match(**packets), divert)
         else:
-            yield InDeliver.TO_PLUGINS.flow(match(**packets, **SCREENED.is_(0)), divert)
+            yield InDeliver.TO_PLUGINS.flow(match(**packets, **PASSED_PLUGINS.is_(0)), divert)
     if stage is Stage.INGRESS and (services := lens.host_services()) is not None and services.ofport:
         from_host = match(in_port=services.ofport, **of_port)
         yield InPluginIngress.HOST_SERVICES.flow(from_host, apply(_ONWARD[stage]))

@@ -33,7 +33,7 @@ from plait.wire.openflow.oxm import match
 _NEW = State.TRACKED | State.NEW, State.TRACKED | State.NEW | State.RELATED
 
 
-def endpoint(lens: Lens, id: str) -> Iterator[Flow | Meter]:
+def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows that throttle a port that is plugged in here."""
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or (restraint := lens.restraint(id)) is None:

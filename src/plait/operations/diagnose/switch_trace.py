@@ -3,7 +3,7 @@
 from functools import partial
 
 from plait.agent.api.calls import CallFailed, call
-from plait.apps.catalogue import BORDER, SPARING
+from plait.apps.catalogue import BORDER, LOOKUP_CACHES
 from plait.compile import app_of
 from plait.diagnose.path import Conditions, SimulatedHost
 from plait.diagnose.tracing import TracedPacket, TraceVerdict
@@ -72,7 +72,7 @@ def _stored(steps: tuple[SwitchStep, ...]) -> tuple[SwitchStep, ...]:
     SERVICE and HAIRPIN only track a packet to a backend's own address, and a trace does not read that
     backend's services. A packet that the switch takes for a service's still differs, by BACKEND.
     """
-    sparing = {app.number for app in SPARING}
+    sparing = {app.number for app in LOOKUP_CACHES}
     return tuple(
         (table, priority, cookie)
         for table, priority, cookie in steps

@@ -5,7 +5,7 @@ from tests.unit.agent.punts.test_outside import EXT, opened
 from tests.unit.agent.scene import running, until
 
 from plait.agent.switch import peers
-from plait.apps.gateway_hosts import answers
+from plait.apps.gateway_hosts import is_active_gateway_host
 from plait.model.entities import LiveHost
 from plait.model.external import RouterGateway
 from plait.model.routers import Router
@@ -39,7 +39,7 @@ class Standby:
         return running(self.part.keep_devices(self, is_userspace=False))
 
     def answers(self):
-        return answers(Lens(self.engine.view), GATEWAY, EXT)
+        return is_active_gateway_host(Lens(self.engine.view), GATEWAY, EXT)
 
 
 @pytest.fixture

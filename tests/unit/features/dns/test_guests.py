@@ -114,8 +114,8 @@ def test_a_lease_on_a_provider_network_has_the_resolver_and_a_route_to_it() -> N
 
 def test_only_a_guests_queries_take_the_detour_and_its_flows_are_declared() -> None:
     servers = edit(Subnet, "web4", dns=("192.0.2.53", "2001:db8::53"))
-    flows = list(guest_dns.endpoint(lens_of(servers), "a"))
+    flows = list(guest_dns.endpoint_flows(lens_of(servers), "a"))
     assert [flow.table for flow in flows] == [Table.RESOLVE, Table.HOST, Table.HOST]
     for flow in flows:
         check(flow)
-    assert not list(guest_dns.endpoint(lens_of(servers, CONTAINER), "a"))
+    assert not list(guest_dns.endpoint_flows(lens_of(servers, CONTAINER), "a"))

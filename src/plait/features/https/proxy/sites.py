@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.apps.balance import is_here, is_living
+from plait.apps.balance import is_healthy, is_here
 from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
@@ -105,7 +105,7 @@ class SitePlan:
         taking, picked = [backend for backend in backends if self._is_taking(backend)], list[Target]()
         if (number := self._port(route, service, taking, self._former.get(target))) is not None:
             self.ports[target], port = number, tcp_port(service, number)
-            if any(is_living(self._lens, service, backend) for backend in taking):
+            if any(is_healthy(self._lens, service, backend) for backend in taking):
                 self.probes[route.name] = Probe(
                     target, taking[0].target(port) or port.target, options.backend, service.id
                 )
