@@ -1,11 +1,12 @@
-"""Session affinity: the switch remembers the slot of each client's backend.
+"""Session affinity: the switch learns which backend slot each client uses.
 
-    a new connection --> a slot, by a hash of the client --> AFFINITY: the client's remembered slot instead
-    a backend that was not recalled --> REMEMBER: the switch adds the client's flow to AFFINITY
+    a new connection --> a slot, by a hash of its source --> AFFINITY: the client's learned slot replaces it
+    a slot that is not from AFFINITY --> REMEMBER: the switch adds a flow for the client to AFFINITY
 
-A remembered slot is only a first choice, like the hash: the slot's own flow decides whether its backend takes
-connections. So the agent never reads or repairs AFFINITY. The switch removes a client's flow after the
-service's timeout, and all of them with the flows of REMEMBER. Source: ovs-actions(7), "learn".
+A learned slot is only a first choice, like the hash: the slot's own flow decides whether its backend takes
+new connections. So the agent never reads or repairs AFFINITY. The switch removes a client's flow after the
+service's idle timeout, and all clients' flows together with the flows of REMEMBER that learned them. Source:
+ovs-actions(7), "learn".
 """
 
 from collections.abc import Iterable, Iterator
@@ -23,32 +24,46 @@ from plait.wire.openflow.learning import DELETE_LEARNED, learn, learned_load, le
 from plait.wire.openflow.oxm import match
 
 MAX_CLIENTS = 4096
-"""The clients in one `ClientTable`. Further ones get their backend by the hash alone."""
+"""The most clients that the switch learns for one `ClientTable`.
+
+Further clients get their backend by the hash alone.
+"""
 
 
 class ClientTable(NamedTuple):
-    """The remembered clients of a service. With the `number` 0 there are none, and all actions are empty."""
+    """A service's session affinity table: the flows in AFFINITY that map client addresses to backend slots.
+
+    `number` identifies the table in the register CLIENTS, and `timeout_s` is the flows' idle timeout. With
+    `number` 0 there is no affinity, and all methods return no actions or flows.
+    """
 
     number: int = 0
     timeout_s: int = 0
 
     def recall(self) -> bytes:
-        """Return the actions that replace LINK with the client's slot, if it has one."""
-        return self.choose_anew() + resubmit(Table.AFFINITY) if self.number else b""
+        """Return the actions that replace LINK with the client's learned slot, if AFFINITY has one."""
+        return self.enable_learning() + resubmit(Table.AFFINITY) if self.number else b""
 
-    def choose_anew(self) -> bytes:
-        """Return the action after which `remember` takes effect."""
+    def enable_learning(self) -> bytes:
+        """Return the action that sets CLIENTS, so that a later `remember` learns the client's slot.
+
+        A match in AFFINITY clears the register again.
+        """
         return CLIENTS.set(self.number) if self.number else b""
 
     def remember(self, slot: int) -> bytes:
-        """Return the actions that store the client's slot.
+        """Return the actions that make the switch learn `slot` as the client's backend slot.
 
-        They skip a recalled slot, because each learned flow makes the switch revalidate its cache.
+        Nothing is learned if the slot came from AFFINITY, because each learned flow makes the switch
+        revalidate its datapath cache.
         """
         return LINK.set(slot) + resubmit(Table.REMEMBER) if self.number else b""
 
     def flows(self, version: int) -> Iterator[Flow]:
-        """Yield the flow that learns the clients of an IP version."""
+        """Yield the flow of REMEMBER that learns each new client's backend slot, for one IP version.
+
+        The learned flow in AFFINITY matches the client's source address, and loads the slot into LINK.
+        """
         if not self.number:
             return
         source = Bits(f"ipv{version}_src", 0, 32 if version == 4 else 128)
@@ -66,21 +81,23 @@ class ClientTable(NamedTuple):
             flags=DELETE_LEARNED,
             limit=MAX_CLIENTS,
         )
-        chosen = match(eth_type=ETH_TYPES[version], **CLIENTS.is_(self.number))
-        yield RememberTable.NEW_CLIENT.flow(chosen, apply(learned))
+        new_client = match(eth_type=ETH_TYPES[version], **CLIENTS.is_(self.number))
+        yield RememberTable.NEW_CLIENT.flow(new_client, apply(learned))
 
 
 def client_table(
     service: Service, port: ServicePort, backends: Iterable[Backend], *, side: str
 ) -> ClientTable:
-    """Return the table of a port. Each `side` has its own, so that clients outside can't fill the other.
+    """Return the session affinity table of a service's port; a disabled one if the port has no affinity.
 
-    The ports that all backends serve share a table, so that a client has one backend for all of them.
+    Each `side`, "inside" or "outside", has its own table, so that external clients can't fill that of
+    internal ones. If the whole service has affinity, the ports that all backends serve share a table, so that
+    a client has one backend for all these ports.
     """
     if not service.is_sticky(port):
         return ClientTable()
-    taking = (each for each in backends if not each.is_draining)
-    is_shared = service.affinity is Affinity.CLIENT and all(each.target(port) for each in taking)
+    not_draining = (backend for backend in backends if not backend.is_draining)
+    is_shared = service.affinity is Affinity.CLIENT and all(backend.target(port) for backend in not_draining)
     name = f"{service.id} {side} {service.affinity_s}" + (
         "" if is_shared else f" {port.number}/{port.protocol}"
     )

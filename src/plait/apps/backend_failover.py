@@ -1,9 +1,10 @@
-"""The switch passes over a container that has ended, also while no agent can withdraw it.
+"""Backend failover in the switch: new connections skip a stopped container, even while the agent is down.
 
-    a slot of a container of this host --> a fast-failover group --> the first backend whose link is up
+    a local container's slot --> a fast-failover group --> the first backend whose link is up
 
-The group's buckets are this backend, further ones of this host, and then one of another host. A bucket can't
-translate and remember a connection, so it looks up a flow that does, which leads to no group again.
+The group's buckets are the slot's backend, further local containers, and last a backend whose link is not
+watched, such as one on another host. A bucket can't translate and commit a connection, so it resubmits to a
+flow that does. That flow leads to no further group.
 
 Other hosts can't see the link. They avoid all backends of a host whose agent is down (`Lens.attended`).
 """
@@ -23,22 +24,27 @@ from plait.wire.openflow.actions import apply, group, resubmit
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import match
 
-_GROUPS = {
+_GROUP_ID_BASES = {
     (Table.OTHER_BACKEND, 4): 0x90000000,
     (Table.OTHER_BACKEND, 6): 0xA0000000,
     (Table.ENTER_OTHER_SLOT, 4): 0xB0000000,
     (Table.ENTER_OTHER_SLOT, 6): 0xC0000000,
 }
+"""The base of a fast-failover group's id, by the table to which its buckets resubmit and by IP version."""
 _FAILOVER = {
     Table.OTHER_BACKEND: OtherBackendTable.FAILOVER,
     Table.ENTER_OTHER_SLOT: EnterOtherSlotTable.FAILOVER,
 }
 _NUMBER_BITS, _SLOT_BITS = 16, 12
-"""The rest of a group's id. A service beyond these has no groups."""
-_FINAL = 1 << _SLOT_BITS
-"""In LINK: a group has chosen this slot."""
-_WATCHED = 8
-"""The most backends of this host in a group, so that the groups don't grow with the square of them."""
+"""The widths of the service port's number and of the slot in a failover group's id.
+
+A service that exceeds either gets no failover groups.
+"""
+_FAILOVER_CHOSEN = 1 << _SLOT_BITS
+"""A flag in LINK: a fast-failover group has chosen the slot in the lower bits, so no further group applies.
+"""
+_MAX_WATCHED = 8
+"""The most local backends in one fast-failover group, so that the buckets don't grow quadratically."""
 
 
 def with_failover(
@@ -50,31 +56,41 @@ def with_failover(
     number: int,
     version: int,
 ) -> tuple[dict[int, bytes], list[Flow | Group]]:
-    """Return `paths` with groups in front of this host's containers, and the flows and groups for that.
+    """Return `paths` with a fast-failover group for each local container, and the flows and groups needed.
 
-    `paths`: the instructions for a new connection, by the first slot of each backend that takes some.
-    `slots`: the table of the second choice. `number`: that of the service's port.
+    A group sends a new connection to its container while that link is up, and to another backend otherwise.
+    `paths` has the instructions for a new connection, by the first slot of each active backend. `slots` is
+    the table to which the buckets resubmit: OTHER_BACKEND or ENTER_OTHER_SLOT. `number` identifies the
+    service's port on this host.
     """
-    guarded, entries = dict(paths), list[Flow | Group]()
-    if len(paths) < 2 or number >> _NUMBER_BITS or any(max(backend.slots) >= _FINAL for backend in backends):
-        return guarded, entries
+    failover_paths, entries = dict(paths), list[Flow | Group]()
+    if (
+        len(paths) < 2
+        or number >> _NUMBER_BITS
+        or any(max(backend.slots) >= _FAILOVER_CHOSEN for backend in backends)
+    ):
+        return failover_paths, entries
     ofports = {
         backend.slots[0]: endpoint.ofport
         for backend in backends
         if backend.declared and backend.port and backend.slots[0] in paths
         if (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None
     }
-    local, others = sorted(ofports), sorted(paths.keys() - ofports.keys())[: len(ofports)]
-    final = {slot: LINK.set(_FINAL | slot) + resubmit(slots) for slot in (*local, *others)}
-    for slot in final:
-        chosen = match(eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(_FINAL | slot))
-        entries.append(_FAILOVER[slots].flow(chosen, paths[slot]))
-    for index, own in enumerate(local):
-        in_turn = (local[index:] + local[:index])[:_WATCHED]
-        buckets = [bucket(final[slot], watch_port=ofports[slot]) for slot in in_turn]
-        # Each bucket has to watch something, and this group is always live.
-        buckets.append(bucket(final[others[index % len(others)] if others else own], watch_group=FORK.id))
-        id = _GROUPS[slots, version] | number << _SLOT_BITS | own
+    local, unwatched = sorted(ofports), sorted(paths.keys() - ofports.keys())[: len(ofports)]
+    to_slot = {slot: LINK.set(_FAILOVER_CHOSEN | slot) + resubmit(slots) for slot in (*local, *unwatched)}
+    for slot in to_slot:
+        slot_match = match(
+            eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(_FAILOVER_CHOSEN | slot)
+        )
+        entries.append(_FAILOVER[slots].flow(slot_match, paths[slot]))
+    for index, primary in enumerate(local):
+        rotation = (local[index:] + local[:index])[:_MAX_WATCHED]
+        buckets = [bucket(to_slot[slot], watch_port=ofports[slot]) for slot in rotation]
+        # Every bucket must watch a port or a group, so the last one watches a group that is always live.
+        buckets.append(
+            bucket(to_slot[unwatched[index % len(unwatched)] if unwatched else primary], watch_group=FORK.id)
+        )
+        id = _GROUP_ID_BASES[slots, version] | number << _SLOT_BITS | primary
         entries.append(Group(id, GroupType.FAST_FAILOVER, b"".join(buckets)))
-        guarded[own] = apply(group(id))
-    return guarded, entries
+        failover_paths[primary] = apply(group(id))
+    return failover_paths, entries

@@ -1,31 +1,34 @@
-"""A service in the flows of its clients' hosts: its address, and the choice of a backend.
+"""Distributed load balancing: the client's host matches a service's virtual IP, and DNATs to a backend.
 
-SERVICE        to the service's address --> its connection in the client's own zone --> BACKEND
-BACKEND        new --> a slot (`backend_choice.py`, `affinity.py`) --> SLOT
-SLOT           its backend, if that takes new connections --> HAIRPIN; else another slot --> OTHER_BACKEND
-OTHER_BACKEND  a backend that takes new connections, as often as its weight demands
-HAIRPIN        the backend is the client itself --> its packet returns to it, from the service's address
+Each backend owns as many numbered *slots* as its weight, and a hash chooses a slot. A backend is *active* if
+it takes new connections.
+
+    SERVICE        to the service's address --> conntrack, in the client's NAT zone --> BACKEND
+    BACKEND        a new connection --> a slot (`backend_choice.py`, `affinity.py`) --> SLOT
+    SLOT           DNAT to the slot's backend, if active --> HAIRPIN; else a second hash --> OTHER_BACKEND
+    OTHER_BACKEND  DNAT to an active backend, in proportion to its weight
+    HAIRPIN        the backend is the client itself --> SNAT to the service's address, and back to the client
 
 Only the first packet of a connection is hashed. Each slot keeps its number, so `multipath` repeats its choice
-for a connection that no tracker knows, even after other backends were added, removed or drained. If no
-backend takes connections, the switch refuses them like a closed port. A backend that does not serve a port,
-or that is on another host while the service is local, counts there as one that takes no connections.
+for a connection that has no conntrack entry, even after other backends were added, removed or drained. If no
+backend is active, the switch refuses connections like a closed port. A backend counts as inactive for a port
+that it does not serve, and on other hosts if the service is local.
 
-Only the first fragment of a packet has port numbers. All fragments match the flow of the whole address, and
-the connection tracker reassembles them, so that fragments of a known connection are translated. For a new
-connection, a Linux kernel's tracker delivers one reassembled packet with its port. Open vSwitch's own tracker
-releases the fragments as they were. Their port is still certain if the service has a single UDP port, or if
-every backend serves every UDP port at the same number. Otherwise the agent finds the port, and sends the
-fragments in again with their port in LINK. Ports of fragments are not hashed.
+Only the first fragment of a packet has port numbers. All fragments match the flow for the service's whole
+address, and conntrack reassembles them, so that fragments of a known connection are translated. For a new
+connection, Linux's conntrack delivers one reassembled packet with its port. Open vSwitch's userspace
+conntrack releases the fragments as they were. Their target port is still unambiguous if the service has a
+single UDP port, or if every backend serves every UDP port at the same number. Otherwise the agent finds the
+port, and resubmits the fragments with their port in LINK. Ports of fragments are not hashed.
 
-The address of a service inside its own network: its MAC, and the path of its packets from there.
+Clients in the service's own network reach its address on-link, at the service's MAC:
 
-ARP or ND for the service's address         --> ANSWER, with the service's MAC
-to the MAC, for an endpoint of the network  --> NEIGHBOUR
-to the MAC, for one of another network      --> ROUTE, in the name of a router that reaches it
+    ARP or ND for the service's address            --> ANSWER, with the service's MAC
+    to the MAC, for a backend in the same network  --> NEIGHBOUR
+    to the MAC, for a backend in another network   --> ROUTE, with a router that reaches the backend
 
-BACKEND has replaced the service's address by a backend's before. NEIGHBOUR drops packets to the service
-itself.
+By then DNAT has replaced the service's address with a backend's. NEIGHBOUR drops packets that are still
+addressed to the service.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -69,11 +72,14 @@ from plait.wire.openflow.oxm import Value, match
 T = TypeVar("T")
 
 OF_ITS_FIRST_PORT = 1 << 24
-"""In SERVICE: it is not known yet for which of the service's ports it is."""
+"""A flag in the register SERVICE: the packet's destination port is not known yet, as for a fragment.
+
+The register's lower bits then have the number of the service's first port.
+"""
 
 
 class _NumberedPort(NamedTuple):
-    """A port of the service, and its number here."""
+    """A service's port, with its `number` in the register SERVICE and its affinity table `clients`."""
 
     port: ServicePort
     number: int
@@ -81,62 +87,66 @@ class _NumberedPort(NamedTuple):
 
 
 def service_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Match packets to a service's addresses, IPv4 and IPv6."""
-    service, ports = _numbered(lens, id)
+    """Yield the flows that send local clients' packets for a service's addresses by conntrack to BACKEND."""
+    service, ports = _numbered_ports(lens, id)
     if service is None:
         return
     for vni in networks_of_clients(lens, service):
         for address in service.ips:
-            yield from _asked(vni, address, ports)
+            yield from _virtual_ip_flows(vni, address, ports)
 
 
 def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Balance new connections over a service's backends, IPv4 and IPv6.
+    """Yield the flows and groups that DNAT local clients' new connections to a service's backends.
 
-    Separate from `service`, whose flows stay as they are when a backend is added or removed.
+    They are separate from `service_flows`, so that those stay unchanged when a backend is added or removed.
     """
-    service, ports = _numbered(lens, id)
+    service, ports = _numbered_ports(lens, id)
     if service is None or not any(networks_of_clients(lens, service)):
         return
     backends = lens.backends(id)
-    here = [found for each in backends for found in _ofports(lens, service, each)]
-    allowed = [each for each in backends if not service.is_local or is_here(lens, service, each)]
-    taking = active_backends(lens, service, allowed)
-    preferred = [each for each in taking if service.prefers_local and is_here(lens, service, each)]
+    local_backends = [local for backend in backends for local in _local_addresses(lens, service, backend)]
+    allowed = [backend for backend in backends if not service.is_local or is_here(lens, service, backend)]
+    active = active_backends(lens, service, allowed)
+    preferred = [backend for backend in active if service.prefers_local and is_here(lens, service, backend)]
     ports = [
-        each._replace(clients=client_table(service, each.port, backends, side="inside")) for each in ports
+        numbered._replace(clients=client_table(service, numbered.port, backends, side="inside"))
+        for numbered in ports
     ]
-    is_certain = _is_certain(ports, backends)
+    is_unambiguous = _is_fragment_target_unambiguous(ports, backends)
     for address in service.ips:
         by_port = {
-            each: targets_by_slot(backends, preferred, address, each.port)
-            or targets_by_slot(backends, taking, address, each.port)
-            for each in ports
+            numbered: targets_by_slot(backends, preferred, address, numbered.port)
+            or targets_by_slot(backends, active, address, numbered.port)
+            for numbered in ports
         }
         for numbered, by_slot in by_port.items():
-            yield from _chosen(lens, service, numbered, by_slot, address, taking)
-        yield from _in_fragments(service, by_port, address, is_certain=is_certain)
-        yield from _hairpins(here, ports, address)
+            yield from _backend_choice_flows(lens, service, numbered, by_slot, address, active)
+        yield from _fragment_flows(service, by_port, address, is_unambiguous=is_unambiguous)
+        yield from _hairpin_flows(local_backends, ports, address)
 
 
-def _ofports(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
-    """Yield those addresses of a backend that an endpoint of this host receives, with its switch port."""
+def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
+    """Yield each address of a backend that a local endpoint receives, with that endpoint's OpenFlow port."""
     if backend.port is None:
-        for each in backend.ips:
-            yield from ((each, ofport) for ofport in address_backends.ofports_at(lens, service, each))
+        for address in backend.ips:
+            yield from ((address, ofport) for ofport in address_backends.ofports_at(lens, service, address))
     elif (endpoint := lens.endpoint(backend.port)) is not None and endpoint.ofport is not None:
-        own = (backend.address(version_of(each)) for each in service.ips)
-        yield from ((each, endpoint.ofport) for each in own if each is not None)
+        addresses = (backend.address(version_of(address)) for address in service.ips)
+        yield from ((address, endpoint.ofport) for address in addresses if address is not None)
 
 
 def is_here(lens: Lens, service: Service, backend: Backend) -> bool:
-    """Whether a backend is an endpoint of this host, or the host itself."""
+    """Return whether a backend is a local endpoint, an address behind a local endpoint, or this host."""
     is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
-    return is_this_host or any(_ofports(lens, service, backend))
+    return is_this_host or any(_local_addresses(lens, service, backend))
 
 
-def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
-    """A service and those of its ports that have a number here; None if it has none."""
+def _numbered_ports(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
+    """Return a service, and its ports that have a number for the register SERVICE on this host.
+
+    The service is None if it is unknown or no port has a number.
+    """
     service = lens.service(id)
     ports = [
         _NumberedPort(port, number)
@@ -147,105 +157,144 @@ def _numbered(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]
 
 
 def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
-    """The backends that take new connections."""
-    living = [each for each in backends if not each.is_draining and is_healthy(lens, service, each)]
-    unchecked = unchecked_of(lens, service, living)
-    return lens.attended([each for each in living if each.key not in unchecked], lambda each: each.port)
+    """Return the backends that take new connections: those that are healthy and not draining.
+
+    A backend is left out while its host's agent is down, or while no host runs its health check, provided
+    that another backend can replace it.
+    """
+    healthy = [
+        backend for backend in backends if not backend.is_draining and is_healthy(lens, service, backend)
+    ]
+    unchecked = unchecked_of(lens, service, healthy)
+    return lens.attended(
+        [backend for backend in healthy if backend.key not in unchecked], lambda backend: backend.port
+    )
 
 
 def unchecked_of(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
-    """See `passed_over`."""
-    if all(each.port is not None for each in backends):
+    """Return the keys of the address backends that get no new connections, because no host checks them.
+
+    An unchecked backend is skipped only while a checked one can replace it (`passed_over`).
+    """
+    if all(backend.port is not None for backend in backends):
         return set()
-    living = [each for each in backends if not each.is_draining and is_healthy(lens, service, each)]
-    return passed_over(service, living, lambda each: health_of_address(lens, each) is not None)
+    healthy = [
+        backend for backend in backends if not backend.is_draining and is_healthy(lens, service, backend)
+    ]
+    return passed_over(service, healthy, lambda backend: health_of_address(lens, backend) is not None)
 
 
 def health_of_address(lens: Lens, backend: Backend) -> BackendHealth | None:
-    """Return the health of a backend by address, unless the host that has checked it is gone."""
+    """Return the health check result of a backend that was given by address.
+
+    Return None if there is no result, or if the host that reported it is gone.
+    """
     health = lens.backend_health(backend.service, backend.key)
     return None if health is None or lens.host(health.host) is None else health
 
 
 class Target(NamedTuple):
-    """A backend (`Backend.key`) with its address and its port behind one address and port of its service."""
+    """A DNAT target: a backend's `address` and `port`, for one address and port of its service.
+
+    `key` is the backend's `Backend.key`.
+    """
 
     key: str
     address: str
     port: int
     slot: int
-    """Its first one."""
+    """The first of the backend's slots, which identifies the backend in the flows."""
 
 
 def target_of(backend: Backend, address: str, port: ServicePort) -> Target | None:
-    """Return None if the backend lacks the family of `address`, or does not serve the port."""
-    own, number = backend.address(version_of(address)), backend.target(port)
-    return None if own is None or number is None else Target(backend.key, own, number, backend.slots[0])
+    """Return a backend's DNAT target for a service's `address` and `port`.
+
+    Return None if the backend has no address of that IP version, or does not serve the port.
+    """
+    backend_ip, target_port = backend.address(version_of(address)), backend.target(port)
+    return (
+        None
+        if backend_ip is None or target_port is None
+        else Target(backend.key, backend_ip, target_port, backend.slots[0])
+    )
 
 
 def targets_by_slot(
-    backends: tuple[Backend, ...], taking: list[Backend], address: str, port: ServicePort
+    backends: tuple[Backend, ...], active: list[Backend], address: str, port: ServicePort
 ) -> list[Target | None]:
-    """By slot the target of a new connection to a port, in the family of `address`; None: it takes none.
+    """Return each backend slot's DNAT target for a new connection to a service's `address` and `port`.
 
-    No slot at all when no backend takes any.
+    An entry is None if no backend in `active` serves the port in that slot. The list is empty if all entries
+    would be None.
     """
-    links: list[Target | None] = [None] * (1 + max((max(each.slots) for each in backends), default=-1))
-    for backend in taking:
+    targets: list[Target | None] = [None] * (
+        1 + max((max(backend.slots) for backend in backends), default=-1)
+    )
+    for backend in active:
         target = target_of(backend, address, port)
         for slot in backend.slots:
-            links[slot] = target
-    return links if any(links) else []
+            targets[slot] = target
+    return targets if any(targets) else []
 
 
 def is_healthy(lens: Lens, service: Service, backend: Backend) -> bool:
-    """Whether packets reach the backend, and its health check has not failed.
+    """Return whether a backend is reachable, and its health check has not failed.
 
-    An unknown one counts as living until a packet has asked for the service, so its connections stay.
+    With on-demand lookup, an unknown endpoint counts as reachable until a packet has triggered the service's
+    lookup, so that its connections survive.
     """
     if backend.port is None:
         health = None if backend.check_in(service) is None else health_of_address(lens, backend)
         return health is None or health.is_alive
     endpoint = lens.endpoint(backend.port)
-    is_reached = endpoint is not None and (endpoint.host is None or lens.host(endpoint.host) is not None)
-    if not is_reached and not lens.has_to_ask(service, backend):
+    is_reachable = endpoint is not None and (endpoint.host is None or lens.host(endpoint.host) is not None)
+    if not is_reachable and not lens.has_to_ask(service, backend):
         return False
     health = None if service.health is None else lens.backend_health(service.id, backend.port)
     return health is None or health.is_alive
 
 
-def _asked(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]:
-    """Match packets from one network to the service's address."""
-    here = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
-    look_up = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
+def _virtual_ip_flows(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]:
+    """Yield the flows that send network `vni`'s packets for a service's `address` by conntrack to BACKEND.
+
+    The register SERVICE gets the number of the matched port, or PORT_UNKNOWN if no port matches.
+    """
+    to_vip = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
+    lookup = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
     for port, number, _ in ports:
-        way = apply(SERVICE.set(number), look_up)
-        asked = match(**here, **UNFRAGMENTED, **at_balanced_port(port.protocol, "dst", port.number))
+        to_conntrack = apply(SERVICE.set(number), lookup)
+        to_port = match(**to_vip, **UNFRAGMENTED, **at_balanced_port(port.protocol, "dst", port.number))
         priority = ServiceTable.ANY_PORT if port.number == ANY_PORT else ServiceTable.PORT
-        yield priority.flow(asked, way)
-        if port.protocol is Protocol.UDP and len(_of_udp(ports)) > 1:
-            known = match(**here, **LINK.is_(link_of(PROTO_UDP, port.number)))
-            yield ServiceTable.FRAGMENT_WITH_PORT.flow(known, way)
-    # Fragments, errors, pings, what a client answers to itself, and ports that the service does not have.
-    unknown = SERVICE.set(ports[0].number | OF_ITS_FIRST_PORT)
-    yield ServiceTable.OTHER.flow(match(**here), apply(unknown, look_up))
+        yield priority.flow(to_port, to_conntrack)
+        if port.protocol is Protocol.UDP and len(_udp_ports(ports)) > 1:
+            fragment_match = match(**to_vip, **LINK.is_(link_of(PROTO_UDP, port.number)))
+            yield ServiceTable.FRAGMENT_WITH_PORT.flow(fragment_match, to_conntrack)
+    # Fragments, ICMP errors, pings, replies of a hairpinned connection, and ports that the service lacks.
+    port_unknown = SERVICE.set(ports[0].number | OF_ITS_FIRST_PORT)
+    yield ServiceTable.OTHER.flow(match(**to_vip), apply(port_unknown, lookup))
 
 
-def _chosen(
+def _backend_choice_flows(
     lens: Lens,
     service: Service,
     numbered: _NumberedPort,
     by_slot: list[Target | None],
     address: str,
-    taking: list[Backend],
+    active: list[Backend],
 ) -> Iterator[Flow | Group]:
-    """A new connection's backend. `taking` also has those that only replace a preferred one."""
+    """Yield the flows and groups that choose a new connection's slot, and DNAT to the slot's backend.
+
+    If the slot has no active backend, a second hash chooses one. `by_slot` has each slot's target. `active`
+    also has the backends that serve only as failover for a preferred local one.
+    """
     if not by_slot:
         return
     port, number, clients = numbered
     paths = {
-        target.slot: _translated(target.address, target.port, port.number, clients.remember(target.slot))
-        for target in filter(None, (target_of(backend, address, port) for backend in taking))
+        target.slot: _dnat_instructions(
+            target.address, target.port, port.number, clients.remember(target.slot)
+        )
+        for target in filter(None, (target_of(backend, address, port) for backend in active))
     }
     paths, failover = with_failover(
         lens,
@@ -259,8 +308,10 @@ def _chosen(
     yield from clients.flows(version_of(address))
     ip = {"eth_type": ETH_TYPES[version_of(address)]}
     new = {**ip, **NEW, **SERVICE.is_(number)}
-    chosen = instructions(apply(first_choice(service, port, by_slot), clients.recall()), goto(Table.SLOT))
-    yield BackendTable.NEW.flow(match(**new), chosen)
+    choose_slot = instructions(
+        apply(first_choice(service, port, by_slot), clients.recall()), goto(Table.SLOT)
+    )
+    yield BackendTable.NEW.flow(match(**new), choose_slot)
     select = select_group(
         lens, service, port, by_slot, slots=Table.SLOT, number=number, version=version_of(address)
     )
@@ -269,97 +320,125 @@ def _chosen(
         yield BackendTable.NEW_BY_GROUP.flow(match(**new, **MAY_MIGRATE.is_(0)), apply(group(select.id)))
     for slot, target in enumerate(by_slot):
         if target is not None:
-            of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-            yield SlotTable.ACTIVE_SLOT.flow(of_slot, paths[target.slot])
-    others, other_slots = second_choice(service, port, by_slot), match(**ip, **SERVICE.is_(number))
-    # A remembered slot may be a higher one, which is gone.
+            slot_match = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
+            yield SlotTable.ACTIVE_SLOT.flow(slot_match, paths[target.slot])
+    fallbacks, other_slots = second_choice(service, port, by_slot), match(**ip, **SERVICE.is_(number))
+    # Session affinity always needs the second hash: a learned slot may be a higher one that was removed.
     if None not in by_slot and not clients.number:
         if select is not None:
-            yield SlotTable.INACTIVE_SLOT.flow(other_slots, paths[others[0].slot])
+            yield SlotTable.INACTIVE_SLOT.flow(other_slots, paths[fallbacks[0].slot])
         return
-    choose = hashed(service, port, len(others), basis=1)
-    again = instructions(apply(choose, clients.choose_anew()), goto(Table.OTHER_BACKEND))
-    yield SlotTable.INACTIVE_SLOT.flow(other_slots, again)
-    for slot, target in enumerate(others):
-        of_slot = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
-        yield OtherBackendTable.SECOND_CHOICE.flow(of_slot, paths[target.slot])
+    second_hash = hashed(service, port, len(fallbacks), basis=1)
+    rehash = instructions(apply(second_hash, clients.enable_learning()), goto(Table.OTHER_BACKEND))
+    yield SlotTable.INACTIVE_SLOT.flow(other_slots, rehash)
+    for slot, target in enumerate(fallbacks):
+        slot_match = match(**ip, **SERVICE.is_(number), **LINK.is_(slot))
+        yield OtherBackendTable.SECOND_CHOICE.flow(slot_match, paths[target.slot])
 
 
-def _of_udp(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
-    return [each for each in ports if each.port.protocol is Protocol.UDP]
+def _udp_ports(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
+    return [numbered for numbered in ports if numbered.port.protocol is Protocol.UDP]
 
 
-def _is_certain(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
-    """Whether fragments of UDP are sent to one port, whichever of the service's they are for."""
-    of_udp = _of_udp(ports)
-    return len(of_udp) < 2 or all(
-        each.target(port) == port.number for port, *_ in of_udp for each in backends
+def _is_fragment_target_unambiguous(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
+    """Return whether a UDP fragment can be translated without knowing its destination port.
+
+    That holds if the service has at most one UDP port, or if every backend serves every UDP port at the same
+    number.
+    """
+    udp_ports = _udp_ports(ports)
+    return len(udp_ports) < 2 or all(
+        backend.target(port) == port.number for port, *_ in udp_ports for backend in backends
     )
 
 
-def _in_fragments(
-    service: Service, by_port: Mapping[_NumberedPort, list[Target | None]], address: str, *, is_certain: bool
+def _fragment_flows(
+    service: Service,
+    by_port: Mapping[_NumberedPort, list[Target | None]],
+    address: str,
+    *,
+    is_unambiguous: bool,
 ) -> Iterator[Flow]:
-    """The backend of a new connection that begins with fragments."""
-    served = [each for each in _of_udp(by_port) if by_port[each]]
+    """Yield the flows that choose a slot for a new UDP connection whose first datagram is fragmented.
+
+    A reassembled datagram is matched by its port. A datagram that is still in fragments is treated as one to
+    the first UDP port with backends if `is_unambiguous`; otherwise it goes to the agent, which finds its
+    port.
+    """
+    served = [udp_port for udp_port in _udp_ports(by_port) if by_port[udp_port]]
     if not served:
         return
 
-    def known(numbered: _NumberedPort) -> bytes:
-        choose = hashed(service, numbered.port, len(by_port[numbered]), basis=0) + numbered.clients.recall()
-        return instructions(apply(SERVICE.set(numbered.number), choose), goto(Table.SLOT))
+    def choose_slot(numbered: _NumberedPort) -> bytes:
+        choice = hashed(service, numbered.port, len(by_port[numbered]), basis=0) + numbered.clients.recall()
+        return instructions(apply(SERVICE.set(numbered.number), choice), goto(Table.SLOT))
 
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
     new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
-    for each in served:
-        put_together = match(**new, **UNFRAGMENTED, **at_balanced_port(Protocol.UDP, "dst", each.port.number))
-        is_any_port = each.port.number == ANY_PORT
+    for udp_port in served:
+        reassembled = match(
+            **new, **UNFRAGMENTED, **at_balanced_port(Protocol.UDP, "dst", udp_port.port.number)
+        )
+        is_any_port = udp_port.port.number == ANY_PORT
         priority = BackendTable.NEW_REASSEMBLED_ANY_PORT if is_any_port else BackendTable.NEW_REASSEMBLED
-        yield priority.flow(put_together, known(each))
+        yield priority.flow(reassembled, choose_slot(udp_port))
     fragment = {**new, **FRAGMENT, "ct_nw_proto": PROTO_UDP}
-    if is_certain:
-        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment), known(served[0]))
+    if is_unambiguous:
+        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment), choose_slot(served[0]))
     else:
-        asked = to_agent(Punt.FRAGMENT)
-        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment, **LINK.is_(0)), asked)
+        punt = to_agent(Punt.FRAGMENT)
+        yield BackendTable.NEW_FRAGMENT.flow(match(**fragment, **LINK.is_(0)), punt)
 
 
 def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:
-    """Return the backend of each slot of the second hash. It is for new connections without one by the first.
+    """Return the backend for each value of the second hash, the fallback for a slot with no active backend.
 
-    Without affinity, there are only the slots of backends that take connections. A client with affinity keeps
-    its backend only while that keeps its slot: so there are all slots, and backends that take connections
-    share those of the others.
+    Without session affinity, the list has only the slots of active backends. With affinity, a client keeps
+    its backend only while that backend keeps its position. So the list has all slots, and the active backends
+    fill the inactive ones in turn.
     """
-    taking = [target for target in by_slot if target is not None]
+    active = [target for target in by_slot if target is not None]
     if not service.is_sticky(port):
-        return taking
-    turns = cycle(taking)
+        return active
+    turns = cycle(active)
     return [next(turns) if target is None else target for target in by_slot]
 
 
 @lru_cache(maxsize=4096)
-def _translated(address: str, port: int, asked: int, before: bytes) -> bytes:
-    """Remember the connection to port `asked` as one to this address and port."""
-    towards = nat("dst", first=packed(address), first_port=None if port == asked else port)
-    return apply(before, ct(towards, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+def _dnat_instructions(address: str, port: int, service_port: int, before: bytes) -> bytes:
+    """Return the instructions that commit a connection with DNAT to `address` and `port`, and go to HAIRPIN.
+
+    The actions in `before` run first. The port is not translated if it equals `service_port`.
+    """
+    dnat = nat("dst", first=packed(address), first_port=None if port == service_port else port)
+    return apply(before, ct(dnat, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
 
 
-def _hairpins(here: list[tuple[str, int]], ports: list[_NumberedPort], address: str) -> Iterator[Flow]:
-    """Backends of this host (address, port of the switch) that ask their own service: it asks them."""
-    if not here:
+def _hairpin_flows(
+    local_backends: list[tuple[str, int]], ports: list[_NumberedPort], address: str
+) -> Iterator[Flow]:
+    """Yield the flows for a local backend whose connection to its own service is balanced to itself.
+
+    The packet gets SNAT to the service's `address`, and returns by the same port. `local_backends` has each
+    local backend's address and OpenFlow port.
+    """
+    if not local_backends:
         return
-    seems = nat("src", first=packed(address))
-    turned = apply(*TURNED, ct(seems, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+    snat = nat("src", first=packed(address))
+    hairpin = apply(*TURNED, ct(snat, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     numbers = [*(number for _, number, _ in ports), ports[0].number | OF_ITS_FIRST_PORT]
-    for own, ofport in here:
-        for number in numbers if version_of(own) == version_of(address) else ():
-            itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(own, "dst"))
-            yield HairpinTable.OWN_BACKEND.flow(itself, turned)
+    for backend_ip, ofport in local_backends:
+        for number in numbers if version_of(backend_ip) == version_of(address) else ():
+            to_itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(backend_ip, "dst"))
+            yield HairpinTable.OWN_BACKEND.flow(to_itself, hairpin)
 
 
 def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of one service, of both families, on hosts that take part in its network."""
+    """Yield the flows that make a service's addresses reachable on-link, on hosts with a port in its network.
+
+    ARP and ND are answered with the service's MAC. After DNAT, a packet to that MAC goes to NEIGHBOUR if its
+    backend is in the same network, and to ROUTE otherwise.
+    """
     service = lens.service(id)
     if service is None or not lens.takes_part(service.network):
         return
@@ -373,30 +452,34 @@ def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     on_link = {subnet.prefix for subnet in lens.subnets(service.network)}
     for prefix in sorted(on_link):
         if (version := span(prefix).version) in versions:
-            inside = match(**to_mac, **prefix_match(prefix, "dst"))
-            onward = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
-            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(inside, onward)
-    for prefix, router in _ways(lens, service).items():
+            on_link_match = match(**to_mac, **prefix_match(prefix, "dst"))
+            to_neighbour = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
+            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(on_link_match, to_neighbour)
+    for prefix, router in _backend_routers(lens, service).items():
         if prefix not in on_link and span(prefix).version in versions:
             route = instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
-            beyond = match(**to_mac, **prefix_match(prefix, "dst"))
-            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(beyond, route)
+            routed_match = match(**to_mac, **prefix_match(prefix, "dst"))
+            yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(routed_match, route)
 
 
-def _ways(lens: Lens, service: Service) -> dict[str, Router]:
-    """Prefixes elsewhere that have backends -> the first of this network's routers that reaches them."""
+def _backend_routers(lens: Lens, service: Service) -> dict[str, Router]:
+    """Return the router for each prefix outside a service's network that may contain its backends.
+
+    For the subnets of backends' networks, it is the first router by id on the service's network that reaches
+    them. A backend that was given by address gets a host route.
+    """
     routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
-    ways: dict[str, Router] = {}
-    # Without routers its backends do not matter, and their changes change nothing.
+    by_prefix: dict[str, Router] = {}
+    # Without a router the backends are not read, so that their changes don't recompute these flows.
     backends = lens.backends(service.id) if routers else ()
-    elsewhere = {each.network for each in backends} - {service.network, None}
-    for id in routers if elsewhere else ():
+    other_networks = {backend.network for backend in backends} - {service.network, None}
+    for id in routers if other_networks else ():
         router = lens.router(id)
         for route in lens.routes(id) if router is not None else ():
-            ends = {hop.interface.network for hop in route.hops if hop.address is None}
-            if router is not None and ends & elsewhere:
-                ways.setdefault(route.prefix, router)
-    for address in (address for each in backends if each.port is None for address in each.ips):
+            connected = {hop.interface.network for hop in route.hops if hop.address is None}
+            if router is not None and connected & other_networks:
+                by_prefix.setdefault(route.prefix, router)
+    for address in (address for backend in backends if backend.port is None for address in backend.ips):
         if (router := address_backends.router_for(lens, service, address)) is not None:
-            ways[f"{address}/{span(address).bits}"] = router
-    return ways
+            by_prefix[f"{address}/{span(address).bits}"] = router
+    return by_prefix

@@ -1,44 +1,50 @@
-"""A published port: packets to it, at this host's address outside or a floating one that it has, go to the
-endpoint wherever it is.
+"""Published ports: DNAT from a port of an external address to an endpoint, or to a service's backends.
 
-    here                          ENTER_FIT: the endpoint's address and port, in its own zone
-    on another host               ENTER_FIT: into the tunnel as it is, with the external network's VNI
-    from the tunnel, there        the same as here; the other host's underlay address is kept as a label, and
-                                  answers go back by it (`external.py`)
-    in fragments                  the same, once their port is known (`nat_exceptions.py`)
+The external address is this host's own, or a floating IP that this host serves. The *ingress host* receives
+the client's packets; the endpoint may be on any host.
 
-So the endpoint sees the client's address, and only its own host knows the connection. Between hosts the
-sender's MAC names the published port: hosts may have the same number for different ones. An error about its
-answers is sent to a host's address. Only the quoted packet identifies the endpoint, so the agent reads it.
+    local endpoint       ENTER_FIT: DNAT to the endpoint's address and port, in the endpoint's NAT zone
+    remote endpoint      ENTER_FIT: into the tunnel untranslated, with the external network's VNI
+    on the remote host   DNAT as for a local endpoint; `ct_label` stores the ingress host's VTEP, to which
+                         replies are tunnelled (`external.py`)
+    fragments            the same paths, once their port is known (`nat_exceptions.py`)
 
-Other hosts take no client's address from a confined host, so that forwards only to its own endpoints.
+So the endpoint sees the client's address, and only the endpoint's host tracks the connection. In the tunnel,
+a marker in the source MAC identifies the published port, because hosts may publish the same port number for
+different endpoints. An ICMP error about a reply is addressed to the ingress host. Only its quoted packet
+identifies the endpoint, so the agent parses it.
 
-A service's published port: where packets come in a backend is chosen, as for a client there.
+Other hosts accept no packet with a client's source address from a confined host, so a confined host forwards
+only to its own endpoints.
 
-    ENTER_FIT          its connection, in a zone of this host's for all published services
-    ENTER_BACKEND      known --> the slot that the connection is marked with; new --> see `backend_choice.py`
-    ENTER_SLOT         whose it is --> as with a port: into the backend's zone, here or on its own host;
-                       one that takes no new connections keeps those that it has
-    ENTER_OTHER_SLOT   in place of one that takes none
-    EXIT, EXIT_NEW     what the backend answers --> the same zone, so that it sees the connection live
+For a service's published port, the ingress host chooses the backend, as it does for a local client:
 
-An address that no endpoint has lacks a host that could send its answers back. So this host translates
-both ends:
+    ENTER_FIT          conntrack lookup in the published zone, which this host's published services share
+    ENTER_BACKEND      known connection --> the slot in its `ct_mark`; new --> a slot (`backend_choice.py`)
+    ENTER_SLOT         the slot's backend --> DNAT in the backend's zone, on this host or on the backend's;
+                       a draining backend keeps its connections
+    ENTER_OTHER_SLOT   a second choice, if the slot has no active backend
+    EXIT, EXIT_NEW     the backend's replies --> the published zone, so that conntrack sees both directions
 
-    ENTER_SLOT         to the backend, in a zone for all of them; from the published address --> LEAVE
-    ENTER_BACKEND      its answer, by the SNAT connection --> from the published port --> LEAVE
+An external backend is an address that no endpoint has, so no host could send its replies back to the ingress
+host. The ingress host therefore translates both source and destination:
 
-So it gets connections only if routers send its address to the same external network.
+    ENTER_SLOT         DNAT to the backend, in a zone for all such backends; SNAT to the published address
+                       --> LEAVE
+    ENTER_BACKEND      a reply, found by its SNAT connection --> source is the published port again --> LEAVE
 
-The zone of published services is not that of packets that leave with this host's address. A client that
-leaves with it and asks a published service has the same addresses and ports in both directions, and one zone
-could not separate them.
+So an external backend gets connections only if a router sends its address to the same external network.
 
-Between hosts the source MAC identifies the service's port and the backend.
+The published zone is not the host's SNAT zone. A client that leaves with SNAT to this host's address and
+connects to a published service has the same addresses and ports on egress and on ingress, and one zone could
+not separate the two connections.
 
-A connection is labelled with its backend, whose slots may change until the store has it. It is also marked
-with a slot, because earlier versions write and read only that.
-Answers pass the same zone, because a tracker that sees only one side gives up after 64 KiB or 30 s.
+In the tunnel, the source MAC identifies the service's port and the backend.
+
+A connection's `ct_label` identifies its backend, because a backend's slots may change until the backend is in
+the store. `ct_mark` also holds a slot, because earlier versions write and read only the mark. Replies pass
+the published zone, too, because conntrack gives up on a connection after 64 KiB or 30 s if it sees only one
+direction.
 """
 
 from collections.abc import Iterator, Mapping
@@ -101,142 +107,191 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import Value, match
 
-_MARK_BYTES = 5
-_CHOSEN = {"ct_mark": (BALANCED, BALANCED)}
-"""The lower half of the mark is a slot of the connection's backend."""
-_TO_ADDRESS = 1 << 19
-"""In the mark of an SNAT connection: it leads from a published port to a backend."""
-_BEGINNINGS: tuple[tuple[Mapping[str, Value], Hashed, Priority, Priority], ...] = (
+_MARKER_BYTES = 5
+_BALANCED_MATCH = {"ct_mark": (BALANCED, BALANCED)}
+"""The match for a connection that has a backend, whose slot is in the lower 16 bits of `ct_mark`."""
+_EXTERNAL_BACKEND_MARK = 1 << 19
+"""The `ct_mark` of an SNAT connection from a published port to an external backend."""
+_FIRST_PACKETS: tuple[tuple[Mapping[str, Value], Hashed, Priority, Priority], ...] = (
     ({}, "connection", EnterBackendTable.NEW, EnterSlotTable.INACTIVE_SLOT),
     (FRAGMENT, "source", EnterBackendTable.NEW_FRAGMENT, EnterSlotTable.INACTIVE_SLOT_FRAGMENT),
 )
-"""The packets that begin a connection: keywords of `match`, the fields that are hashed, and the priorities of
-the first and the second hash. Only the first fragment has ports, and all have to go to one backend."""
-_FORGET_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
-"""A switch sends no packet back out of its in_port. Open vSwitch drops a packet of the agent's that passes a
-tracker with the port 0, because it can't find the packet's bridge."""
+"""The two kinds of packets that open a connection to a published service: any packet, and a fragment.
+
+Each entry has the keywords of `match`, the fields to hash, and the priorities of the flows that compute the
+first and the second hash. Fragments are hashed by source address, because only the first one has ports and
+all must reach the same backend.
+"""
+_CLEAR_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
+"""The action that replaces `in_port`, so that a packet can leave by the switch port on which it arrived.
+
+The new value is CONTROLLER and not 0: Open vSwitch drops a packet that the agent has injected if it passes
+conntrack with `in_port` 0, because it can't find the packet's bridge.
+"""
 
 
 def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a port that is published for an endpoint."""
+    """Yield the flows that forward a published port to its endpoint.
+
+    Packets to the port get DNAT if the endpoint is local, and are tunnelled to its host otherwise. A local
+    endpoint also gets the packets and ICMP errors that other ingress hosts tunnel to this host.
+    """
     publication = lens.publication(id)
     if publication is None or publication.port is None:
         return
     external = lens.network(publication.network)
     if external is None or external.physical is None:
         return
-    mark, number, here = mark_of(publication.id), publication.target_port, lens.here()
+    marker, target_port, local_host = mark_of(publication.id), publication.target_port, lens.here()
     for target in publication.inside:
         port = lens.receiver(publication, target)
         if port is None or (endpoint := lens.endpoint(port)) is None or target not in endpoint.ips:
             continue
-        receiver = _Receiver(external, endpoint, target, number, mark)
-        front, network = public_address(lens, publication, version_of(target)), lens.network(endpoint.network)
-        if front is not None and network is not None and (way := receiver.path(lens)) is not None:
-            # Both MTUs have to be large enough: the tunnel, and the network where it ends.
+        receiver = _EndpointReceiver(external, endpoint, target, target_port, marker)
+        public, network = (
+            public_address(lens, publication, version_of(target)),
+            lens.network(endpoint.network),
+        )
+        if public is not None and network is not None and (forward := receiver.path(lens)) is not None:
+            # The packet must fit both the tunnel's MTU and that of the endpoint's network.
             tunnel_bytes = lens.tunnel_mtu_bytes(external) if endpoint.ofport is None else None
-            fits = going_into(lens, network, at_most_bytes=tunnel_bytes)
-            yield from _admitted(publication, front, fits, way, external=external, network=network)
-        is_only_here = here is not None and publication.host == here.name
-        yield from receiver.from_other_hosts(lens, publication.protocol, only_errors=is_only_here)
+            mtu_check = going_into(lens, network, at_most_bytes=tunnel_bytes)
+            yield from _port_match_flows(
+                publication, public, mtu_check, forward, external=external, network=network
+            )
+        is_single_host = local_host is not None and publication.host == local_host.name
+        yield from receiver.tunnel_ingress_flows(lens, publication.protocol, only_errors=is_single_host)
 
 
 def mark_of(publication: str) -> int:
-    """The MAC that stands for a published port between hosts: a digest of its id, locally administered."""
-    digest = blake2b(publication.encode(), digest_size=_MARK_BYTES).digest()
-    return 0x02 << 8 * _MARK_BYTES | int.from_bytes(digest, "big")
+    """Return the source MAC that identifies a published port in tunnels between hosts.
+
+    The MAC is a locally administered address, made from a digest of the id `publication`. For a service,
+    digests of the same form identify its backends.
+    """
+    digest = blake2b(publication.encode(), digest_size=_MARKER_BYTES).digest()
+    return 0x02 << 8 * _MARKER_BYTES | int.from_bytes(digest, "big")
 
 
-class _Receiver(NamedTuple):
-    """An endpoint's `address` and `port` behind a published port. `mark` stands for them between hosts."""
+class _EndpointReceiver(NamedTuple):
+    """An endpoint behind a published port, with the `address` and `port` to which DNAT translates.
+
+    `marker` is the source MAC that identifies this target in tunnels between hosts.
+    """
 
     external: Network
     endpoint: ResolvedEndpoint
     address: str
     port: int
-    mark: int
+    marker: int
 
     @property
     def _dnat(self) -> bytes:
         return nat("dst", first=packed(self.address), first_port=self.port)
 
     def path(self, lens: Lens, commit: bytes = b"") -> bytes | None:
-        """Return the instructions that send a packet there, after `commit`; None while it is unreachable."""
+        """Return the instructions that DNAT a packet to a local endpoint, or tunnel it to a remote one.
+
+        The actions in `commit` run first. Return None while this host can't reach the endpoint.
+        """
         if self.endpoint.ofport is not None:
-            to = inside(lens, self.endpoint, self.address, self.external)
-            return None if to is None else delivered(to, self._dnat, before=commit)
+            local = inside(lens, self.endpoint, self.address, self.external)
+            return None if local is None else delivered(local, self._dnat, before=commit)
         host = lens.host(self.endpoint.host or "")
         if host is None or lens.is_confined():
             return None
-        there = apply(
-            # By a copy: nothing leaves a tracker but for a table (`tracking.py`).
+        to_tunnel = apply(
+            # Commit a clone: a packet that leaves conntrack must enter a table (`tracking.py`).
             clone(commit) if commit else b"",
             NETWORK.set(self.external.vni),
-            set_field("eth_src", self.mark),
+            set_field("eth_src", self.marker),
             tunnel_to(host.vtep),
         )
-        return instructions(there, goto(Table.TRANSPORT))
+        return instructions(to_tunnel, goto(Table.TRANSPORT))
 
-    def from_other_hosts(
+    def tunnel_ingress_flows(
         self, lens: Lens, protocol: Protocol, *, only_errors: bool = False
     ) -> Iterator[Flow]:
-        """Yield the flows to an endpoint of this host, from the hosts where its packets come in."""
-        to, here = inside(lens, self.endpoint, self.address, self.external), lens.here()
-        if to is None or here is None:
+        """Yield the flows that DNAT to a local endpoint the packets that other ingress hosts have tunnelled.
+
+        The flows match the marker in the source MAC. They also deliver ICMP errors about the endpoint's
+        replies; with `only_errors`, they deliver nothing else.
+        """
+        local, local_host = inside(lens, self.endpoint, self.address, self.external), lens.here()
+        if local is None or local_host is None:
             return
-        version, marked = to.gateway.version, {**NETWORK.is_(self.external.vni), "eth_src": self.mark}
+        version, marked = local.gateway.version, {**NETWORK.is_(self.external.vni), "eth_src": self.marker}
         if not only_errors:
-            came = match(**marked, **FROM_TUNNEL.is_(1), eth_type=ETH_TYPES[version])
-            yield EnterTable.FORWARDED_REQUEST.flow(came, goto(Table.ENTER_FIT))
-            yield EnterFitTable.FORWARDED_REQUEST.flow(came, delivered(to, self._dnat, _came_by_tunnel(here)))
-        # Errors about the endpoint's answers, which the host that received them has found.
+            request = match(**marked, **FROM_TUNNEL.is_(1), eth_type=ETH_TYPES[version])
+            yield EnterTable.FORWARDED_REQUEST.flow(request, goto(Table.ENTER_FIT))
+            yield EnterFitTable.FORWARDED_REQUEST.flow(
+                request, delivered(local, self._dnat, _record_ingress_host(local_host))
+            )
+        # ICMP errors about the endpoint's replies. The host that received an error has set the marker.
         error = match(**marked, **ICMP[version])
         yield EnterTable.FORWARDED_ERROR.flow(error, goto(Table.ENTER_FIT))
         if version == 6 and protocol is Protocol.UDP:
-            yield from nat_exceptions.mtu_entering(marked, nat_zone(to.ofport), is_published=True)
-        # A Linux kernel translates an error about answers only with `commit`. An error opens no connection.
-        yield EnterFitTable.FORWARDED_ERROR.flow(error, delivered(to, nat()))
+            yield from nat_exceptions.mtu_entering(marked, nat_zone(local.ofport), is_published=True)
+        # Linux translates an ICMP error about a reply only with `commit`. An error opens no connection.
+        yield EnterFitTable.FORWARDED_ERROR.flow(error, delivered(local, nat()))
 
 
-def _came_by_tunnel(here: LiveHost) -> bytes:
-    """The actions that remember with a connection by which other host it came in."""
-    label = move("tun_ipv6_src", "ct_label", 128) if here.vtep_is_v6 else move("tun_src", "ct_label", 32)
+def _record_ingress_host(local_host: LiveHost) -> bytes:
+    """Return the conntrack actions that mark a connection as tunnelled, and record its ingress host.
+
+    The sending host's VTEP is stored in `ct_label`, so that replies return through that host.
+    """
+    label = (
+        move("tun_ipv6_src", "ct_label", 128) if local_host.vtep_is_v6 else move("tun_src", "ct_label", 32)
+    )
     return set_field("ct_mark", CAME_BY_TUNNEL) + label
 
 
-def _admitted(
+def _port_match_flows(
     publication: Publication,
-    front: PublicAddress,
-    fits: bytes,
-    way: bytes,
+    public: PublicAddress,
+    mtu_check: bytes,
+    forward: bytes,
     *,
     external: Network,
     network: Network,
 ) -> Iterator[Flow]:
-    """Yield the flows for packets and fragments to a published port: `fits` in ENTER, `way` in ENTER_FIT."""
+    """Yield the flows of ENTER and ENTER_FIT that match packets to a published address and port.
+
+    ENTER applies `mtu_check`, which also sets NETWORK to `network`. ENTER_FIT executes the instructions
+    `forward`. A fragment is matched by the port that the agent has written into LINK.
+    """
     protocol, number = publication.protocol, publication.number
-    to_host = {"eth_dst": mac_number(front.mac), **prefix_match(front.address, "dst")}
+    to_public = {"eth_dst": mac_number(public.mac), **prefix_match(public.address, "dst")}
     priority = (
         EnterFitTable.PUBLISHED_PORT if publication.service is None else EnterFitTable.PUBLISHED_SERVICE
     )
     for to_port in (at_port(protocol, "dst", number), LINK.is_(link_of(protocol.number, number))):
-        entering = match(**NETWORK.is_(external.vni), **to_host, **to_port)
-        yield EnterTable.PUBLISHED_PORT.flow(entering, instructions(apply(fits), goto(Table.ENTER_FIT)))
-        yield priority.flow(match(**NETWORK.is_(network.vni), **to_host, **to_port), way)
+        ingress_match = match(**NETWORK.is_(external.vni), **to_public, **to_port)
+        yield EnterTable.PUBLISHED_PORT.flow(
+            ingress_match, instructions(apply(mtu_check), goto(Table.ENTER_FIT))
+        )
+        yield priority.flow(match(**NETWORK.is_(network.vni), **to_public, **to_port), forward)
 
 
-class _AddressReceiver(NamedTuple):
-    """A backend by address behind a published port; `actions` translate a packet and send it to LEAVE."""
+class _ExternalReceiver(NamedTuple):
+    """An external backend of a published service: an address that no endpoint has.
+
+    `actions` apply DNAT and SNAT to a request, and send it to LEAVE.
+    """
 
     actions: bytes
 
     def path(self, lens: Lens, commit: bytes = b"") -> bytes:
-        """As `_Receiver.path`."""
+        """Return the instructions that run `commit`, and send a request with NAT to the external backend."""
         return apply(commit, self.actions)
 
 
 class _PublishedService(NamedTuple):
-    """`number` is that of the service's `port` on this host."""
+    """One `port` of a service, published on the network `external`.
+
+    `number` identifies the port in this host's register SERVICE; it is not the TCP or UDP port number.
+    """
 
     publication: Publication
     service: Service
@@ -245,56 +300,82 @@ class _PublishedService(NamedTuple):
     port: ServicePort
 
     def targets(self, lens: Lens, address: str) -> Iterator[tuple[Backend, Target]]:
-        """Yield each backend that serves the port in the family of `address`."""
+        """Yield each backend that serves the published port in `address`'s IP version, with its target."""
         for backend in lens.backends(self.service.id):
             if (target := target_of(backend, address, self.port)) is not None:
                 yield backend, target
 
     def receiver(
-        self, lens: Lens, backend: Backend, target: Target, front: str
-    ) -> _Receiver | _AddressReceiver | None:
-        """Return the path to a backend from the published address `front`; None while there is none."""
-        inside = self.at_endpoint(lens, backend, target)
-        return inside if inside or backend.port is not None else self._at_address(lens, target, front)
+        self, lens: Lens, backend: Backend, target: Target, public_ip: str
+    ) -> _EndpointReceiver | _ExternalReceiver | None:
+        """Return the receiver of a backend's requests: its endpoint, or else its external address.
 
-    def at_endpoint(self, lens: Lens, backend: Backend, target: Target) -> _Receiver | None:
-        """Return the path to a backend's endpoint, if that is known."""
-        of, endpoint = (
+        `public_ip` is the published address. Return None while the backend has neither a known endpoint nor a
+        permitted external path.
+        """
+        receiver = self.endpoint_receiver(lens, backend, target)
+        return (
+            receiver
+            if receiver or backend.port is not None
+            else self._external_receiver(lens, target, public_ip)
+        )
+
+    def endpoint_receiver(self, lens: Lens, backend: Backend, target: Target) -> _EndpointReceiver | None:
+        """Return a backend's endpoint, local or remote, as a receiver; None if the endpoint is unknown."""
+        publication, endpoint = (
             self.publication,
             address_backends.endpoint_for(lens, self.service, backend, target.address),
         )
-        mark = mark_of(f"{self.service.id}/{of.protocol}/{of.target_port}/{backend.key}")
+        marker = mark_of(f"{self.service.id}/{publication.protocol}/{publication.target_port}/{backend.key}")
         return (
             None
             if endpoint is None
-            else _Receiver(self.external, endpoint, target.address, target.port, mark)
+            else _EndpointReceiver(self.external, endpoint, target.address, target.port, marker)
         )
 
-    def _at_address(self, lens: Lens, target: Target, source: str) -> _AddressReceiver | None:
-        """Return a backend by address, if this host may send to it from `source`, the published address."""
+    def _external_receiver(self, lens: Lens, target: Target, source: str) -> _ExternalReceiver | None:
+        """Return an external backend's receiver: DNAT to `target`, SNAT to the published address `source`.
+
+        Return None if no router sends the backend's address to the published port's external network, if a
+        conntrack zone is missing, or if the host uplink's guards forbid the connection.
+        """
         external, floating = self.external, self.publication.floating
-        shared = None if floating is None else lens.floating(floating)
-        snat_zone = lens.shared_zone(f"exit/{external.id}" if shared is None else f"router/{shared.router}")
-        zone = lens.shared_zone(f"translated/{external.id}")
+        floating_ip = None if floating is None else lens.floating(floating)
+        snat_zone = lens.shared_zone(
+            f"exit/{external.id}" if floating_ip is None else f"router/{floating_ip.router}"
+        )
+        dnat_zone = lens.shared_zone(f"translated/{external.id}")
         router = address_backends.leaves_by(lens, self.service, target.address, external)
-        if router is None or zone is None or snat_zone is None:
+        if router is None or dnat_zone is None or snat_zone is None:
             return None
         if is_guarded(lens, external, self.port.protocol, target.address, target.port):
             return None
         first_port, last_port = lens.snat_ports(external.id, floating)
         snat = nat("src", first=packed(source), first_port=first_port, last_port=last_port)
-        return _AddressReceiver(
+        return _ExternalReceiver(
             dec_ttl()
             + NETWORK.set(external.vni)
             + ROUTER.set(router.vni)
-            + _FORGET_IN_PORT
-            + ct(nat("dst", first=packed(target.address), first_port=target.port), commit=True, zone=zone)
-            + ct(set_field("ct_mark", _TO_ADDRESS), snat, commit=True, zone=snat_zone, table=Table.LEAVE)
+            + _CLEAR_IN_PORT
+            + ct(
+                nat("dst", first=packed(target.address), first_port=target.port), commit=True, zone=dnat_zone
+            )
+            + ct(
+                set_field("ct_mark", _EXTERNAL_BACKEND_MARK),
+                snat,
+                commit=True,
+                zone=snat_zone,
+                table=Table.LEAVE,
+            )
         )
 
 
 def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows of a port that is published for a service."""
+    """Yield the flows and groups that load-balance a service's published port.
+
+    As an ingress host, this host chooses a backend for each connection. It also delivers to its local
+    backends the packets that other ingress hosts tunnel to it.
+    """
     publication = lens.publication(id)
     if publication is None or publication.service is None:
         return
@@ -302,108 +383,127 @@ def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     if service is None or external is None or external.physical is None:
         return
     wanted = publication.protocol, publication.target_port
-    port = next((each for each in service.ports if (each.protocol, each.number) == wanted), None)
+    port = next((port for port in service.ports if (port.protocol, port.number) == wanted), None)
     number = None if port is None else lens.service_number(service.id, port.protocol, port.number)
     if port is None or number is None:
         return
     published = _PublishedService(publication, service, external, number, port)
-    for version, address in {version_of(each): each for each in service.ips}.items():
-        yield from _at_this_host(lens, published, version)
+    for version, address in {version_of(vip): vip for vip in service.ips}.items():
+        yield from _ingress_host_flows(lens, published, version)
         for backend, target in published.targets(lens, address):
-            receiver = published.at_endpoint(lens, backend, target)
-            yield from receiver.from_other_hosts(lens, publication.protocol) if receiver else ()
+            receiver = published.endpoint_receiver(lens, backend, target)
+            yield from receiver.tunnel_ingress_flows(lens, publication.protocol) if receiver else ()
 
 
-def _at_this_host(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow | Group]:
+def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow | Group]:
+    """Yield the flows and groups that receive a published service's clients on this host, in one IP version.
+
+    Requests pass conntrack in the published zone and get a backend. Replies of local and remote backends pass
+    the same zone before they leave.
+    """
     publication, service, external, number, _ = published
-    front = public_address(lens, publication, version)
+    public = public_address(lens, publication, version)
     zone = lens.shared_zone(f"published/{external.id}")
     backends = lens.backends(service.id)
-    network = _narrowest(lens, service, backends) or lens.network(service.network)
-    if front is None or zone is None or network is None:
+    network = _smallest_mtu_network(lens, service, backends) or lens.network(service.network)
+    if public is None or zone is None or network is None:
         return
-    of_external = NETWORK.is_(external.vni)
-    fits = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
-    look_up = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
-    yield from _admitted(publication, front, fits, look_up, external=external, network=network)
-    # Answers are looked up, too: of fragments all, because a tracker has to see the whole datagram.
-    port = at_port(publication.protocol, "src", publication.number)
-    seen = apply(ct(zone=zone, table=Table.LEAVE))
-    from_tunnel = {**of_external, **FROM_TUNNEL.is_(1), "eth_dst": PUBLISHED_REPLY_MAC}
+    in_external = NETWORK.is_(external.vni)
+    mtu_check = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
+    lookup = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
+    yield from _port_match_flows(publication, public, mtu_check, lookup, external=external, network=network)
+    # Replies pass conntrack, too. So do all fragments, because conntrack must see the whole datagram.
+    from_port = at_port(publication.protocol, "src", publication.number)
+    track_reply = apply(ct(zone=zone, table=Table.LEAVE))
+    from_tunnel = {**in_external, **FROM_TUNNEL.is_(1), "eth_dst": PUBLISHED_REPLY_MAC}
     replies = ExitTable.PUBLISHED_SERVICE_REPLY, ExitNewTable.PUBLISHED_SERVICE_REPLY
     accepts = ExitTable.PUBLISHED_SERVICE_ACCEPT, ExitNewTable.PUBLISHED_SERVICE_ACCEPT
-    answers = [(replies, port, seen), (replies, FRAGMENT, seen)]
+    reply_kinds = [(replies, from_port, track_reply), (replies, FRAGMENT, track_reply)]
     if publication.protocol is Protocol.TCP:
-        accepted = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
-        answers.append((accepts, port | SYN_ACK, accepted))
-    for (remote, local), which, looked_up in answers:
-        back = {**prefix_match(front.address, "src"), **which}
-        yield remote.flow(match(**from_tunnel, **back), looked_up)
-        yield local.flow(match(**of_external, **CT_REPLY, **back), looked_up)
-    yield from _chosen(lens, published, backends, front.address, zone)
-    if any(each.port is None for each in backends):
-        yield from _answers_of_addresses(lens, external, version, zone)
+        track_accept = apply(ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE))
+        reply_kinds.append((accepts, from_port | SYN_ACK, track_accept))
+    for (remote, local), reply_fields, track in reply_kinds:
+        from_public = {**prefix_match(public.address, "src"), **reply_fields}
+        yield remote.flow(match(**from_tunnel, **from_public), track)
+        yield local.flow(match(**in_external, **CT_REPLY, **from_public), track)
+    yield from _backend_choice_flows(lens, published, backends, public.address, zone)
+    if any(backend.port is None for backend in backends):
+        yield from _external_reply_flows(lens, external, version, zone)
 
 
-def _answers_of_addresses(lens: Lens, external: Network, version: int, zone: int) -> Iterator[Flow]:
-    """Send the answers of backends by address back out; the same for all published ports of a network."""
-    translated = lens.shared_zone(f"translated/{external.id}")
-    if translated is None:
+def _external_reply_flows(lens: Lens, external: Network, version: int, zone: int) -> Iterator[Flow]:
+    """Yield the flows that reverse DNAT for external backends' replies, and send them to the client by LEAVE.
+
+    The replies also pass `zone`, the published zone, where a SYN-ACK marks its connection as accepted. All
+    published ports of an external network share these flows.
+    """
+    dnat_zone = lens.shared_zone(f"translated/{external.id}")
+    if dnat_zone is None:
         return
-    marked = {**NETWORK.is_(external.vni), "eth_type": ETH_TYPES[version], "ct_mark": _TO_ADDRESS}
-    back = _FORGET_IN_PORT + ct(nat(), zone=translated)
+    marked = {**NETWORK.is_(external.vni), "eth_type": ETH_TYPES[version], "ct_mark": _EXTERNAL_BACKEND_MARK}
+    reverse_dnat = _CLEAR_IN_PORT + ct(nat(), zone=dnat_zone)
     yield EnterBackendTable.EXTERNAL_BACKEND_REPLY.flow(
-        match(**marked), apply(back, ct(zone=zone, table=Table.LEAVE))
+        match(**marked), apply(reverse_dnat, ct(zone=zone, table=Table.LEAVE))
     )
     accepted = ct(MARK_ACCEPTED, commit=True, zone=zone, table=Table.LEAVE)
-    yield EnterBackendTable.EXTERNAL_BACKEND_ACCEPT.flow(match(**marked, **SYN_ACK), apply(back, accepted))
+    yield EnterBackendTable.EXTERNAL_BACKEND_ACCEPT.flow(
+        match(**marked, **SYN_ACK), apply(reverse_dnat, accepted)
+    )
 
 
-def _narrowest(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> Network | None:
-    """Return the backends' network with the smallest MTU."""
-    addresses = (address for each in backends if each.port is None for address in each.ips)
-    ids = {each.network for each in backends} | {
-        address_backends.network_for(lens, service, each) for each in addresses
+def _smallest_mtu_network(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> Network | None:
+    """Return the network with the smallest MTU among the networks of `backends`; None if none is known."""
+    addresses = (address for backend in backends if backend.port is None for address in backend.ips)
+    ids = {backend.network for backend in backends} | {
+        address_backends.network_for(lens, service, address) for address in addresses
     }
     networks = [lens.network(id) for id in sorted(filter(None, ids))]
-    known = [each for each in networks if each is not None]
-    return min(known, key=lambda each: (lens.mtu_bytes(each) or 1 << 16, each.vni), default=None)
+    known = [network for network in networks if network is not None]
+    return min(known, key=lambda network: (lens.mtu_bytes(network) or 1 << 16, network.vni), default=None)
 
 
-def _chosen(
+def _backend_choice_flows(
     lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], address: str, zone: int
 ) -> Iterator[Flow | Group]:
+    """Yield the flows and groups that choose a published service's backend, and forward packets to it.
+
+    A known connection goes to the backend in its `ct_label`, if that is healthy or draining. A new connection
+    gets a slot, and is committed in `zone` with the slot's backend. If the slot has no active backend, a
+    second hash chooses one. `address` is the published address.
+    """
     eth_type = ETH_TYPES[version_of(address)]
-    of_port: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
+    service_match: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
-    yield EnterBackendTable.ESTABLISHED.flow(match(**of_port, **_CHOSEN), by_mark)
+    yield EnterBackendTable.ESTABLISHED.flow(match(**service_match, **_BALANCED_MATCH), by_mark)
     receivers = [
-        (each, to, published.receiver(lens, each, to, address))
-        for each, to in published.targets(lens, address)
+        (backend, target, published.receiver(lens, backend, target, address))
+        for backend, target in published.targets(lens, address)
     ]
-    reached = [each for each, _, receiver in receivers if each.port is not None or receiver is not None]
+    reachable = [
+        backend for backend, _, receiver in receivers if backend.port is not None or receiver is not None
+    ]
     if lens.is_confined():
-        reached = [backend for backend, _, receiver in receivers if receiver and receiver.path(lens)]
-    taking = _preferred(lens, published.service, active_backends(lens, published.service, reached))
-    by_slot = targets_by_slot(backends, taking, address, published.port)
+        reachable = [backend for backend, _, receiver in receivers if receiver and receiver.path(lens)]
+    active = _preferred_backends(lens, published.service, active_backends(lens, published.service, reachable))
+    by_slot = targets_by_slot(backends, active, address, published.port)
     clients = client_table(published.service, published.port, backends, side="outside")
     yield from clients.flows(version_of(address))
-    yield from _new_connections(lens, published, by_slot, clients, address)
+    yield from _new_connection_flows(lens, published, by_slot, clients, address)
     paths: dict[int, bytes] = {}
     for backend, target, receiver in receivers:
-        # Not the slot that a hash came to: that may be one that is dealt out to others for a while.
-        remembered = set_field("ct_mark", BALANCED | target.slot, BALANCED | 0xFFFF)
-        remembered += set_field("ct_label", label := mark_of(backend.key))
-        commit = clients.remember(target.slot) + ct(remembered, commit=True, zone=zone)
+        # Store the backend's first slot, not the hashed one, which may be lent to other backends for a while.
+        record_backend = set_field("ct_mark", BALANCED | target.slot, BALANCED | 0xFFFF)
+        record_backend += set_field("ct_label", label := mark_of(backend.key))
+        commit = clients.remember(target.slot) + ct(record_backend, commit=True, zone=zone)
         if receiver and target in by_slot and (path := receiver.path(lens, commit)) is not None:
             paths[target.slot] = path
         keeps_connections = backend.is_draining or is_healthy(lens, published.service, backend)
-        kept = receiver.path(lens) if receiver and keeps_connections else None
-        if kept is not None:
-            yield EnterSlotTable.LABELLED.flow(match(**of_port, ct_label=label), kept)
+        established_path = receiver.path(lens) if receiver and keeps_connections else None
+        if established_path is not None:
+            yield EnterSlotTable.LABELLED.flow(match(**service_match, ct_label=label), established_path)
             for slot in () if target.slot in paths else backend.slots:
                 yield EnterSlotTable.UNLABELLED.flow(
-                    match(**of_port, **LINK.is_(slot), **_CHOSEN, ct_label=0), kept
+                    match(**service_match, **LINK.is_(slot), **_BALANCED_MATCH, ct_label=0), established_path
                 )
     paths, failover = with_failover(
         lens,
@@ -414,47 +514,55 @@ def _chosen(
         version=version_of(address),
     )
     yield from failover
-    for slot, taker in enumerate(by_slot):
-        if taker is not None and taker.slot in paths:
-            yield EnterSlotTable.ACTIVE_SLOT.flow(match(**of_port, **LINK.is_(slot)), paths[taker.slot])
-    # Even if every slot takes connections: a connection may be marked with a higher one, which is gone.
+    for slot, slot_target in enumerate(by_slot):
+        if slot_target is not None and slot_target.slot in paths:
+            yield EnterSlotTable.ACTIVE_SLOT.flow(
+                match(**service_match, **LINK.is_(slot)), paths[slot_target.slot]
+            )
+    # Needed even if every slot is active: a connection may be marked with a higher slot that was removed.
     if by_slot:
-        others = second_choice(published.service, published.port, by_slot)
-        for which, fields, _, priority in _BEGINNINGS:
-            choice = hashed(published.service, published.port, len(others), basis=1, of=fields)
-            again = instructions(apply(choice, clients.choose_anew()), goto(Table.ENTER_OTHER_SLOT))
-            yield priority.flow(match(**of_port, **which), again)
-        for slot, target in enumerate(others):
-            if (way := paths.get(target.slot)) is not None:
-                yield EnterOtherSlotTable.SECOND_CHOICE.flow(match(**of_port, **LINK.is_(slot)), way)
+        fallbacks = second_choice(published.service, published.port, by_slot)
+        for packet_fields, fields, _, priority in _FIRST_PACKETS:
+            choice = hashed(published.service, published.port, len(fallbacks), basis=1, fields=fields)
+            rehash = instructions(apply(choice, clients.enable_learning()), goto(Table.ENTER_OTHER_SLOT))
+            yield priority.flow(match(**service_match, **packet_fields), rehash)
+        for slot, target in enumerate(fallbacks):
+            if (fallback_path := paths.get(target.slot)) is not None:
+                yield EnterOtherSlotTable.SECOND_CHOICE.flow(
+                    match(**service_match, **LINK.is_(slot)), fallback_path
+                )
 
 
-def _preferred(lens: Lens, service: Service, taking: list[Backend]) -> list[Backend]:
+def _preferred_backends(lens: Lens, service: Service, active: list[Backend]) -> list[Backend]:
+    """Return the local backends among `active` if the service prefers them and has any; else all `active`."""
     if service.orchestration is None or not service.orchestration.prefers_local:
-        return taking
-    return [each for each in taking if is_here(lens, service, each)] or taking
+        return active
+    return [backend for backend in active if is_here(lens, service, backend)] or active
 
 
-def _new_connections(
+def _new_connection_flows(
     lens: Lens, published: _PublishedService, by_slot: list[Target | None], clients: ClientTable, address: str
 ) -> Iterator[Flow | Group]:
-    """Choose the slot of a new connection, or refuse it."""
+    """Yield the flows and the select group that choose a slot for a new connection to a published service.
+
+    Without an active backend, the packet goes to the agent, which refuses it like a closed port.
+    """
     publication, service, _, number, port = published
     version = version_of(address)
     new = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number), **NEW}
     if not by_slot:
         yield EnterBackendTable.NO_BACKEND.flow(match(**new), NO_PORT)
         return
-    for which, fields, priority, _ in _BEGINNINGS:
-        choice = apply(first_choice(service, port, by_slot, of=fields), clients.recall())
-        yield priority.flow(match(**new, **which), instructions(choice, goto(Table.ENTER_SLOT)))
+    for packet_fields, fields, priority, _ in _FIRST_PACKETS:
+        choice = apply(first_choice(service, port, by_slot, fields=fields), clients.recall())
+        yield priority.flow(match(**new, **packet_fields), instructions(choice, goto(Table.ENTER_SLOT)))
     select = select_group(
         lens, service, port, by_slot, slots=Table.ENTER_SLOT, number=number, version=version
     )
     # Another gateway host can take a floating IP over, and must choose the same backends.
     if select is not None and publication.floating is None:
         yield select
-        # The same port may also be published at a floating IP.
+        # Match the address, because the service's port may also be published at a floating IP.
         yield EnterBackendTable.NEW_BY_GROUP.flow(
             match(**new | prefix_match(address, "dst")), apply(group(select.id))
         )
