@@ -1,14 +1,15 @@
-"""A backend by address: whatever its service's clients reach at the address. Where its packets go.
+"""Backends by address: the router, network and endpoint behind a backend that is an IP address, not a port.
 
-An endpoint's packets are routed as if the endpoint had sent them to that address, so its egress rules, SNAT
-and the guards of the host uplink apply unchanged. The port's zone then has two connections, the service's
-and that of SNAT, and a tracker has to forget the one before it looks up the other:
+Such a backend is whatever the service's clients reach at the address. After DNAT, a client's packets are
+routed as if the client had sent them to that address, so its egress rules, SNAT and the host uplink's guards
+apply unchanged. The client's NAT zone then holds two connections, the service's and that of SNAT, so a
+packet's conntrack state must be cleared between the two lookups:
 
-    HAIRPIN    to the address   --> its connection is forgotten --> EGRESS
-    RESTORE    from the address --> the same --> the service's connection (`service_connections.py`)
+    HAIRPIN    to the address   --> `ct_clear` --> EGRESS
+    RESTORE    from the address --> `ct_clear` --> the service's connection (`service_connections.py`)
 
-A published port reaches an endpoint's address like a port, and any other address only by its own external
-network (`published.py`).
+A published service reaches an address that an endpoint has like any other endpoint. It reaches every other
+address only through the published port's own external network (`published.py`).
 """
 
 from collections.abc import Iterator
@@ -23,25 +24,36 @@ from plait.model.view.records import ResolvedEndpoint
 
 
 def _is_on_link(lens: Lens, service: Service, address: str) -> bool:
-    return any(span(each.prefix).covers(span(address)) for each in lens.subnets(service.network))
+    return any(span(subnet.prefix).covers(span(address)) for subnet in lens.subnets(service.network))
 
 
-def _routers(lens: Lens, service: Service, address: str) -> list[Router]:
-    """Return the routers on the service's network for the address's IP version; none if it is on-link."""
-    wanted = span(address)
+def _candidate_routers(lens: Lens, service: Service, address: str) -> list[Router]:
+    """Return the routers on the service's network for `address`'s IP version; none if it is on-link there."""
+    destination = span(address)
     if _is_on_link(lens, service, address):
         return []
-    ids = {each.router for each in lens.interfaces_on(service.network) if each.version == wanted.version}
+    ids = {
+        interface.router
+        for interface in lens.interfaces_on(service.network)
+        if interface.version == destination.version
+    }
     return [router for id in sorted(ids) if (router := lens.router(id)) is not None]
 
 
 def router_for(lens: Lens, service: Service, address: str) -> Router | None:
-    """Return the router that takes packets from the service's own network to the address."""
-    return router_to(address, _routers(lens, service, address), lens.routes)
+    """Return the router that forwards packets from the service's network to a backend's `address`.
+
+    Return None if the address is on-link, or if no router has a route or an external gateway for it.
+    """
+    return router_to(address, _candidate_routers(lens, service, address), lens.routes)
 
 
 def network_for(lens: Lens, service: Service, address: str) -> str | None:
-    """Return the network with the address's subnet, if the service's own network leads there."""
+    """Return the id of the network whose subnet contains a backend's `address`.
+
+    That is the service's own network, or one that its router reaches as a connected subnet. Return None for
+    any other address, such as an external one.
+    """
     if _is_on_link(lens, service, address):
         return service.network
     router = router_for(lens, service, address)
@@ -49,25 +61,27 @@ def network_for(lens: Lens, service: Service, address: str) -> str | None:
 
 
 def holder_of(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
-    """Return the endpoint of this host that the service's clients reach at the address."""
+    """Return the local endpoint that the service's clients reach at a backend's `address`, if any."""
     network = network_for(lens, service, address)
     return None if network is None else lens.holder(network, address)
 
 
 def checked_holder(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
-    """As `holder_of`, but only an endpoint of the service's project.
+    """Return the local endpoint that owns a backend's `address`, if the service may health-check it.
 
-    Checks come from the endpoint's own subnet, which its rules may trust more than another project.
+    The endpoint must belong to the service's project. Checks come from the endpoint's own subnet, which its
+    rules may trust more than they trust another project.
     """
-    holder = holder_of(lens, service, address)
-    port = None if holder is None else lens.port(holder.id)
-    return holder if port is not None and port.project == service.project else None
+    owner = holder_of(lens, service, address)
+    port = None if owner is None else lens.port(owner.id)
+    return owner if port is not None and port.project == service.project else None
 
 
 def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -> ResolvedEndpoint | None:
-    """Return the endpoint, on any host, of a backend's port or address.
+    """Return the endpoint, local or remote, that has a backend's port or `address`; None if none is known.
 
-    An address has none in a network with on-demand lookup, because hosts would not agree on it.
+    A backend by address has no endpoint in a network with on-demand lookup, because hosts would not agree on
+    it.
     """
     if backend.port is not None:
         return lens.endpoint(backend.port)
@@ -76,21 +90,21 @@ def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -
 
 
 def leaves_by(lens: Lens, service: Service, address: str, external: Network) -> Router | None:
-    """Return a router on the service's network that sends packets for the address to `external`."""
-    for router in _routers(lens, service, address):
-        is_there = router.gateway is not None and router.gateway.network == external.id
-        if is_there and is_outward(router, lens.routes(router.id), lens.subnets(external.id), address):
+    """Return the first router on the service's network that routes `address` to `external`, if any."""
+    for router in _candidate_routers(lens, service, address):
+        has_gateway = router.gateway is not None and router.gateway.network == external.id
+        if has_gateway and is_outward(router, lens.routes(router.id), lens.subnets(external.id), address):
             return router
     return None
 
 
 def ofports_at(lens: Lens, service: Service, address: str) -> Iterator[int]:
-    """Yield the switch's ports of this host's endpoints that have the address, or are its only next hop."""
-    places = {(service.network, address)}
-    for router in _routers(lens, service, address):
+    """Yield the OpenFlow ports of local endpoints that own a backend's `address` or are its only next hop."""
+    next_hops = {(service.network, address)}
+    for router in _candidate_routers(lens, service, address):
         route = longest_route(lens.routes(router.id), address)
         if route is not None and len(route.hops) == 1:
-            places.add((route.hops[0].interface.network, route.hops[0].address or address))
-    for place in sorted(places):
-        if (holder := lens.holder(*place)) is not None and holder.ofport is not None:
-            yield holder.ofport
+            next_hops.add((route.hops[0].interface.network, route.hops[0].address or address))
+    for next_hop in sorted(next_hops):
+        if (owner := lens.holder(*next_hop)) is not None and owner.ofport is not None:
+            yield owner.ofport

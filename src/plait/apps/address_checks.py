@@ -1,13 +1,17 @@
-"""Health checks of backends by address: the host that checks one, and the path of checks to the outside.
+"""Health checks of backends by address: which host checks a backend, and the flows for external backends.
 
 An endpoint's own host checks its addresses, for services of its project (`host_services.py`). An address
-behind an external network is checked by a host that translates for the service's router: its active gateway
-host, or else any host with a SNAT address, of which the first by name prevails.
+behind an external network is checked by a host that does SNAT for the service's router: the active gateway
+host, or, without gateway hosts, any host with a SNAT address. Of several such hosts, the first by name
+decides.
 
-    HOST            from the check's number, to one fixed alias --> to the address, with SNAT --> LEAVE
-    ENTER_BACKEND   to the check's number, by the SNAT connection --> from the alias --> the host's services
+Each check has a number, from which its source address is derived. All checks are sent to one fixed alias
+address.
 
-The source address tells checks apart, because tenants may use equal addresses with different routers.
+    HOST            from the check's source to the alias --> the backend's address, with SNAT --> LEAVE
+    ENTER_BACKEND   a reply to the check's source, after reverse SNAT --> from the alias --> the host services
+
+The source address tells checks apart, because tenants may use equal backend addresses with different routers.
 """
 
 from collections.abc import Iterator
@@ -36,14 +40,16 @@ from plait.model.view.view import CHECK
 from plait.wire.openflow.actions import apply, ct, goto, instructions, meter, nat, set_field
 from plait.wire.openflow.oxm import match
 
-_OF_CHECK = 1 << 20
-"""In the mark of an SNAT connection: it is a health check."""
+_HEALTH_CHECK_MARK = 1 << 20
+"""The `ct_mark` of an SNAT connection that belongs to a health check."""
 
 
 class OutsidePath(NamedTuple):
-    """Checks with a `number` leave `external` by `router` with the SNAT address `public`.
+    """The egress path of this host's health checks of an external backend.
 
-    `is_shared`: other hosts have such a path, too.
+    The checks pass `router` to the network `external`, with SNAT to the address `public` in the conntrack
+    `zone`. `number` determines their source address before SNAT. `is_shared` is true if other hosts can check
+    the backend, too, because the router has no gateway hosts.
     """
 
     number: int
@@ -55,7 +61,11 @@ class OutsidePath(NamedTuple):
 
 
 def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> OutsidePath | None:
-    """Return the path of this host's checks to an address outside; None if it has none."""
+    """Return the egress path by which this host health-checks a backend's external `address`.
+
+    Return None if the backend has no check, if this host is confined or does no SNAT for the router, or if
+    the host uplink's guards forbid the connection.
+    """
     check, port, number = (
         backend.check_in(service),
         backend.checked_port(service),
@@ -66,7 +76,7 @@ def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> Out
     external = None if gateway is None else lens.network(gateway.network)
     if check is None or port is None or number is None or gateway is None or external is None:
         return None
-    if lens.is_confined():  # Managers would refuse its verdict.
+    if lens.is_confined():  # Managers would refuse a confined host's check results.
         return None
     router = address_backends.leaves_by(lens, service, address, external)
     if router is None or router.gateway is None or is_guarded(lens, external, check.protocol, address, port):
@@ -76,23 +86,27 @@ def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> Out
         public = gateway.address(version) if is_active_gateway_host(lens, gateway, external) else None
         zone = lens.shared_zone(f"router/{router.id}")
     else:
-        here = outside(lens, external.id) if gateway.snat or version == 6 else None
-        public = None if here is None else here.exit.address(version)
+        egress = outside(lens, external.id) if gateway.snat or version == 6 else None
+        public = None if egress is None else egress.exit.address(version)
         zone = lens.shared_zone(f"exit/{external.id}")
-    if public is None or zone is None or _is_of_host(lens, external, address):
+    if public is None or zone is None or _is_host_address(lens, external, address):
         return None
     return OutsidePath(number, router, external, public, zone, not gateway.hosts)
 
 
-def _is_of_host(lens: Lens, external: Network, address: str) -> bool:
-    """Whether the address is this host's on the external network, where the host uplink's guards drop."""
+def _is_host_address(lens: Lens, external: Network, address: str) -> bool:
+    """Return whether `address` is this host's own on `external`, which the host uplink's guards block."""
     exit = lens.exit(external.id)
-    return exit is not None and any(each.address == address for each in exit.addresses)
+    return exit is not None and any(assigned.address == address for assigned in exit.addresses)
 
 
 def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows of this host's checks of the backends at some addresses."""
-    backends = [each for each in lens.backends_at(id) if each.port is None]
+    """Yield the flows and meters for this host's health checks of external backends at the addresses `id`.
+
+    A probe from the host services gets the backend's address and SNAT, and goes to LEAVE. Its reply passes a
+    meter, and returns to the host services.
+    """
+    backends = [backend for backend in lens.backends_at(id) if backend.port is None]
     services = lens.host_services() if backends else None
     if services is None or not services.ofport:
         return
@@ -107,17 +121,23 @@ def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             source = check_source(path.number, version_of(address))
             first_port, last_port = lens.snat_ports(external.id)
             snat = nat("src", first=packed(path.public), first_port=first_port, last_port=last_port)
-            out = apply(
+            snat_actions = apply(
                 set_address("dst", address),
                 NETWORK.set(external.vni),
                 ROUTER.set(path.router.vni),
-                ct(set_field("ct_mark", _OF_CHECK), snat, commit=True, zone=path.zone, table=Table.LEAVE),
+                ct(
+                    set_field("ct_mark", _HEALTH_CHECK_MARK),
+                    snat,
+                    commit=True,
+                    zone=path.zone,
+                    table=Table.LEAVE,
+                ),
             )
-            sent = {**prefix_match(source, "src"), **prefix_match(alias, "dst")}
-            yield HostTable.EXTERNAL_CHECK.flow(match(**sent), out)
-            answer = match(ct_mark=_OF_CHECK, **prefix_match(source, "dst"))
-            back = apply(to_services(services, alias))
-            yield (own := meter_of_checks(OUTSIDE_CHECK_METERS[path.number], [check]))
+            probe = {**prefix_match(source, "src"), **prefix_match(alias, "dst")}
+            yield HostTable.EXTERNAL_CHECK.flow(match(**probe), snat_actions)
+            reply = match(ct_mark=_HEALTH_CHECK_MARK, **prefix_match(source, "dst"))
+            to_checker = apply(to_services(services, alias))
+            yield (reply_meter := meter_of_checks(OUTSIDE_CHECK_METERS[path.number], [check]))
             yield EnterBackendTable.EXTERNAL_CHECK_REPLY.flow(
-                answer, instructions(meter(own.id), back, goto(Table.DELIVER))
+                reply, instructions(meter(reply_meter.id), to_checker, goto(Table.DELIVER))
             )

@@ -1,17 +1,19 @@
-"""Connections directly to a backend's port, which share the client's zone with those to its services.
+"""Direct connections: tracking of connections that a client opens to a backend's own address and port.
 
-Their answers would look like those of a connection to the service from the same source port. So they are
-tracked, too, and the tracker gives the later of the two another port.
+They share the client's NAT zone with its connections to services. Their replies would look like those of a
+service's connection from the same source port. So direct connections are tracked, too, and conntrack gives
+the later of two colliding connections another source port.
 
-SERVICE    to a backend's address and port --> the client's connections --> HAIRPIN --> EGRESS
+    SERVICE    to a backend's address and port --> conntrack in the client's zone --> HAIRPIN --> EGRESS
 
-The kernel's tracker changes only a port that collides (ovs-actions(7), "nat" without an address). Open
-vSwitch's own tracker does that, too, but before 3.1.3 and 3.2.3 a translation that changes nothing aborts the
-switch when the client uses its source port again. So the userspace datapath first looks for a collision:
+The kernel's conntrack changes only a port that collides (ovs-actions(7), "nat" without an address). Open
+vSwitch's userspace conntrack does that, too, but before 3.1.3 and 3.2.3 a translation that changes nothing
+aborts the switch when the client reuses its source port. So the userspace datapath first looks for a
+collision, with the tuple of the connection's replies:
 
-HAIRPIN    new --> its ends are swapped --> the client's connections --> HAIRPIN
-           its answers are nobody's yet --> swapped back, and remembered as it is --> EGRESS
-           they are another connection's --> swapped back, and translated --> HAIRPIN
+    HAIRPIN    a new connection --> source and destination swapped --> conntrack --> HAIRPIN
+               the reply tuple is unused --> swapped back, and committed without NAT --> EGRESS
+               another connection has it --> swapped back, and committed with source port NAT --> HAIRPIN
 
 Source: `conn_expired` and `conn_update_state` in lib/conntrack.c of Open vSwitch 3.1.0.
 """
@@ -35,46 +37,59 @@ from plait.wire.openflow.actions import apply, clone, ct, ct_clear, goto, instru
 from plait.wire.openflow.oxm import match
 
 _DIRECT = 1 << 25
-"""In the register SERVICE: the packet is for a backend's own address."""
+"""A value of the register SERVICE: the packet is addressed to a backend's own address, not to a service."""
 _UNCOMMITTED = _DIRECT | 1
-"""The same, and the tracker has only looked its connection up."""
+"""A value of the register SERVICE: a direct packet to a backend has passed conntrack without a commit."""
 _SWAPPED = _DIRECT | 2
-"""The same, and the packet looks like its own answer."""
+"""A value of the register SERVICE: a direct packet's ends are swapped, to look up its reply tuple."""
 
 _UNTRANSLATED_NEW = FIRST, FIRST | State.SOURCE_TRANSLATED
 UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
+"""The instructions that clear a packet's conntrack state, and go to EGRESS."""
 
 
-def _tracked(step: int, translation: bytes, *, commit: bool = False) -> bytes:
+def _conntrack_step(step: int, translation: bytes, *, commit: bool = False) -> bytes:
+    """Return the actions that set the register SERVICE to `step`, and pass conntrack to HAIRPIN.
+
+    Conntrack uses the client's NAT zone, and the NAT action `translation`.
+    """
     return SERVICE.set(step) + ct(translation, commit=commit, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN)
 
 
-_LOOK_UP = _tracked(_DIRECT, nat())
-_TRANSLATE = _tracked(_DIRECT, nat("src"), commit=True)
+_LOOK_UP = _conntrack_step(_DIRECT, nat())
+_TRANSLATE = _conntrack_step(_DIRECT, nat("src"), commit=True)
 
 
 def after_the_tracker(lens: Lens) -> Iterator[Flow]:
-    """Yield the flows of HAIRPIN, which all backends share."""
+    """Yield the flows of HAIRPIN that send clients' direct connections to backends from conntrack to EGRESS.
+
+    On the userspace datapath, a new connection's reply tuple is looked up first, and its source port is
+    translated only if it collides. All backends share these flows.
+    """
     yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_DIRECT)), UNTRACKED_TO_EGRESS)
     if has_kernel_datapath(lens):
         return
     yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_UNCOMMITTED)), UNTRACKED_TO_EGRESS)
-    remember = clone(ct(commit=True, zone=ZONE_OF_TRANSLATED))
+    commit = clone(ct(commit=True, zone=ZONE_OF_TRANSLATED))
     for version, eth_type in ETH_TYPES.items():
         for protocol in (Protocol.TCP, Protocol.UDP, Protocol.SCTP):
-            kind = {"eth_type": eth_type, "ip_proto": protocol.number}
+            protocol_match = {"eth_type": eth_type, "ip_proto": protocol.number}
             swap = swap_ends(version, protocol) + ct_clear()
-            new = match(**kind, **SERVICE.is_(_UNCOMMITTED), ct_state=_UNTRANSLATED_NEW)
-            yield HairpinTable.DIRECT_NEW.flow(new, apply(swap, _tracked(_SWAPPED, b"")))
-            swapped = {**kind, **SERVICE.is_(_SWAPPED)}
-            onward = instructions(apply(swap, remember), goto(Table.EGRESS))
+            new = match(**protocol_match, **SERVICE.is_(_UNCOMMITTED), ct_state=_UNTRANSLATED_NEW)
+            yield HairpinTable.DIRECT_NEW.flow(new, apply(swap, _conntrack_step(_SWAPPED, b"")))
+            swapped = {**protocol_match, **SERVICE.is_(_SWAPPED)}
+            onward = instructions(apply(swap, commit), goto(Table.EGRESS))
             yield HairpinTable.DIRECT_NO_COLLISION.flow(match(**swapped, **NEW), onward)
             yield HairpinTable.DIRECT_COLLISION.flow(match(**swapped), apply(swap, _TRANSLATE))
 
 
 def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:
-    """Yield the flows of SERVICE for these ports of one backend, and for clients in these networks."""
-    remember = _TRANSLATE if has_kernel_datapath(lens) else _tracked(_UNCOMMITTED, nat())
+    """Yield the flows of SERVICE that track clients' connections to a backend's own `address` and `ports`.
+
+    They match clients in the networks `vnis`. Fragments are only looked up, and so are TCP packets other than
+    a SYN to a backend of all ports.
+    """
+    track = _TRANSLATE if has_kernel_datapath(lens) else _conntrack_step(_UNCOMMITTED, nat())
     for vni in vnis:
         to_address = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
         yield ServiceTable.DIRECT_FRAGMENT.flow(match(**to_address, **FRAGMENT), apply(_LOOK_UP))
@@ -85,4 +100,4 @@ def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis:
                 yield ServiceTable.DIRECT_ANY_PORT_TCP.flow(match(**to_port), apply(_LOOK_UP))
                 to_port |= SYN
             priority = ServiceTable.DIRECT_ANY_PORT if target == ANY_PORT else ServiceTable.DIRECT_PORT
-            yield priority.flow(match(**to_port), apply(remember))
+            yield priority.flow(match(**to_port), apply(track))

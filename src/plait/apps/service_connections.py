@@ -1,34 +1,36 @@
-"""Flows that all services share, for packets whose connection was looked up in the client's zone.
+"""Load-balanced connections after their first packet: conntrack states, reverse DNAT, and refusals.
 
-BACKEND   an answer of a client to itself              --> back to it, from the service's address
-          a client's error, not translated yet         --> translated --> HAIRPIN
-          known, or about a known connection           --> HAIRPIN
-          new, and no flow of a service's takes it     --> LOCAL: pings are answered, the rest is refused
-RESTORE   an error about a packet to a backend         --> about the one that the client sent
+All services share the flows for packets that have passed conntrack in the client's NAT zone:
 
-Answers of a service's backend: a client of this host gets them from the service's address.
+    BACKEND   a reply of a client that is its own backend  --> back to it, from the service's address
+              a client's untranslated ICMP error           --> translated --> HAIRPIN
+              a known connection, or an error about one    --> HAIRPIN
+              a new one that no service's flow matches     --> LOCAL: pings are answered, the rest is refused
+    RESTORE   an ICMP error about a packet to a backend    --> rewritten to quote the client's original packet
 
-RESTORE    from a backend's address and port   --> the client's connections (TCP: by HANDSHAKE)
-           any fragment from the address       --> the same: a tracker has to see all of them
+A backend's replies to a local client get the service's address as their source:
 
-Packets that belong to no translated connection stay as they are, so the flows need not check the sender.
+    RESTORE   from a backend's address and port     --> conntrack in the client's zone (TCP: by HANDSHAKE)
+              any fragment from a backend's address --> conntrack, too, which must see all fragments
+
+Conntrack leaves packets of untranslated connections unchanged, so these flows need not check the sender.
 Backends that take no new connections keep their flows.
 
-A connection directly to a backend's port is tracked, too (`direct_connections.py`). But towards an address
-outside of the service's subnets, the same zone holds the connection of SNAT, which has the same addresses and
-ports. There a direct SYN only replaces a closed connection to the service:
+A direct connection to a backend's own address and port is tracked, too (`direct_connections.py`). But for an
+address outside the service's subnets, the client's zone also holds the SNAT connection, which has the same
+addresses and ports. So a direct SYN to such a backend only clears a closed connection to the service:
 
-SERVICE    a SYN to such a backend             --> a copy, to the service --> the client's connections
+    SERVICE   a SYN to an external backend --> a copy, addressed to the service --> conntrack
 
-A backend's refusal of a new TCP connection goes to the agent, which lets the client try once more.
+A backend's refusal of a new TCP connection goes to the agent, which lets the client try once more:
 
-    RESTORE      from a backend's TCP port --> HANDSHAKE
-    HANDSHAKE    SYN-ACK --> marked as accepted --> DELIVER; RST-ACK --> conntrack --> REFUSAL
-    REFUSAL      of a service's connection that was never accepted --> the agent
-    LEAVE        the same for a published service, whose flows set the mark (`published.py`)
+    RESTORE     from a backend's TCP port --> HANDSHAKE
+    HANDSHAKE   SYN-ACK --> marked as accepted --> DELIVER; RST-ACK --> conntrack --> REFUSAL
+    REFUSAL     a reset of a service's connection that was never accepted --> the agent
+    LEAVE       the same for a published service, whose own flows set the mark (`published.py`)
 
 A server may close its port before its backend is drained: Docker, for one, reports a stop only after it has
-sent the signal. The reset ends the connection in the tracker, so a repeated SYN is balanced anew
+sent the signal. The reset ends the connection in conntrack, so a repeated SYN is balanced again
 (`agent/punts/services.py`). Flows can't read sequence numbers. So a mark distinguishes a refusal from the
 reset of an open connection, which must not depend on the agent.
 """
@@ -80,32 +82,33 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import Value, match
 
-_KNOWN = (
+_KNOWN_STATES = (
     State.ESTABLISHED,
     State.RELATED,
-    # Committed by an earlier packet that has no answer yet.
+    # Committed by an earlier packet that has no reply yet.
     State.DESTINATION_TRANSLATED,
 )
 _TRANSLATED = State.SOURCE_TRANSLATED | State.DESTINATION_TRANSLATED
-_UNTRANSLATED = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
-"""An error about an answer, as a Linux kernel leaves it without `commit`."""
+_UNTRANSLATED_ERROR = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
+"""The `ct_state` of a client's ICMP error about a reply, which Linux translates only with `commit`."""
 
 TURNED: tuple[bytes, ...] = (
     SWAP_MACS,
     move("in_port", OUT_PORT.field, 16),
     # A switch sends no packet back out of its in_port, so clear that.
     load("in_port", 0, 16, 0),
-    # Twice in one zone: only what is forgotten is looked up again.
+    # A second lookup in the same zone happens only after the packet's conntrack state is cleared.
     ct_clear(),
 )
-"""Back to the port that it came in by; one more look at the tracker follows."""
+"""The actions that prepare a packet to return by its input port, after a second conntrack lookup."""
 
 _RESTORE = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER)
 RESTORED = apply(_RESTORE)
+"""The instructions that reverse a service's DNAT by conntrack in the client's NAT zone, and go to DELIVER."""
 BALANCED = 1 << 16
-"""In the mark of a connection to a published service: it has a backend."""
+"""A flag in `ct_mark`: the connection to a published service has been assigned a backend."""
 _ACCEPTED = 1 << 18
-"""In the mark of a connection to a service: its backend has answered the SYN with a SYN-ACK."""
+"""A flag in `ct_mark`: the backend has accepted a service's TCP connection with a SYN-ACK."""
 MARK_ACCEPTED = set_field("ct_mark", _ACCEPTED, _ACCEPTED)
 
 _REPLIES_BY_PORT = RestoreTable.BACKEND_REPLY, RestoreTable.BACKEND_ANY_PORT, RestoreTable.BACKEND_FRAGMENT
@@ -116,7 +119,10 @@ _REPLIES_BY_ADDRESS = (
 )
 
 _MAX_COPIES = 32
-"""Bounds the size of a flow, because any number of services may have one address as a backend."""
+"""The most services for which a direct SYN to an external backend is copied to conntrack.
+
+The limit bounds the flow's size, because any number of services may have the same address as a backend.
+"""
 
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
 SYN_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_SYN | TCP_ACK, _FLAGS)}
@@ -124,14 +130,19 @@ _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that depend on no service."""
-    itself = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+    """Yield the load balancer's flows that all services share.
+
+    In BACKEND they match by conntrack state: known connections, hairpin replies, ICMP errors, and new
+    connections without a backend. In HAIRPIN they finish the tracking of direct connections to backends. In
+    RESTORE they reverse DNAT for ICMP errors.
+    """
+    hairpin_reply = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
     for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
-        yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **CT_REPLY), itself)
-        translated = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
-        yield BackendTable.ICMP_ERROR.flow(match(**ip, ct_state=_UNTRANSLATED), translated)
-        for state in _KNOWN:
+        yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **CT_REPLY), hairpin_reply)
+        translate_error = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+        yield BackendTable.ICMP_ERROR.flow(match(**ip, ct_state=_UNTRANSLATED_ERROR), translate_error)
+        for state in _KNOWN_STATES:
             yield BackendTable.ESTABLISHED.flow(match(**ip, **in_state(state)), goto(Table.HAIRPIN))
         yield BackendTable.NO_BACKEND.flow(match(**ip, **NEW), goto(Table.LOCAL))
     yield from after_the_tracker(lens)
@@ -140,7 +151,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
-    """The VNIs of this host's networks whose endpoints reach the service."""
+    """Yield the VNI of each network with a local port that reaches the service, directly or by routers."""
     for id in lens.joined(service.network):
         network = lens.network(id) if lens.takes_part(id) else None
         if network is not None:
@@ -148,8 +159,12 @@ def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
 
 
 def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of one endpoint, or of one backend by address, whichever services it is a backend of."""
-    ports_of: dict[str, set[tuple[Protocol, int]]] = {}
+    """Yield the flows that reverse DNAT for one backend's replies, and track direct connections to its ports.
+
+    `id` is an endpoint's port, or the addresses of a backend that was given by address (`Backend.at`). The
+    flows cover all services that have this backend.
+    """
+    ports_by_ip: dict[str, set[tuple[Protocol, int]]] = {}
     backends, vnis = lens.backends_at(id), set[int]()
     for backend in backends:
         service = lens.service(backend.service)
@@ -159,46 +174,53 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
         versions = {":" in address for address in service.ips}
         # A container keeps its open connections when a newer one has moved the service to other targets.
         declared = () if backend.declared is None else backend.declared.ports
-        served = {(each.protocol, each.target) for each in (*backend.served(service), *declared)}
-        for address in (each for each in backend.ips if (":" in each) in versions):
-            ports_of.setdefault(address, set()).update(served)
-    # See `address_backends.py`. These flows are above those of another tenant's endpoint with the address.
-    is_address = any(each.port is None for each in backends)
+        served = {(port.protocol, port.target) for port in (*backend.served(service), *declared)}
+        for address in (ip for ip in backend.ips if (":" in ip) in versions):
+            ports_by_ip.setdefault(address, set()).update(served)
+    # A backend by address needs its SNAT state cleared first (`address_backends.py`). Its flows have a higher
+    # priority than those of another tenant's endpoint with the same address.
+    is_address = any(backend.port is None for backend in backends)
     one_port, any_port, fragment = _REPLIES_BY_ADDRESS if is_address else _REPLIES_BY_PORT
-    forget = ct_clear() if is_address else b""
-    restored = apply(forget, _RESTORE)
-    handshake = instructions(apply(forget) if forget else b"", goto(Table.HANDSHAKE))
-    for address, ports in ports_of.items():
+    clear_state = ct_clear() if is_address else b""
+    reverse_dnat = apply(clear_state, _RESTORE)
+    handshake = instructions(apply(clear_state) if clear_state else b"", goto(Table.HANDSHAKE))
+    for address, ports in ports_by_ip.items():
         source = prefix_match(address, "src")
         for protocol, target in ports:
-            answer = match(**source, **at_balanced_port(protocol, "src", target))
-            onward = handshake if protocol is Protocol.TCP else restored
-            yield (any_port if target == ANY_PORT else one_port).flow(answer, onward)
-        yield fragment.flow(match(**source, **FRAGMENT), restored)
+            reply = match(**source, **at_balanced_port(protocol, "src", target))
+            onward = handshake if protocol is Protocol.TCP else reverse_dnat
+            yield (any_port if target == ANY_PORT else one_port).flow(reply, onward)
+        yield fragment.flow(match(**source, **FRAGMENT), reverse_dnat)
         if is_address:
             yield HairpinTable.ADDRESS_BACKEND.flow(
                 match(**prefix_match(address, "dst")), UNTRACKED_TO_EGRESS
             )
             for error in ICMP_ERRORS[version_of(address)]:
-                yield RestoreTable.ADDRESS_BACKEND_ERROR.flow(match(**error), restored)
-            yield from _direct_to_address(lens, address)
+                yield RestoreTable.ADDRESS_BACKEND_ERROR.flow(match(**error), reverse_dnat)
+            yield from _direct_address_flows(lens, address)
         elif ports:
             yield from to_backend(lens, address, ports, vnis)
 
 
-def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
+def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
+    """Yield the flows for clients that connect directly to `address`, a backend that was given by address.
+
+    If the address is in a subnet that the service's network reaches, the connection is tracked in the
+    client's zone. Otherwise a copy of each TCP SYN, addressed to the service, clears a closed connection to
+    the service from conntrack.
+    """
     copies: dict[tuple[int, int], set[bytes]] = {}
     for backend in lens.backends_with(address):
         service, version = lens.service(backend.service), version_of(address)
-        if service is None or not (own := [each for each in service.ips if version_of(each) == version]):
+        if service is None or not (vips := [vip for vip in service.ips if version_of(vip) == version]):
             continue
         vnis, served = set(networks_of_clients(lens, service)), backend.served(service)
         if network_for(lens, service, address) is not None:
-            yield from to_backend(lens, address, {(each.protocol, each.target) for each in served}, vnis)
+            yield from to_backend(lens, address, {(port.protocol, port.target) for port in served}, vnis)
             continue
-        to_service = set_field(f"ipv{version}_dst", int.from_bytes(packed(own[0])))
-        for vni, port in product(vnis, (each for each in served if each.protocol is Protocol.TCP)):
-            # A tracker removes a closed connection at a new SYN, and ignores the SYN of an open one.
+        to_service = set_field(f"ipv{version}_dst", int.from_bytes(packed(vips[0])))
+        for vni, port in product(vnis, (port for port in served if port.protocol is Protocol.TCP)):
+            # Conntrack removes a closed connection at a new SYN, and ignores the SYN of an open one.
             copy = clone(to_service, set_field("tcp_dst", port.number), ct(zone=ZONE_OF_TRANSLATED))
             copies.setdefault((vni, port.target), set()).add(copy)
     for (vni, target), actions in copies.items():
@@ -212,13 +234,17 @@ def _direct_to_address(lens: Lens, address: str) -> Iterator[Flow]:
 
 
 def refusal_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that are the same on every host."""
+    """Yield the flows that send a backend's refusal of a TCP connection to the agent, for a client's retry.
+
+    A SYN-ACK marks its connection as accepted, and only an RST-ACK of an unmarked connection counts as a
+    refusal. The flows are the same on every host.
+    """
     accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-    look_up = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
+    track_reset = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
     refusal = to_agent(Punt.BACKEND_REFUSAL)
     for eth_type in IP_TYPES:
         yield HandshakeTable.SYN_ACK.flow(match(eth_type=eth_type, **SYN_ACK), accepted)
-        yield HandshakeTable.RST_ACK.flow(match(eth_type=eth_type, **_RST_ACK), look_up)
+        yield HandshakeTable.RST_ACK.flow(match(eth_type=eth_type, **_RST_ACK), track_reset)
         yield HandshakeTable.OTHER.flow(match(eth_type=eth_type), RESTORED)
         published = match(eth_type=eth_type, **_RST_ACK, ct_mark=(BALANCED, BALANCED | _ACCEPTED))
         yield LeaveTable.BACKEND_REFUSAL.flow(published, refusal)
