@@ -1,14 +1,14 @@
 """A router's egress: packets that match none of its routes go to its external network.
 
-    ROUTE     a gateway --> the external network's prefixes, 0.0.0.0/0 and ::/0 --> EXIT
-              a static route with a next hop there --> the same; OUTSIDE: to that next hop
-              a route that ends at another router's gateway --> the same, as that router
-              a ping of this host's or the router's address there --> LOCAL
-    EXIT_NEW  a new connection that was not translated --> its sender gets an error: no route
+    ROUTE     to the external network's prefixes, 0.0.0.0/0 or ::/0, if the router has a gateway --> EXIT
+              by a static route with a next hop on the external network --> EXIT; OUTSIDE sets that next hop
+              by a route that ends at another router's gateway --> EXIT, as a packet of that router
+              a ping of this host's or the router's external address --> LOCAL
+    EXIT_NEW  a new connection that was not translated --> its sender gets an ICMP error: no route
 
-Answers of a published port return by the host that received the request. So EXIT also gets packets on hosts
-that have no egress themselves. Floating IPs and IPv6 without translation leave by the endpoint's own host,
-even if the router has gateway hosts; they take those only from a host without an uplink.
+Replies of a published port return by the host that received the request, so EXIT also gets packets on hosts
+that have no egress themselves. Floating IPs and routed IPv6 leave by the endpoint's own host, even if the
+router has gateway hosts. They use the gateway hosts only if the endpoint's host has no uplink.
 """
 
 from collections.abc import Container, Iterator
@@ -32,11 +32,11 @@ from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
 
-_DEFAULT = {4: "0.0.0.0/0", 6: "::/0"}
+_DEFAULT_ROUTES = {4: "0.0.0.0/0", 6: "::/0"}
 
 
 class ExternalHere(msgspec.Struct, frozen=True):
-    """An external network at this host: the switch's port to it, and this host's own addresses there."""
+    """This host's attachment to an external network: the uplink's OpenFlow port, and the SNAT addresses."""
 
     network: Network
     uplink: int
@@ -44,81 +44,104 @@ class ExternalHere(msgspec.Struct, frozen=True):
 
 
 def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a router's static routes whose next hops are on its external network."""
+    """Yield the OUTSIDE flows that set the next hop of a router's static routes via its external network."""
     router = lens.router(id)
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)
     if router is None or external is None or lens.uplink(external) is None:
         return
-    for static in _statics(lens, router, external):
+    for static in _external_static_routes(lens, router, external):
         destination = span(static.destination)
-        asked = match(
+        to_destination = match(
             **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(static.destination, "dst")
         )
-        (hop,) = static.next_hops
+        (next_hop,) = static.next_hops
         yield OutsideTable.PREFIX.at(destination.bits).flow(
-            asked, instructions(apply(set_next_hop(hop)), goto(Table.UPLINK))
+            to_destination, instructions(apply(set_next_hop(next_hop)), goto(Table.UPLINK))
         )
 
 
-def _statics(lens: Lens, router: Router, external: Network) -> Iterator[StaticRoute]:
-    """Yield the static routes whose next hop is on the external network."""
-    there = [span(subnet.prefix) for subnet in lens.subnets(external.id)]
+def _external_static_routes(lens: Lens, router: Router, external: Network) -> Iterator[StaticRoute]:
+    """Yield the router's static routes that have a single next hop, which is on the external network."""
+    external_prefixes = [span(subnet.prefix) for subnet in lens.subnets(external.id)]
     for static in router.routes:
-        if len(static.next_hops) == 1 and any(each.covers(span(static.next_hops[0])) for each in there):
+        if len(static.next_hops) == 1 and any(
+            prefix.covers(span(static.next_hops[0])) for prefix in external_prefixes
+        ):
             yield static
 
 
 def outside(lens: Lens, network: str) -> ExternalHere | None:
-    """An external network, if this host has an uplink to it and an SNAT address there."""
+    """Return this host's uplink and SNAT addresses on an external network; None if it lacks either."""
     external = lens.network(network)
     uplink = None if external is None else lens.uplink(external)
-    exit = None if uplink is None else lens.exit(network)
-    if external is None or uplink is None or exit is None:
+    host_snat = None if uplink is None else lens.exit(network)
+    if external is None or uplink is None or host_snat is None:
         return None
-    return ExternalHere(external, uplink, exit)
+    return ExternalHere(external, uplink, host_snat)
 
 
-def routes(lens: Lens, router: Router, known: Container[str], largest_bytes: int) -> Iterator[Flow]:
-    """The router's routes out, below those to prefixes that are `known`.
+def routes(lens: Lens, router: Router, routed_prefixes: Container[str], largest_bytes: int) -> Iterator[Flow]:
+    """Yield the flows that route a router's egress to its external network, by way of EXIT.
 
-    `largest_bytes`: the largest packet of the router's networks; larger ones than fit outside are marked.
+    They match the default routes, the external subnets and static routes with external next hops, except for
+    `routed_prefixes`, which the router has other routes to. Pings of the host's and the router's external
+    addresses go to LOCAL, and new connections without egress get an ICMP error.
+
+    `largest_bytes` is the largest MTU of the router's networks. If it exceeds the external MTU, oversize
+    packets are marked.
     """
     external = None if router.gateway is None else lens.network(router.gateway.network)
     if external is None:
         return
-    of_router = ROUTER.is_(router.vni)
-    out = instructions(apply(_leaving(lens, router, external, largest_bytes)), goto(Table.EXIT))
+    in_router = ROUTER.is_(router.vni)
+    to_exit = instructions(apply(_egress_actions(lens, router, external, largest_bytes)), goto(Table.EXIT))
     on_link = [subnet.prefix for subnet in lens.subnets(external.id)]
-    by_others = [each.destination for each in _statics(lens, router, external)]
-    for prefix in {*_DEFAULT.values(), *on_link, *by_others}:
-        if prefix not in known:
-            # Packets that routers elsewhere send here are for endpoints, never for egress.
-            asked = match(**of_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
-            yield route_priorities(span(prefix).bits).prefix.flow(asked, out)
-    yield from _untranslatable(router)
+    static_prefixes = [static.destination for static in _external_static_routes(lens, router, external)]
+    for prefix in {*_DEFAULT_ROUTES.values(), *on_link, *static_prefixes}:
+        if prefix not in routed_prefixes:
+            # Routed packets that other hosts tunnel to this host are for endpoints, never for egress.
+            to_prefix = match(**in_router, **FROM_TUNNEL.is_(0), **prefix_match(prefix, "dst"))
+            yield route_priorities(span(prefix).bits).prefix.flow(to_prefix, to_exit)
+    yield from _no_egress_flows(router)
     for owner in (lens.exit(external.id), router.gateway):
-        for each in () if owner is None else owner.addresses:
-            ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[version_of(each.address)]
-            yield RouteTable.OWN_ADDRESS.flow(match(**of_router, **ping), goto(Table.LOCAL))
+        for snat in () if owner is None else owner.addresses:
+            ping = prefix_match(snat.address, "dst") | ECHO_REQUESTS[version_of(snat.address)]
+            yield RouteTable.OWN_ADDRESS.flow(match(**in_router, **ping), goto(Table.LOCAL))
 
 
 def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
-    """Yield the flows of a route that ends at another router's gateway, if that serves this router."""
-    other = None if route.out_by is None else lens.router(route.out_by)
-    external = None if other is None or other.gateway is None else lens.network(other.gateway.network)
-    if other is None or external is None:
+    """Yield the flows of a route that leads out by another router's external gateway.
+
+    Packets to the route's prefix go to EXIT as packets of that other router. There are no flows unless its
+    gateway serves a subnet of `router` in the route's IP version.
+    """
+    gateway_router = None if route.out_by is None else lens.router(route.out_by)
+    external = (
+        None
+        if gateway_router is None or gateway_router.gateway is None
+        else lens.network(gateway_router.gateway.network)
+    )
+    if gateway_router is None or external is None:
         return
-    served = ((each.router, each.version) for each in lens.served_by(other.id))
+    served = ((interface.router, interface.version) for interface in lens.served_by(gateway_router.id))
     if (router.id, span(route.prefix).version) not in served:
         return
-    asked = match(**ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0), **prefix_match(route.prefix, "dst"))
-    as_other = apply(ROUTER.set(other.vni), _leaving(lens, other, external, largest_bytes))
-    yield route_priorities(route.bits).prefix.flow(asked, instructions(as_other, goto(Table.EXIT)))
-    yield from _untranslatable(other)
+    to_prefix = match(**ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0), **prefix_match(route.prefix, "dst"))
+    as_gateway_router = apply(
+        ROUTER.set(gateway_router.vni), _egress_actions(lens, gateway_router, external, largest_bytes)
+    )
+    yield route_priorities(route.bits).prefix.flow(
+        to_prefix, instructions(as_gateway_router, goto(Table.EXIT))
+    )
+    yield from _no_egress_flows(gateway_router)
 
 
-def _leaving(lens: Lens, router: Router, external: Network, largest_bytes: int) -> bytes:
-    """Return the actions that take a packet into the router's external network."""
+def _egress_actions(lens: Lens, router: Router, external: Network, largest_bytes: int) -> bytes:
+    """Return the actions that route a packet into the router's external network.
+
+    They decrement the TTL and set NETWORK. If a packet of `largest_bytes` would not fit the uplink, or the
+    tunnel to a gateway host, they also check the size.
+    """
     actions = dec_ttl() + NETWORK.set(external.vni)
     mtu_bytes = uplink_mtu_bytes(external)
     if router.gateway is not None and router.gateway.hosts:
@@ -126,6 +149,7 @@ def _leaving(lens: Lens, router: Router, external: Network, largest_bytes: int) 
     return actions + check_mtu(mtu_bytes) if mtu_bytes < largest_bytes else actions
 
 
-def _untranslatable(router: Router) -> Iterator[Flow]:
+def _no_egress_flows(router: Router) -> Iterator[Flow]:
+    """Yield the flows that answer a router's new connections with "no route" if nothing gives them egress."""
     for eth_type in IP_TYPES:
         yield ExitNewTable.NO_EGRESS.flow(match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)

@@ -1,15 +1,17 @@
-"""An external network, at a host with an uplink to it: what comes in, and where packets go out there.
+"""The flows that all endpoints share on an external network: ingress from its uplink, and egress routing.
 
-CLASSIFY       from the uplink --> PORT_SECURITY: ARP, solicitations, advertisements --> RESOLVE; IP --> ENTER
-               from a tunnel --> EXIT: to a published port --> ENTER; its answer --> LEAVE
-EXIT           from an endpoint --> conntrack, its own zone --> EXIT_NEW; IPv6 to ours is marked
-EXIT_NEW       an answer to what came in by another host --> back to that host, as it is
-OUTSIDE        on-link --> the next hop is the destination; anything else --> the network's gateway
+CLASSIFY   from the uplink --> PORT_SECURITY: ARP and ND --> RESOLVE; IP --> ENTER
+           from a tunnel --> EXIT: a request to a published port --> ENTER; its reply --> LEAVE
+EXIT       from a local endpoint --> conntrack, in its port's NAT zone --> EXIT_NEW
+           IPv6 to Plait's own address pool is marked with TO_POOL first
+EXIT_NEW   a reply to a request that another host has received --> tunnelled back to that host
+OUTSIDE    on-link --> the next hop is the destination; any other packet --> the external subnet's gateway
 
-The host uplink (`model/host_uplink.py`): the flows in which it differs from other external networks.
+The host uplink (`model/host_uplink.py`) is an external network on a private link to the host's kernel. It has
+two more kinds of flows:
 
-EXIT_NEW   a new connection to a tunnel port, or past the host to an address of the private link --> drop
-UPLINK     everything else --> the host's end of the link, whose MAC is fixed
+EXIT_NEW   a new connection to a tunnel or BGP port, or to this host's SNAT address on that link --> drop
+UPLINK     every packet --> the host's end of the link, whose MAC is fixed
 """
 
 from collections.abc import Iterator
@@ -40,51 +42,65 @@ from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions,
 from plait.wire.openflow.oxm import Value, match
 
 CAME_BY_TUNNEL = 1
-"""ct_mark of a connection in a port's zone: it came in by the host whose underlay address is the label."""
+"""The `ct_mark`, in a port's NAT zone, of a connection that another host has received from outside.
+
+The connection's `ct_label` holds that host's underlay address.
+"""
 PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
-"""Between hosts: the destination MAC of answers from a published port, which distinguishes them."""
-_KNOWN = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
+"""The destination MAC that marks a tunnelled packet as a reply from a published port."""
+_CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of it that is the same for every endpoint; without it, nothing passes."""
+    """Yield the flows of an external network that are the same for every endpoint.
+
+    They send egress through conntrack, admit packets from the uplink, and choose the next hop outside. A
+    disabled network gets none, so no packet passes it.
+    """
     external = lens.network(id)
     if external is None or external.physical is None or not external.enabled:
         return
-    yield from _exit(external)
+    yield from _exit_table_flows(external)
     for subnet in lens.subnets(id):
-        yield from _to_ours(external, subnet)
-    here = lens.here()
-    if here is not None:
-        yield _back(external, here)
+        yield from _to_pool_flows(external, subnet)
+    local_host = lens.here()
+    if local_host is not None:
+        yield _reply_by_tunnel_flow(external, local_host)
     uplink = lens.uplink(external)
     if uplink is None:
         return
-    yield from _from_uplink(external, uplink)
+    yield from _uplink_ingress_flows(external, uplink)
     for subnet in lens.subnets(id):
-        yield from _outside(external, subnet)
+        yield from _subnet_route_flows(external, subnet)
 
 
-def hairpin_flow(external: Network, address: dict[str, Value], mac: int) -> Flow:
-    """To an address of this host, from this host: it does not leave, but comes in again. `mac` has it.
+def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> Flow:
+    """Return the flow that sends local traffic for a local external address back to ENTER.
 
-    By no port, because a switch sends nothing back by the port that it came by; and without its connection,
-    because an endpoint that connects to itself is translated twice in one zone, and only what is forgotten is
-    looked up again. A fragment has waited for its datagram when it was translated.
+    `destination` matches the external address, and `mac` is the MAC of that address.
+
+    The input port is cleared, because a switch sends no packet out by the port that received it. The
+    conntrack state is cleared, because an endpoint that connects to itself is translated twice in one zone,
+    and only an untracked packet is looked up again. A fragment need not be held again: conntrack has held it
+    for its datagram during the first translation.
     """
-    to_address = match(**NETWORK.is_(external.vni), **address)
+    to_address = match(**NETWORK.is_(external.vni), **destination)
     return OutsideTable.HAIRPIN.flow(to_address, back_in(mac))
 
 
-def from_beside(lens: Lens, external: Network, address: dict[str, Value], mac: int) -> Iterator[Flow]:
-    """To such an address from an endpoint of this host on the external network itself: it comes in, too."""
+def from_beside(lens: Lens, external: Network, destination: dict[str, Value], mac: int) -> Iterator[Flow]:
+    """Yield the flow by which endpoints on an external network reach an external address of their own host.
+
+    It matches `mac` and `destination`, such as a floating IP, and sends the packet to ENTER as if it came
+    from the uplink. A host without a port on the external network gets no flow.
+    """
     if lens.takes_part(external.id):
-        to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **address)
+        to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **destination)
         yield GatewayTable.LOCAL_EXTERNAL_ADDRESS.flow(to_address, back_in(mac))
 
 
 def back_in(mac: int) -> bytes:
-    """Return the instructions by which a packet comes in again, for `mac`."""
+    """Return the instructions that send a local packet to ENTER, as if it came from the uplink for `mac`."""
     actions = (
         set_field("eth_dst", mac),
         set_field("in_port", CAME_BACK_IN),
@@ -95,109 +111,139 @@ def back_in(mac: int) -> bytes:
     return instructions(apply(*actions), goto(Table.ENTER))
 
 
-def _exit(external: Network) -> Iterator[Flow]:
-    of_network = NETWORK.is_(external.vni)
-    from_tunnel = {**of_network, **FROM_TUNNEL.is_(1)}
+def _exit_table_flows(external: Network) -> Iterator[Flow]:
+    """Yield EXIT's general flows for an external network.
+
+    Local egress passes conntrack to EXIT_NEW. Tunnelled requests go to ENTER, and tunnelled replies of
+    published ports to LEAVE. An oversize packet goes to the agent for an ICMP error.
+    """
+    in_network = NETWORK.is_(external.vni)
+    from_tunnel = {**in_network, **FROM_TUNNEL.is_(1)}
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
-        yield ExitTable.LOCAL_EGRESS.flow(match(**of_network, eth_type=eth_type), apply(_KNOWN))
+        yield ExitTable.LOCAL_EGRESS.flow(match(**in_network, eth_type=eth_type), apply(_CONNTRACK_LOOKUP))
         yield ExitTable.TUNNELLED_INGRESS.flow(match(**from_tunnel, eth_type=eth_type), goto(Table.ENTER))
-        answer = match(**from_tunnel, eth_type=eth_type, eth_dst=PUBLISHED_REPLY_MAC)
-        yield ExitTable.PUBLISHED_REPLY.flow(answer, goto(Table.LEAVE))
-        too_big = match(**of_network, **OVERSIZE.is_(1), eth_type=eth_type)
+        published_reply = match(**from_tunnel, eth_type=eth_type, eth_dst=PUBLISHED_REPLY_MAC)
+        yield ExitTable.PUBLISHED_REPLY.flow(published_reply, goto(Table.LEAVE))
+        too_big = match(**in_network, **OVERSIZE.is_(1), eth_type=eth_type)
         yield ExitTable.OVERSIZE.flow(too_big, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
-def _to_ours(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    """Mark routed IPv6 packets to our own prefixes there: they are translated all the same (`snat.py`)."""
+def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
+    """Yield the flows that set TO_POOL on IPv6 egress to the addresses that Plait assigns from `subnet`.
+
+    Such packets get SNAT even if their source is routed (`snat.py`). The subnet's gateway is exempt.
+    """
     if subnet.version == 4:
         return
-    of_network = NETWORK.is_(external.vni)
+    in_network = NETWORK.is_(external.vni)
     for prefix in ours(subnet):
-        to_ours = match(**of_network, **prefix_match(prefix, "dst"))
-        yield ExitTable.TO_POOL.flow(to_ours, apply(TO_POOL.set(1), _KNOWN))
+        to_pool = match(**in_network, **prefix_match(prefix, "dst"))
+        yield ExitTable.TO_POOL.flow(to_pool, apply(TO_POOL.set(1), _CONNTRACK_LOOKUP))
     if subnet.gateway is not None:
-        to_gateway = match(**of_network, **prefix_match(subnet.gateway, "dst"))
-        yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(_KNOWN))
+        to_gateway = match(**in_network, **prefix_match(subnet.gateway, "dst"))
+        yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(_CONNTRACK_LOOKUP))
 
 
-def _back(external: Network, here: LiveHost) -> Flow:
-    """The label is the far end's address; both ends of a tunnel are of one family."""
-    field, bits = ("tun_ipv6_dst", 128) if here.vtep_is_v6 else ("tun_dst", 32)
-    far_end = move("ct_label", field, bits)
-    back = instructions(apply(far_end, set_field("eth_dst", PUBLISHED_REPLY_MAC)), goto(Table.TRANSPORT))
-    return ExitNewTable.REPLY_BY_TUNNEL.flow(match(**NETWORK.is_(external.vni), ct_mark=CAME_BY_TUNNEL), back)
+def _reply_by_tunnel_flow(external: Network, local_host: LiveHost) -> Flow:
+    """Return the flow that tunnels a published port's reply back to the host that received the request.
+
+    The connection's `ct_label` holds that host's VTEP, which has the same IP version as the local VTEP.
+    """
+    field, bits = ("tun_ipv6_dst", 128) if local_host.vtep_is_v6 else ("tun_dst", 32)
+    set_remote_vtep = move("ct_label", field, bits)
+    to_ingress_host = instructions(
+        apply(set_remote_vtep, set_field("eth_dst", PUBLISHED_REPLY_MAC)), goto(Table.TRANSPORT)
+    )
+    return ExitNewTable.REPLY_BY_TUNNEL.flow(
+        match(**NETWORK.is_(external.vni), ct_mark=CAME_BY_TUNNEL), to_ingress_host
+    )
 
 
-def _from_uplink(external: Network, uplink: int) -> Iterator[Flow]:
-    into = instructions(apply(NETWORK.set(external.vni)), goto(Table.PORT_SECURITY))
-    yield ClassifyTable.UPLINK.flow(match(in_port=uplink, vlan_vid=0), into)
-    for question in (ARP, ANY_SOLICITATION, ADVERTISEMENT):
-        yield PortSecurityTable.UPLINK_DISCOVERY.flow(match(in_port=uplink, **question), goto(Table.RESOLVE))
+def _uplink_ingress_flows(external: Network, uplink: int) -> Iterator[Flow]:
+    """Yield the flows that admit untagged frames from an uplink: ARP and ND go to RESOLVE, IP to ENTER."""
+    to_port_security = instructions(apply(NETWORK.set(external.vni)), goto(Table.PORT_SECURITY))
+    yield ClassifyTable.UPLINK.flow(match(in_port=uplink, vlan_vid=0), to_port_security)
+    for discovery in (ARP, ANY_SOLICITATION, ADVERTISEMENT):
+        yield PortSecurityTable.UPLINK_DISCOVERY.flow(match(in_port=uplink, **discovery), goto(Table.RESOLVE))
     for eth_type in IP_TYPES:
         yield PortSecurityTable.UPLINK_IP.flow(match(in_port=uplink, eth_type=eth_type), goto(Table.ENTER))
-    # No endpoint here has the address that is asked for, and what was not asked for goes no further.
+    # Drop requests for addresses that this host does not have, and replies that no other flow expects.
     yield ResolveTable.UPLINK_OTHER.flow(match(in_port=uplink), b"")
 
 
-def _outside(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    of_network = NETWORK.is_(external.vni)
-    receiver = TO_DESTINATION[subnet.version]
-    on_link = match(**of_network, **prefix_match(subnet.prefix, "dst"))
+def _subnet_route_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
+    """Yield the routes of an external subnet in OUTSIDE: its on-link prefix, and the default route."""
+    in_network = NETWORK.is_(external.vni)
+    destination_as_next_hop = TO_DESTINATION[subnet.version]
+    on_link = match(**in_network, **prefix_match(subnet.prefix, "dst"))
     priority = OutsideTable.PREFIX.at(span(subnet.prefix).bits)
-    yield priority.flow(on_link, instructions(apply(receiver), goto(Table.UPLINK)))
+    yield priority.flow(on_link, instructions(apply(destination_as_next_hop), goto(Table.UPLINK)))
     if subnet.gateway is not None:
-        anything = match(**of_network, eth_type=ETH_TYPES[subnet.version])
+        any_destination = match(**in_network, eth_type=ETH_TYPES[subnet.version])
         to_gateway = instructions(apply(set_next_hop(subnet.gateway)), goto(Table.UPLINK))
-        yield OutsideTable.DEFAULT_ROUTE.flow(anything, to_gateway)
+        yield OutsideTable.DEFAULT_ROUTE.flow(any_destination, to_gateway)
 
 
 def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
-    """Return the smallest MTU of the networks whose packets leave this host by the external one."""
-    networks = {
-        each.network
+    """Return the smallest MTU of the networks that this host routes to an external network.
+
+    If there is no such network, return the MTU of the uplink.
+    """
+    network_ids = {
+        interface.network
         for router in lens.gateways_to(external.id)
-        for each in lens.answers_for(router.id)
-        if lens.takes_part(each.network) or lens.here_is() in gateway_hosts(router)
+        for interface in lens.answers_for(router.id)
+        if lens.takes_part(interface.network) or lens.here_is() in gateway_hosts(router)
     }
-    known = [network for id in sorted(networks) if (network := lens.network(id)) is not None]
-    sizes = [size for network in known if (size := lens.mtu_bytes(network)) is not None]
+    networks = [network for id in sorted(network_ids) if (network := lens.network(id)) is not None]
+    sizes = [size for network in networks if (size := lens.mtu_bytes(network)) is not None]
     return min(sizes, default=uplink_mtu_bytes(external))
 
 
 def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of the host uplink, if this host has its link."""
+    """Yield the flows that send the host uplink's egress to the kernel, and drop forbidden connections.
+
+    There are none for other external networks, or while the switch lacks the link to the kernel.
+    """
     external = lens.network(id)
     if external is None or not is_host_uplink(external) or (uplink := lens.uplink(external)) is None:
         return
-    of_network = NETWORK.is_(external.vni)
+    in_network = NETWORK.is_(external.vni)
     to_host = apply(set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink))
-    yield UplinkTable.HOST_UPLINK.flow(match(**of_network), to_host)
+    yield UplinkTable.HOST_UPLINK.flow(match(**in_network), to_host)
     for forbidden in _forbidden(lens, id):
-        yield ExitNewTable.FORBIDDEN.flow(match(**of_network, **NEW, **forbidden), b"")
+        yield ExitNewTable.FORBIDDEN.flow(match(**in_network, **NEW, **forbidden), b"")
 
 
 def is_guarded(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
-    """Whether the guards forbid a connection, for flows that open it without passing EXIT_NEW."""
+    """Return whether the host uplink forbids a connection to this address and port.
+
+    Forbidden are this host's tunnel and BGP ports, and the private link's addresses except its gateway. Flows
+    that open a connection without passing EXIT_NEW need this check, because they bypass the drop flows there.
+    """
     if not is_host_uplink(external):
         return False
-    here = lens.here()
-    return is_closed(() if here is None else (here,), protocol, address, port)
+    local_host = lens.here()
+    return is_closed(() if local_host is None else (local_host,), protocol, address, port)
 
 
 def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
-    """Yield the keywords of `match` for connections that no endpoint may open.
+    """Yield the keywords of `match` for connections that no endpoint may open by the host uplink.
 
-    The host's nftables has the same rules for all hosts' ports, and for fragments. These stay in force when
+    These are GRE, the tunnels' UDP ports, the border's BGP port, and this host's SNAT addresses. The host's
+    nftables table has the same rules for all hosts' ports, and for fragments. The flows still apply when
     another program removes that table.
     """
-    here = lens.here()
+    local_host = lens.here()
     for eth_type in IP_TYPES:
         yield {"eth_type": eth_type, "ip_proto": PROTO_GRE}
-        for port in tunnel_ports(() if here is None else (here,)):
+        for port in tunnel_ports(() if local_host is None else (local_host,)):
             yield {"eth_type": eth_type, "ip_proto": PROTO_UDP, "udp_dst": port}
-        if here is not None and here.border:  # A neighbour would take the endpoint for its host.
+        if (
+            local_host is not None and local_host.border
+        ):  # A BGP peer would mistake the endpoint for its host.
             yield {"eth_type": eth_type, "ip_proto": PROTO_TCP, "tcp_dst": BGP_PORT}
     # At these addresses an endpoint would reach ports that are published for loopback alone.
-    exit = lens.exit(id)
-    for each in () if exit is None else exit.addresses:
-        yield prefix_match(each.address, "dst")
+    host_snat = lens.exit(id)
+    for snat_address in () if host_snat is None else host_snat.addresses:
+        yield prefix_match(snat_address.address, "dst")

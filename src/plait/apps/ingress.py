@@ -1,9 +1,10 @@
-"""From outside to an endpoint of this host: what ENTER, ENTER_FIT and ENTER_BACKEND do with its packets.
+"""Ingress from an external network to a local endpoint: the actions of ENTER, ENTER_FIT and ENTER_BACKEND.
 
-ENTER sets the packet's network and checks whether it fits there; ENTER_FIT translates it, in the port's
-own zone, and sends it to the receiver's policy as if a router had sent it.
+ENTER sets the receiver's network and checks the packet against its MTU. ENTER_FIT translates the packet in
+the port's NAT zone, and sends it to the receiver's security groups as if a router had forwarded it.
 
-The sender is in no domain: a machine outside with the address of a group's member is not that member.
+The sender is in no routing domain, so an external machine that uses the address of a security group's member
+does not count as that member.
 """
 
 from collections.abc import Iterator
@@ -25,8 +26,11 @@ from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, 
 
 
 class IngressTarget(NamedTuple):
-    """An address of an endpoint of this host as seen from outside: its MAC, its network, the gateway on it,
-    the endpoint's filter."""
+    """The data needed to deliver external traffic to one address of a local endpoint.
+
+    `gateway` is the router's interface on the endpoint's subnet, whose MAC becomes the packet's source.
+    `filter` selects the port's security groups.
+    """
 
     mac: str
     ofport: int
@@ -36,14 +40,21 @@ class IngressTarget(NamedTuple):
 
 
 def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> IngressTarget | None:
-    """The ingress to an address of an endpoint, if it is here and a router connects it to `external`."""
+    """Return the target for ingress from `external` to an address of an endpoint.
+
+    Return None unless the endpoint is plugged in on this host and a router connects its subnet to `external`.
+    """
     return behind(lens, endpoint, address, gateway_of(lens, endpoint.network, address, external))
 
 
 def behind(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, gateway: RouterInterface | None
 ) -> IngressTarget | None:
-    """The same by a given gateway."""
+    """Return the target for external ingress to an address of an endpoint, through the interface `gateway`.
+
+    Return None if the endpoint has no local port with a NAT zone, or if its network, its security groups or
+    the router's interface are not known.
+    """
     ofport = endpoint.ofport
     network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
     if ofport is None or ofport > LAST_PORT or network is None or filter is None or gateway is None:
@@ -54,7 +65,10 @@ def behind(
 
 
 class Egress(NamedTuple):
-    """An interface, and a router whose gateway its subnet uses: its own, or one that its routes lead to."""
+    """A subnet's egress: its router interface, and the router whose external gateway the subnet uses.
+
+    That router is the interface's own, or one that its routes lead to.
+    """
 
     interface: RouterInterface
     router: Router
@@ -62,32 +76,35 @@ class Egress(NamedTuple):
 
 
 def gateways_on(lens: Lens, network: str) -> Iterator[Egress]:
-    """Yield the gateways that the subnets of a network use, those of the routers on it first."""
-    own = ((each, each.router) for each in lens.interfaces_on(network))
+    """Yield the external gateways that a network's subnets use, those of directly attached routers first."""
+    attached = ((interface, interface.router) for interface in lens.interfaces_on(network))
     seen: set[tuple[str, str]] = set()
-    for interface, id in (*own, *lens.routed_out(network)):
-        router = lens.router(id)
-        if router is not None and router.gateway is not None and (interface.subnet, id) not in seen:
-            seen.add((interface.subnet, id))
+    for interface, router_id in (*attached, *lens.routed_out(network)):
+        router = lens.router(router_id)
+        if router is not None and router.gateway is not None and (interface.subnet, router_id) not in seen:
+            seen.add((interface.subnet, router_id))
             yield Egress(interface, router, router.gateway)
 
 
 def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
-    """The interface on the network, of the address's subnet, that leads to the external network."""
-    wanted = span(address)
+    """Return the router interface by which an address in `network` reaches `external`; None if none does."""
+    address_span = span(address)
     for interface, _, gateway in gateways_on(lens, network):
-        if gateway.network == external.id and span(interface.prefix).covers(wanted):
+        if gateway.network == external.id and span(interface.prefix).covers(address_span):
             return interface
     return None
 
 
 def entered(lens: Lens, network: Network) -> bytes:
-    """Return ENTER's instructions: set the network, and check the size in ENTER_FIT."""
+    """Return ENTER's instructions for ingress to `network`: set NETWORK, check the MTU, go to ENTER_FIT."""
     return instructions(apply(going_into(lens, network)), goto(Table.ENTER_FIT))
 
 
 def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None) -> bytes:
-    """Return the actions that set the network, and compare the packet's size with the largest there."""
+    """Return the actions that set NETWORK for an incoming packet, and mark it if it exceeds the MTU.
+
+    `at_most_bytes` is a further limit on the size, such as the MTU of a tunnel.
+    """
     sizes = [size for size in (lens.mtu_bytes(network), at_most_bytes) if size is not None]
     actions = NETWORK.set(network.vni)
     if sizes:
@@ -96,23 +113,26 @@ def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None
 
 
 def delivered(
-    to: IngressTarget, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
+    target: IngressTarget, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
 ) -> bytes:
-    """Return ENTER_FIT's actions: `translation`, in the port's own zone, then the port's policy, if any.
+    """Return the instructions that route ingress to a local endpoint, through its security groups.
 
-    `dec` False: the TTL was decremented before. `before`: actions that come first.
+    `translation` holds the actions for conntrack in the port's NAT zone, such as DNAT. Without any, the
+    packet skips that zone; with `b""`, it is tracked there untranslated. `commit` says whether that
+    connection is committed. `dec` is False if the TTL is already decremented. `before` holds actions that run
+    first.
     """
     actions = before + (dec_ttl() if dec else b"")
-    actions += NETWORK.set(to.network.vni)
-    actions += set_field("eth_src", mac_number(to.gateway.mac))
-    actions += set_field("eth_dst", mac_number(to.mac))
-    zone = nat_zone(to.ofport)
-    if to.filter.policy and to.filter.is_stateful:
+    actions += NETWORK.set(target.network.vni)
+    actions += set_field("eth_src", mac_number(target.gateway.mac))
+    actions += set_field("eth_dst", mac_number(target.mac))
+    zone = nat_zone(target.ofport)
+    if target.filter.policy and target.filter.is_stateful:
         if translation:
             actions += ct(*translation, commit=commit, zone=zone)
-        return apply(actions, ingress_policy_actions(to.ofport, to.filter))
-    actions += to.filter.marks + receiver(to.ofport)
-    following = Table.UNTRACKED if to.filter.policy else Table.RESTORE
+        return apply(actions, ingress_policy_actions(target.ofport, target.filter))
+    actions += target.filter.marks + receiver(target.ofport)
+    next_table = Table.UNTRACKED if target.filter.policy else Table.RESTORE
     if not translation:
-        return instructions(apply(actions), goto(following))
-    return apply(actions, ct(*translation, commit=commit, zone=zone, table=following))
+        return instructions(apply(actions), goto(next_table))
+    return apply(actions, ct(*translation, commit=commit, zone=zone, table=next_table))

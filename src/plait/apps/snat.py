@@ -1,21 +1,22 @@
-"""A host's own addresses on an external network: what leaves without an address of its own leaves with these.
+"""Distributed SNAT and routed IPv6: how a local endpoint without a floating IP reaches an external network.
 
-RESOLVE        ARP or ND for the address --> ANSWER
-ENTER          a ping --> LOCAL; anything else --> ENTER_FIT: by its connection, in the zone of all that
-               leave with it --> ENTER_BACKEND: whose it is
-EXIT_NEW       an answer of a published port here --> LEAVE
-LEAVE          from the address, with its MAC
+SNAT, NAT66   The source is translated twice. First it becomes the port's alias, an address that is unique on
+              this host, in the port's NAT zone, so that tenants with equal addresses never collide. Then it
+              becomes the host's SNAT address, in that address's shared zone. Replies reverse both steps.
+routed IPv6   The source stays, and this host answers ND for it on the external network. Packets to Plait's
+              own pool there still get SNAT, because their receivers would reply through the routers inside.
 
-The same holds for a floating IP whose ports are published, on the gateway hosts that may have it.
+The flows of the host's SNAT addresses:
 
-How an endpoint of this host leaves its networks when it has no floating IP.
+RESOLVE    ARP or ND for the address --> ANSWER
+ENTER      a ping --> LOCAL; any other packet --> ENTER_FIT: conntrack reverses SNAT in the shared zone
+           --> ENTER_BACKEND: the alias selects the endpoint
+EXIT_NEW   a reply from a port that is published at the address --> LEAVE
+LEAVE      from the address --> OUTSIDE, with the address's MAC
 
-SNAT, NAT66   twice: as the port's alias in its own zone, so that tenants with the same addresses never meet,
-              then as the host's address in the zone of all that leave with it; back the same way
-routed IPv6   as it is: this host answers for the endpoint's address on the external network. But it is
-              translated towards Plait's own addresses there, whose endpoints would answer by routers inside
+A floating IP whose ports are published has the same flows, on the gateway hosts that may hold it.
 
-LEAVE drops a packet whose source is not the sender's external address, because Open vSwitch sends a packet on
+LEAVE drops a packet whose source is not the sender's external address, because Open vSwitch forwards a packet
 untranslated when no port is free. Limit: endpoints with routed IPv6 can't reach a floating IP outside of
 the external subnet's pool.
 """
@@ -48,140 +49,176 @@ from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, dec_ttl, goto, instructions, nat, set_field
 from plait.wire.openflow.oxm import Value, match
 
-_KNOWN: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}
+_ESTABLISHED: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | State.NEW | State.INVALID)}
 
 
 def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """This host's addresses on one external network."""
-    here = outside(lens, id.partition("/")[0])
-    if here is None:
+    """Yield the flows of this host's SNAT addresses on one external network.
+
+    They answer ARP, ND and pings, reverse SNAT for replies, and let translated packets leave. `id` begins
+    with the network's id and a slash.
+    """
+    uplink = outside(lens, id.partition("/")[0])
+    if uplink is None:
         return
-    external, mac = here.network, mac_number(here.exit.mac)
+    external, mac = uplink.network, mac_number(uplink.exit.mac)
     zone = lens.shared_zone(f"exit/{external.id}")
-    for each in here.exit.addresses:
-        yield from answered(external.vni, each.address, mac)
-        yield from shared(lens, external, each.address, mac, zone)
+    for snat_address in uplink.exit.addresses:
+        yield from answered(external.vni, snat_address.address, mac)
+        yield from shared(lens, external, snat_address.address, mac, zone)
         if zone is not None:
-            yield from nat_exceptions.pings_of_host(external, version_of(each.address))
+            yield from nat_exceptions.pings_of_host(external, version_of(snat_address.address))
 
 
 def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | None) -> Iterator[Flow]:
-    """An external address that many endpoints share: connections enter by `zone` or published ports."""
+    """Yield the flows of an address that many endpoints share: a SNAT address or a shared floating IP.
+
+    Pings of the address go to LOCAL, and other ingress passes conntrack in `zone`, which reverses SNAT.
+    Packets from the address leave with `mac`. While `zone` is None, no reply to SNAT is admitted. The flows
+    of the ports that are published at the address are in `published.py`.
+    """
     mtu_bytes = smallest_mtu_bytes(lens, external)
-    fits = check_mtu(mtu_bytes)
-    to = {**NETWORK.is_(external.vni), "eth_dst": mac, **prefix_match(address, "dst")}
-    source = {**NETWORK.is_(external.vni), **prefix_match(address, "src")}
+    mtu_check = check_mtu(mtu_bytes)
+    to_address = {**NETWORK.is_(external.vni), "eth_dst": mac, **prefix_match(address, "dst")}
+    from_address = {**NETWORK.is_(external.vni), **prefix_match(address, "src")}
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     version = version_of(address)
-    yield EnterTable.PING.flow(match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
-    yield EnterTable.SNAT_ADDRESS.flow(match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
+    yield EnterTable.PING.flow(match(**to_address | ECHO_REQUESTS[version]), goto(Table.LOCAL))
+    yield EnterTable.SNAT_ADDRESS.flow(
+        match(**to_address), instructions(apply(mtu_check), goto(Table.ENTER_FIT))
+    )
     if zone is not None:
-        yield from nat_exceptions.mtu_entering(to, zone, fits)
-        # Their network is known only with their port, and then it is too late for an ICMP error.
-        fits_anywhere = check_mtu(min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes))
+        yield from nat_exceptions.mtu_entering(to_address, zone, mtu_check)
+        # Check fragments against the smallest MTU of any path: their network is known only once their port
+        # is, and then it is too late for an ICMP error.
+        fragment_mtu_check = check_mtu(min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes))
         yield from nat_exceptions.fragments_entering(
-            to, fits_anywhere, is_published=lens.publishes(external.id)
+            to_address, fragment_mtu_check, is_published=lens.publishes(external.id)
         )
-        known = apply(dec_ttl(), ct(nat(), zone=zone, table=Table.ENTER_BACKEND))
-        yield EnterFitTable.SNAT_ADDRESS.flow(match(**to), known)
+        reverse_snat = apply(dec_ttl(), ct(nat(), zone=zone, table=Table.ENTER_BACKEND))
+        yield EnterFitTable.SNAT_ADDRESS.flow(match(**to_address), reverse_snat)
         for error in ICMP_ERRORS[version]:
-            # It may be about what a published port answered.
-            unknown = match(**to | error, **INVALID)
-            yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown, to_agent(Punt.PUBLISHED_ERROR))
-    yield ExitNewTable.PUBLISHED_REPLY.flow(match(**source, **CT_REPLY), goto(Table.LEAVE))
-    yield leaving(source, mac)
+            # An ICMP error without a connection may concern a published port's reply.
+            unknown_error = match(**to_address | error, **INVALID)
+            yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown_error, to_agent(Punt.PUBLISHED_ERROR))
+    yield ExitNewTable.PUBLISHED_REPLY.flow(match(**from_address, **CT_REPLY), goto(Table.LEAVE))
+    yield leaving(from_address, mac)
 
 
-def leaving(source: dict[str, Value], mac: int, *, bounded: bytes = b"") -> Flow:
-    """Return LEAVE's flow for packets from `source`: out, with this MAC, within their limit (`qos.py`)."""
-    with_mac = instructions(bounded, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
+def leaving(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
+    """Return the LEAVE flow that gives packets from an external address its MAC, and sends them to OUTSIDE.
+
+    `source` matches the packets. `meter` is the instruction that applies their rate limit (`qos.py`), if any.
+    """
+    with_mac = instructions(meter, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
     return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
 
 
 def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
-    """Answer ARP requests and solicitations from an external network for an address of this host."""
+    """Yield the flows that answer ARP or ND for an external address of this host with `mac`.
+
+    For IPv4, another machine's ARP request from that address goes to the agent as an address conflict.
+    """
     yield responder_flow(vni, address, responder_instructions(mac))
     if ":" not in address:
         yield watch_sender(vni, ipv4_number(address))
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Both families of one endpoint, by every router of its network that has egress."""
+    """Yield a local endpoint's flows for distributed SNAT and routed IPv6.
+
+    Each router that gives one of the endpoint's subnets an external gateway gets its own flows.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
     gateways = list(gateways_on(lens, endpoint.network))
     for interface, router, gateway in gateways:
-        here = outside(lens, gateway.network)
-        if here is None:
+        uplink = outside(lens, gateway.network)
+        if uplink is None:
             continue
-        own = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
-        to = inside(lens, endpoint, own[0], here.network) if own else None
-        if to is None:
+        addresses = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
+        target = inside(lens, endpoint, addresses[0], uplink.network) if addresses else None
+        if target is None:
             continue
         if interface.version == 6 and gateway.is_routed(interface.prefix):
-            is_rivalled = sum(each.interface.subnet == interface.subnet for each in gateways) > 1
-            for address in own:
-                yield from _routed(lens, here, to, address, router if is_rivalled else None)
-            yield from _translated(lens, here, to, router, TO_POOL.is_(1))
+            has_several_gateways = sum(egress.interface.subnet == interface.subnet for egress in gateways) > 1
+            for address in addresses:
+                yield from _routed_ipv6_flows(
+                    lens, uplink, target, address, router if has_several_gateways else None
+                )
+            yield from _snat_flows(lens, uplink, target, router, TO_POOL.is_(1))
         elif not gateway.hosts and (interface.version == 6 or gateway.snat):
-            yield from _translated(lens, here, to, router)
+            yield from _snat_flows(lens, uplink, target, router)
 
 
-def _translated(
-    lens: Lens, here: ExternalHere, to: IngressTarget, router: Router, only: Mapping[str, Value] = {}
+def _snat_flows(
+    lens: Lens,
+    uplink: ExternalHere,
+    target: IngressTarget,
+    router: Router,
+    extra_match: Mapping[str, Value] = {},
 ) -> Iterator[Flow]:
-    """`only`: what else new connections have to match, before others are looked at."""
-    version = to.gateway.version
-    address = here.exit.address(version)
-    zone = lens.shared_zone(f"exit/{here.network.id}")
+    """Yield the flows that SNAT a local endpoint's egress to the host's address, and translate the replies.
+
+    The source becomes the port's alias first, and then the host's SNAT address. `extra_match` narrows the new
+    connections that are translated, and gives their flow the higher priority `SNAT_TO_POOL`.
+    """
+    version = target.gateway.version
+    address = uplink.exit.address(version)
+    zone = lens.shared_zone(f"exit/{uplink.network.id}")
     if address is None or zone is None:
         return
-    alias = (alias_v6 if version == 6 else alias_v4)(to.ofport, TRANSLATED)
-    first_port, last_port = lens.snat_ports(here.network.id)
-    as_host = ct(
+    alias = (alias_v6 if version == 6 else alias_v4)(target.ofport, TRANSLATED)
+    first_port, last_port = lens.snat_ports(uplink.network.id)
+    snat_to_host = ct(
         nat("src", first=packed(address), first_port=first_port, last_port=last_port),
         commit=True,
         zone=zone,
-        # Where no port is free the packet comes there untranslated, and is dropped.
+        # If no source port is free, the packet reaches LEAVE untranslated and is dropped there.
         table=Table.LEAVE,
     )
-    as_alias = ct(nat("src", first=alias.packed), commit=True, zone=nat_zone(to.ofport))
-    external, port = NETWORK.is_(here.network.vni), {"in_port": to.ofport}
+    snat_to_alias = ct(nat("src", first=alias.packed), commit=True, zone=nat_zone(target.ofport))
+    in_external, from_port = NETWORK.is_(uplink.network.vni), {"in_port": target.ofport}
     eth_type = ETH_TYPES[version]
-    new = match(**ROUTER.is_(router.vni), **port, **NEW, **only, eth_type=eth_type)
-    priority = ExitNewTable.SNAT_TO_POOL if only else ExitNewTable.SNAT_NEW
-    yield priority.flow(new, apply(as_alias, as_host))
-    known = match(**external, **port, **prefix_match(str(alias), "src"))
-    yield ExitNewTable.SNAT_ESTABLISHED.flow(known, apply(as_host))
-    back = match(**external, **prefix_match(str(alias), "dst"))
-    # Its hops were counted when it came in.
-    yield EnterBackendTable.SNAT_REPLY.flow(back, delivered(to, nat(), commit=False, dec=False))
+    new_connection = match(**ROUTER.is_(router.vni), **from_port, **NEW, **extra_match, eth_type=eth_type)
+    priority = ExitNewTable.SNAT_TO_POOL if extra_match else ExitNewTable.SNAT_NEW
+    yield priority.flow(new_connection, apply(snat_to_alias, snat_to_host))
+    established = match(**in_external, **from_port, **prefix_match(str(alias), "src"))
+    yield ExitNewTable.SNAT_ESTABLISHED.flow(established, apply(snat_to_host))
+    reply = match(**in_external, **prefix_match(str(alias), "dst"))
+    # ENTER_FIT has already decremented the reply's TTL.
+    yield EnterBackendTable.SNAT_REPLY.flow(reply, delivered(target, nat(), commit=False, dec=False))
 
 
-def _routed(
-    lens: Lens, here: ExternalHere, to: IngressTarget, address: str, only_by: Router | None
+def _routed_ipv6_flows(
+    lens: Lens, uplink: ExternalHere, target: IngressTarget, address: str, only_router: Router | None
 ) -> Iterator[Flow]:
-    """`only_by`: this router, if another one on the subnet has a gateway too, and may translate."""
-    external, mac = here.network, mac_number(here.exit.mac)
+    """Yield the flows that route a local endpoint's IPv6 address to and from the outside, without NAT.
+
+    This host answers ND for the address. Pass `only_router` if another router on the subnet has an external
+    gateway too, and may translate. Then only packets of `only_router` and of established connections leave
+    untranslated, and ingress is committed to conntrack.
+    """
+    external, mac = uplink.network, mac_number(uplink.exit.mac)
     yield from answered(external.vni, address, mac)
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
     yield EnterTable.ROUTED_ADDRESS.flow(
-        match(**NETWORK.is_(external.vni), **receiver), entered(lens, to.network)
+        match(**NETWORK.is_(external.vni), **receiver), entered(lens, target.network)
     )
-    inside = {**NETWORK.is_(to.network.vni), **receiver}
+    to_endpoint = {**NETWORK.is_(target.network.vni), **receiver}
     yield EnterFitTable.ROUTED_IPV6.flow(
-        match(**inside), delivered(to) if only_by is None else delivered(to, b"")
+        match(**to_endpoint), delivered(target) if only_router is None else delivered(target, b"")
     )
-    # Remembered, so that what it answers is not taken for a question of its own.
-    outside_v6 = (subnet for subnet in lens.subnets(external.id) if subnet.version == 6)
-    for prefix in chain.from_iterable(map(ours, outside_v6)):
-        from_ours = match(**{**inside, **prefix_match(prefix, "src")})
-        yield EnterFitTable.ROUTED_FROM_POOL.flow(from_ours, delivered(to, b""))
-    sender = {**NETWORK.is_(external.vni), "in_port": to.ofport, **prefix_match(address, "src")}
-    for which in ({},) if only_by is None else (ROUTER.is_(only_by.vni), _KNOWN):
-        yield ExitNewTable.ROUTED_IPV6.flow(match(**sender, **which), goto(Table.LEAVE))
+    # Commit connections from Plait's pool, or their replies would get SNAT as new connections.
+    external_v6_subnets = (subnet for subnet in lens.subnets(external.id) if subnet.version == 6)
+    for prefix in chain.from_iterable(map(ours, external_v6_subnets)):
+        from_pool = match(**{**to_endpoint, **prefix_match(prefix, "src")})
+        yield EnterFitTable.ROUTED_FROM_POOL.flow(from_pool, delivered(target, b""))
+    sender = {**NETWORK.is_(external.vni), "in_port": target.ofport, **prefix_match(address, "src")}
+    for selector in ({},) if only_router is None else (ROUTER.is_(only_router.vni), _ESTABLISHED):
+        yield ExitNewTable.ROUTED_IPV6.flow(match(**sender, **selector), goto(Table.LEAVE))
     yield leaving(sender, mac)
