@@ -1,24 +1,25 @@
-"""A floating IP, on its endpoint's host: an external address of this endpoint alone, in both directions.
+"""Floating IPs: one-to-one NAT between an external address and an endpoint, on the endpoint's host.
 
-One that stands for an address that several ports share is at the endpoint that has that now.
+A floating IP of an address that several ports share follows the endpoint that currently holds that address.
 
-RESOLVE    ARP or ND --> ANSWER, with a MAC of its own, so that it is the same wherever the endpoint is
-ENTER      to it --> ENTER_FIT: the endpoint's own address, in its own zone
-EXIT_NEW   a new connection of the endpoint's --> from it, in the same zone --> LEAVE
+RESOLVE    ARP or ND --> ANSWER, with the floating IP's own MAC, which stays the same when the endpoint moves
+ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in its port's NAT zone
+EXIT_NEW   a new connection of the endpoint --> SNAT to the floating IP, in the same zone --> LEAVE
 
-If that host has no working uplink, gateway hosts answer and pass the packets on (`floating_relay.py`).
+If the endpoint's host has no working uplink, gateway hosts answer ARP and ND, and relay the packets
+(`floating_relay.py`).
 
-A floating IP whose ports are forwarded to several endpoints: the router's gateway hosts have it.
+A shared floating IP forwards its ports to several endpoints. Its router's gateway hosts hold it:
 
-On each gateway host       as a host's SNAT address (`snat.py`); its ports are forwarded (`published.py`)
-On the first that lives    RESOLVE: ARP or ND for it --> ANSWER
+On each gateway host     the flows of a host's SNAT address (`snat.py`), and port forwarding (`published.py`)
+On the first live one    RESOLVE: ARP or ND for the floating IP --> ANSWER
 
-So another host takes over when that one is gone, as with the router's own addresses (`gateway_hosts.py`).
+So the next gateway host takes over when the first fails, as for the router's addresses (`gateway_hosts.py`).
 
-The outside may route a floating IP to its router's address, as a BGP speaker announces it.
+An upstream router may route a floating IP via its router's address, because a BGP speaker announces it so:
 
-ENTER      at the router's MAC, on the first gateway host that lives --> ENTER with the floating IP's MAC, or
-           out again to the host that has it; the answers leave there
+ENTER      to the router's MAC, on the active gateway host --> ENTER with the floating IP's MAC, or out by the
+           uplink to the host that has the floating IP; replies leave from that host
 """
 
 from collections.abc import Iterator
@@ -51,117 +52,142 @@ from plait.wire.openflow.oxm import match
 
 
 class FloatingHere(NamedTuple):
-    """A floating IP of an endpoint of this host."""
+    """A floating IP whose endpoint is on this host."""
 
     floating: FloatingAddress
     external: Network
-    inside: str
-    """The endpoint's own address."""
-    to: IngressTarget
+    fixed_ip: str
+    """The endpoint's own address, which the floating IP is translated to."""
+    target: IngressTarget
     relayed_by: list[Router]
-    """The routers whose gateway hosts relay it; none if it uses this host's uplink."""
+    """The routers whose gateway hosts relay the floating IP; empty if it uses this host's uplink."""
 
 
 def floating_here(lens: Lens, id: str) -> FloatingHere | None:
-    """Return None while its endpoint is not here, or its network has no egress."""
+    """Return a floating IP with its endpoint and relays, if that endpoint is on this host.
+
+    Return None, too, if no router connects the endpoint to the external network, or if this host has neither
+    an uplink nor a relay.
+    """
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
         return None
     external, endpoint = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
     if external is None or endpoint is None:
         return None
-    to = inside(lens, endpoint, floating.inside, external)
+    target = inside(lens, endpoint, floating.inside, external)
     routers = relaying_routers(lens, floating, external)
-    if to is None or (lens.uplink(external) is None and not routers):
+    if target is None or (lens.uplink(external) is None and not routers):
         return None
-    return FloatingHere(floating, external, floating.inside, to, routers)
+    return FloatingHere(floating, external, floating.inside, target, routers)
 
 
 def is_answered_here(lens: Lens, floating: FloatingAddress) -> bool:
     """Return whether this host answers ARP or ND for a floating IP."""
-    if (here := floating_here(lens, floating.id)) is not None:
-        return not here.relayed_by
+    if (local := floating_here(lens, floating.id)) is not None:
+        return not local.relayed_by
     relayed = relayed_here(lens, floating.id)
     return is_active_gateway(lens, floating) if relayed is None else is_first_relay(lens, relayed)
 
 
-def _is_routed(lens: Lens, to: IngressTarget, address: str) -> bool:
-    """Whether the outside reaches an endpoint at its own address, too (`snat.py`)."""
-    gateways = gateways_on(lens, to.network.id)
-    return ":" in address and any(each.gateway.is_routed(address) for each in gateways)
+def _is_routed_ipv6(lens: Lens, target: IngressTarget, address: str) -> bool:
+    """Return whether an endpoint's address is routed IPv6, which the outside reaches without NAT."""
+    gateways = gateways_on(lens, target.network.id)
+    return ":" in address and any(egress.gateway.is_routed(address) for egress in gateways)
 
 
 def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a floating IP, if it belongs to an endpoint of this host."""
-    here = floating_here(lens, id)
-    if here is None:
+    """Yield the NAT flows of a floating IP, if its endpoint is on this host.
+
+    Ingress gets DNAT to the endpoint's address and egress gets SNAT to the floating IP, each within its rate
+    limit. Egress leaves by the uplink, or by a relaying gateway host if this host has no working uplink.
+    """
+    local = floating_here(lens, id)
+    if local is None:
         return
-    floating, external, own, to, relayed_by = here
+    floating, external, fixed_ip, target, relayed_by = local
     mac = mac_number(floating.mac)
-    of_network, zone = NETWORK.is_(external.vni), nat_zone(to.ofport)
+    in_external, zone = NETWORK.is_(external.vni), nat_zone(target.ofport)
     if not relayed_by:
         yield from answered(external.vni, floating.address, mac)
     yield hairpin_flow(external, prefix_match(floating.address, "dst"), mac)
     yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
-    yield EnterTable.FLOATING_IP.flow(match(**of_network, **receiver), entered(lens, to.network))
-    yield from nat_exceptions.mtu_entering({**of_network, **receiver}, zone, going_into(lens, to.network))
-    there = nat("dst", first=packed(own))
-    of_inside = NETWORK.is_(to.network.vni)
-    way_in = through(lens, id, TrafficDirection.INGRESS) + delivered(to, there)
-    yield EnterFitTable.FLOATING_IP.flow(match(**of_inside, **receiver), way_in)
-    if _is_routed(lens, to, own):
-        # Track connections to its own address, or their answers would be translated as new connections.
-        to_own = match(**of_inside, **prefix_match(own, "dst"))
-        yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_own, delivered(to, b""))
-    port = {**of_network, "in_port": to.ofport}
-    new = match(**port, **prefix_match(own, "src"), **NEW)
-    as_floating = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
-    yield ExitNewTable.FLOATING_NEW.flow(new, apply(as_floating))
-    sender = {**port, **prefix_match(floating.address, "src")}
+    yield EnterTable.FLOATING_IP.flow(match(**in_external, **receiver), entered(lens, target.network))
+    yield from nat_exceptions.mtu_entering(
+        {**in_external, **receiver}, zone, going_into(lens, target.network)
+    )
+    dnat = nat("dst", first=packed(fixed_ip))
+    in_endpoint_network = NETWORK.is_(target.network.vni)
+    deliver = through(lens, id, TrafficDirection.INGRESS) + delivered(target, dnat)
+    yield EnterFitTable.FLOATING_IP.flow(match(**in_endpoint_network, **receiver), deliver)
+    if _is_routed_ipv6(lens, target, fixed_ip):
+        # Commit connections to the endpoint's own address, or their replies would get SNAT as new ones.
+        to_fixed_ip = match(**in_endpoint_network, **prefix_match(fixed_ip, "dst"))
+        yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_fixed_ip, delivered(target, b""))
+    from_port = {**in_external, "in_port": target.ofport}
+    new_connection = match(**from_port, **prefix_match(fixed_ip, "src"), **NEW)
+    snat = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
+    yield ExitNewTable.FLOATING_NEW.flow(new_connection, apply(snat))
+    sender = {**from_port, **prefix_match(floating.address, "src")}
     yield ExitNewTable.FLOATING_ESTABLISHED.flow(match(**sender), goto(Table.LEAVE))
-    limit = through(lens, id, TrafficDirection.EGRESS)
+    meter = through(lens, id, TrafficDirection.EGRESS)
     if not relayed_by:
-        yield leaving(sender, mac, bounded=limit)
+        yield leaving(sender, mac, meter=meter)
     for router in relayed_by:
         to_relay = apply(ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC))
-        # The first router also takes the packets of those that have no relay.
+        # The first router's relays also take the packets of routers that have no relay.
         is_first = router is relayed_by[0]
         priority = LeaveTable.TO_RELAY if is_first else LeaveTable.TO_RELAY_OF_ROUTER
-        routed = {} if is_first else ROUTER.is_(router.vni)
-        onward = instructions(limit, to_relay, goto(Table.OUTSIDE))
-        yield priority.flow(match(**sender, **routed), onward)
+        by_router = {} if is_first else ROUTER.is_(router.vni)
+        onward = instructions(meter, to_relay, goto(Table.OUTSIDE))
+        yield priority.flow(match(**sender, **by_router), onward)
 
 
 def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a gateway host for packets to a floating IP that were sent to its router's MAC."""
+    """Yield a gateway host's flows for packets to a floating IP that arrive at its router's MAC.
+
+    Such a packet gets the floating IP's MAC. It passes ENTER again if this host holds or relays the floating
+    IP. Otherwise the active gateway host sends it out by the uplink, to the host that does.
+    """
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
     if floating is None or external is None or (uplink := lens.uplink(external)) is None:
         return
-    holder = None if floating.router is None else lens.router(floating.router)
-    of_port = () if floating.port_network is None else gateways_on(lens, floating.port_network)
-    for gateway in {each.gateway for each in of_port} if holder is None else filter(None, [holder.gateway]):
+    owning_router = None if floating.router is None else lens.router(floating.router)
+    port_gateways = () if floating.port_network is None else gateways_on(lens, floating.port_network)
+    for gateway in (
+        {egress.gateway for egress in port_gateways}
+        if owning_router is None
+        else filter(None, [owning_router.gateway])
+    ):
         if gateway.mac is None or gateway.network != external.id or lens.here_is() not in gateway.hosts:
             continue
-        mac, to_floating = mac_number(gateway.mac), set_field("eth_dst", mac_number(floating.mac))
-        routed = match(**NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst"))
-        if holder is not None or floating_here(lens, id) or relayed_here(lens, id):
-            yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, resubmit(Table.ENTER)))
+        mac, set_floating_mac = mac_number(gateway.mac), set_field("eth_dst", mac_number(floating.mac))
+        at_router_mac = match(
+            **NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst")
+        )
+        if owning_router is not None or floating_here(lens, id) or relayed_here(lens, id):
+            yield EnterTable.FLOATING_BY_ROUTER.flow(
+                at_router_mac, apply(set_floating_mac, resubmit(Table.ENTER))
+            )
         elif is_active_gateway_host(lens, gateway, external):
-            back_out = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
-            yield EnterTable.FLOATING_BY_ROUTER.flow(routed, apply(to_floating, back_out))
+            to_uplink = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
+            yield EnterTable.FLOATING_BY_ROUTER.flow(at_router_mac, apply(set_floating_mac, to_uplink))
 
 
 class PublicAddress(NamedTuple):
-    """An address outside, and its MAC, of which ports may be published at this host."""
+    """An external address at which this host can publish ports, with its MAC."""
 
     address: str
     mac: str
 
 
 def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a floating IP, if this is a gateway host of its router."""
+    """Yield the flows of a floating IP with port forwarding, if this is a gateway host of its router.
+
+    Each gateway host treats the floating IP like a SNAT address. Only the active one answers ARP and ND.
+    """
     floating = lens.floating(id)
     external = None if floating is None else external_of(lens, floating)
     if floating is None or external is None:
@@ -174,18 +200,23 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's flows to a floating IP, for senders behind a router without SNAT."""
+    """Yield a gateway host's hairpin SNAT flows for a floating IP.
+
+    They translate IPv4 senders behind a router without SNAT, if the floating IP leads back to a network
+    behind the same router. Otherwise the reply would go to the sender directly, and bypass the floating IP's
+    NAT.
+    """
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
     if floating is None or external is None or lens.uplink(external) is None:
         return
-    behind = () if floating.router is None else lens.served_by(floating.router)
-    networks = {each.network for each in behind} | {floating.port_network or ""}
+    served = () if floating.router is None else lens.served_by(floating.router)
+    networks = {interface.network for interface in served} | {floating.port_network or ""}
     yield from hairpin(lens, external, floating.address, networks)
 
 
 def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
-    """Whether this is the first of the router's gateway hosts that lives."""
+    """Return whether this host is the active gateway host of the router that holds a shared floating IP."""
     router = None if floating.router is None else lens.router(floating.router)
     external = external_of(lens, floating)
     if router is None or router.gateway is None or external is None:
@@ -194,25 +225,31 @@ def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
 
 
 def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:
-    """Return the address of a family at which this host publishes a port; None: it does not."""
+    """Return the address of an IP version at which this host publishes a port; None if it does not.
+
+    The address is the publication's floating IP, or else this host's SNAT address.
+    """
     if publication.floating is not None:
         floating = lens.floating(publication.floating)
         if floating is None or external_of(lens, floating) is None:
             return None
-        is_alike = (":" in floating.address) == (version == 6)
-        return PublicAddress(floating.address, floating.mac) if is_alike else None
-    here = outside(lens, publication.network)
-    address = None if here is None else here.exit.address(version)
-    if here is None or address is None or publication.host not in (None, here.exit.host):
+        has_version = (":" in floating.address) == (version == 6)
+        return PublicAddress(floating.address, floating.mac) if has_version else None
+    uplink = outside(lens, publication.network)
+    address = None if uplink is None else uplink.exit.address(version)
+    if uplink is None or address is None or publication.host not in (None, uplink.exit.host):
         return None
-    return PublicAddress(address, here.exit.mac)
+    return PublicAddress(address, uplink.exit.mac)
 
 
 def external_of(lens: Lens, floating: FloatingAddress) -> Network | None:
-    """Its network, if this is a gateway host of its router with an uplink there."""
+    """Return the external network of a shared floating IP, if this host can hold the address; else None.
+
+    This host can if it is a gateway host of the floating IP's router, and has an uplink to that network.
+    """
     router = None if floating.router is None else lens.router(floating.router)
     external = lens.network(floating.network)
     if router is None or router.gateway is None or external is None:
         return None
-    is_here = lens.here_is() in router.gateway.hosts and router.gateway.network == external.id
-    return external if is_here and lens.uplink(external) is not None else None
+    is_gateway_host = lens.here_is() in router.gateway.hosts and router.gateway.network == external.id
+    return external if is_gateway_host and lens.uplink(external) is not None else None

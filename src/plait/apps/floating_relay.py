@@ -1,6 +1,6 @@
 """Gateway hosts relay the floating IPs of hosts without a working uplink (`model/uplinks.py`).
 
-On the endpoint's host, which translates as always (`floating_ips.py`)
+On the endpoint's host, which still does the NAT (`floating_ips.py`)
     OUTSIDE    to `RELAYED_MAC` --> a fast-failover group: the first live relay, with the router's VNI
 On each relay
     EXIT       from a tunnel, to `RELAYED_MAC` --> OUTSIDE, with the floating IP's MAC
@@ -35,9 +35,9 @@ from plait.wire.openflow.mods import GroupType
 from plait.wire.openflow.oxm import match
 
 RELAYED_MAC = 0x02_50_4C_00_00_04
-"""Between hosts: the destination MAC of packets to a relay, and the source MAC of those from it."""
-_GROUPS = 0x86000000
-"""Ids of the groups: this and the router's VNI, above those of `gateway_hosts.py`."""
+"""The marker of relayed packets in tunnels: the destination MAC to a relay, and the source MAC from it."""
+_GROUP_BASE = 0x86000000
+"""The id of a router's failover group of relays, without its VNI. Those of `gateway_hosts.py` are lower."""
 
 
 class RelayedHere(NamedTuple):
@@ -50,46 +50,55 @@ class RelayedHere(NamedTuple):
 
 
 def _relays(lens: Lens, host: LiveHost | None, router: Router, external: Network) -> list[str]:
+    """Return the router's live gateway hosts that relay the floating IPs of `host`, by preference."""
     return [] if host is None else relays_of(host, live_hosts(lens, gateway_hosts(router)), external)
 
 
-def _routers_of(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
-    """Yield the routers with gateway hosts that connect a floating IP's endpoint to its network."""
+def _gateway_routers(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
+    """Yield the routers with gateway hosts that connect a floating IP's endpoint to its external network."""
     if floating.port_network is None or floating.inside is None:
         return
     for interface, router, gateway in gateways_on(lens, floating.port_network):
-        leads_there = gateway.hosts and gateway.network == floating.network
-        if leads_there and span(interface.prefix).covers(span(floating.inside)):
+        can_relay = gateway.hosts and gateway.network == floating.network
+        if can_relay and span(interface.prefix).covers(span(floating.inside)):
             yield router
 
 
 def relaying_routers(lens: Lens, floating: FloatingAddress, external: Network) -> list[Router]:
     """Return the routers whose gateway hosts relay a floating IP while its endpoint is on this host."""
-    return [router for router in _routers_of(lens, floating) if _relays(lens, lens.here(), router, external)]
+    return [
+        router for router in _gateway_routers(lens, floating) if _relays(lens, lens.here(), router, external)
+    ]
 
 
 def relayed_here(lens: Lens, id: str) -> RelayedHere | None:
-    """Return a floating IP if this host is one of its relays, whether the first or not."""
-    floating, here = lens.floating(id), lens.here_is()
+    """Return a floating IP with its endpoint's host, if this host is its active or standby relay."""
+    floating, local_host = lens.floating(id), lens.here_is()
     external = None if floating is None else lens.network(floating.network)
     if floating is None or external is None or lens.uplink(external) is None:
         return None
-    own = [router for router in _routers_of(lens, floating) if here in gateway_hosts(router)]
-    endpoint = lens.endpoint_at(floating.port_network or "", floating.inside or "") if own else None
+    local_routers = [
+        router for router in _gateway_routers(lens, floating) if local_host in gateway_hosts(router)
+    ]
+    endpoint = lens.endpoint_at(floating.port_network or "", floating.inside or "") if local_routers else None
     if endpoint is None or endpoint.host is None or (host := lens.host(endpoint.host)) is None:
         return None
-    routers = [router for router in own if here in _relays(lens, host, router, external)]
+    routers = [router for router in local_routers if local_host in _relays(lens, host, router, external)]
     return RelayedHere(floating, external, host, routers) if routers else None
 
 
 def is_first_relay(lens: Lens, relayed: RelayedHere) -> bool:
-    """Return whether this host answers for a floating IP that it relays."""
+    """Return whether this host is a floating IP's first live relay, which answers ARP and ND for it."""
     _, external, host, routers = relayed
     return any(is_first(lens, _relays(lens, host, router, external)) for router in routers)
 
 
 def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the path from this host's floating IPs to the gateway hosts of a router."""
+    """Yield the flow and the fast-failover group that tunnel floating IPs' egress to a router's relay.
+
+    The relay is the first live one of the router's gateway hosts that relay for this host. A host with a
+    working uplink has no relays, and gets no flow.
+    """
     router = lens.router(id)
     if router is None or router.gateway is None or not router.gateway.hosts:
         return
@@ -98,37 +107,43 @@ def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     relays = _relays(lens, lens.here(), router, external)
     if buckets := b"".join(bucket_to(lens, external, host, router.vni) or b"" for host in relays):
-        yield Group(_GROUPS | router.vni, GroupType.FAST_FAILOVER, buckets)
+        yield Group(_GROUP_BASE | router.vni, GroupType.FAST_FAILOVER, buckets)
         relayed = match(**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), eth_dst=RELAYED_MAC)
-        yield OutsideTable.TO_RELAY.flow(relayed, apply(group(_GROUPS | router.vni)))
+        yield OutsideTable.TO_RELAY.flow(relayed, apply(group(_GROUP_BASE | router.vni)))
 
 
 def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a relay's flows for both directions of a floating IP."""
+    """Yield the flows by which this gateway host relays a floating IP for a host without a working uplink.
+
+    Ingress is tunnelled untranslated to the endpoint's host. Egress arrives translated by a tunnel, and
+    leaves with the floating IP's MAC. The first live relay also answers ARP and ND.
+    """
     relayed = relayed_here(lens, id)
     network = None if relayed is None else lens.network(relayed.floating.port_network or "")
     if relayed is None or network is None:
         return
     floating, external, host, routers = relayed
-    mac, address = mac_number(floating.mac), prefix_match(floating.address, "dst")
-    of_external, receiver = NETWORK.is_(external.vni), {"eth_dst": mac, **address}
+    mac, destination = mac_number(floating.mac), prefix_match(floating.address, "dst")
+    in_external, receiver = NETWORK.is_(external.vni), {"eth_dst": mac, **destination}
     if is_first_relay(lens, relayed):
         yield from answered(external.vni, floating.address, mac)
-    yield hairpin_flow(external, address, mac)
-    yield from from_beside(lens, external, address, mac)
-    fits = apply(going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
+    yield hairpin_flow(external, destination, mac)
+    yield from from_beside(lens, external, destination, mac)
+    enter_network = apply(going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
     yield EnterTable.FLOATING_IP.flow(
-        match(**of_external, **receiver), instructions(fits, goto(Table.ENTER_FIT))
+        match(**in_external, **receiver), instructions(enter_network, goto(Table.ENTER_FIT))
     )
     # Replace the sender's MAC, because in this tunnel a source MAC selects a published port.
     to_host = apply(NETWORK.set(external.vni), set_field("eth_src", RELAYED_MAC), tunnel_to(host.vtep))
-    fitting = match(**NETWORK.is_(network.vni), **receiver)
-    yield EnterFitTable.RELAYED_FLOATING_IP.flow(fitting, instructions(to_host, goto(Table.TRANSPORT)))
+    mtu_checked = match(**NETWORK.is_(network.vni), **receiver)
+    yield EnterFitTable.RELAYED_FLOATING_IP.flow(mtu_checked, instructions(to_host, goto(Table.TRANSPORT)))
     # Hosts whose views differ may each take the other for the relay, but no packet is relayed twice.
-    from_tunnel = {**of_external, **FROM_TUNNEL.is_(1)}
+    from_tunnel = {**in_external, **FROM_TUNNEL.is_(1)}
     yield ExitTable.RELAYED_TWICE.flow(match(**from_tunnel, **receiver), b"")
-    as_floating = apply(FROM_TUNNEL.set(0), set_field("eth_src", mac), set_field("eth_dst", mac))
+    set_floating_mac = apply(FROM_TUNNEL.set(0), set_field("eth_src", mac), set_field("eth_dst", mac))
     for router in routers:
         sender = {**ROUTER.is_(router.vni), **prefix_match(floating.address, "src")}
-        sent = match(**from_tunnel, **sender, eth_dst=RELAYED_MAC)
-        yield ExitTable.RELAYED_EGRESS.flow(sent, instructions(as_floating, goto(Table.OUTSIDE)))
+        relayed_egress = match(**from_tunnel, **sender, eth_dst=RELAYED_MAC)
+        yield ExitTable.RELAYED_EGRESS.flow(
+            relayed_egress, instructions(set_floating_mac, goto(Table.OUTSIDE))
+        )
