@@ -1,22 +1,24 @@
-"""A router with gateway hosts: what leaves it goes to the first of them that lives, and leaves as the router.
+"""Centralized SNAT: a router's first live gateway host translates its egress to the router's address.
 
 On the endpoint's host
-    EXIT_NEW        what nothing else sends out --> a fast-failover group: the first gateway host that lives,
-                    by a tunnel with the router's VNI; the switch itself sees that one is gone (BFD)
-On a gateway host, whether it is the first or not
+    EXIT_NEW        egress that no other flow handles --> a fast-failover group: a tunnel to the first live
+                    gateway host, with the router's VNI; the switch itself detects a failure (BFD)
+On every gateway host, active or standby
     CLASSIFY        from a tunnel, with the router's VNI --> EXIT
-    EXIT            in the zone of all that leave with the router's addresses, or untranslated --> LEAVE
-    ENTER           to the router's address --> ENTER_FIT: by its connection, in the same zone
-    ENTER_BACKEND   to the inside --> by the router's routes (`gateway_routes.py`)
-                    of a connection that is not known here --> the next gateway host that lives: its EXIT, and
-                    there once more by its connection
-On the first that lives
+    EXIT            SNAT in the router's conntrack zone, or no NAT for routed sources --> LEAVE
+    ENTER           to the router's address --> ENTER_FIT: conntrack reverses SNAT, in the same zone
+    ENTER_BACKEND   to an inside address --> by the router's routes (`gateway_routes.py`)
+                    without a connection on this host --> the first other live gateway host, whose EXIT looks
+                    the connection up once more
+On the active gateway host, which is the first live one
     RESOLVE         ARP or ND for the router's external address --> ANSWER
 
-So the switches change over without their agents: the next host translates what comes to it, and what it
-sends out shows the outside where the router's MAC is. Connections go on, too, where the next host can
-translate them to the same port. Addresses inside one router are unique: one pass is enough. A host that has
-come back knows nothing of what began meanwhile, and is where the outside sends it: the other one knows.
+So the switches fail over without their agents: the next gateway host translates the egress that reaches it,
+and its packets show the external network where the router's MAC is. A connection survives if that host can
+translate it to the same port. One step of SNAT is enough, because addresses behind one router are unique.
+
+A returning gateway host attracts the ingress again, but has no conntrack entries for connections that began
+in its absence, so it forwards their packets to its peer.
 """
 
 from collections.abc import Container, Iterator, Sequence
@@ -56,14 +58,17 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 
-_GROUPS = {4: 0x80000000, 6: 0x81000000}
-_GROUPS_OF_OTHERS = {4: 0x82000000, 6: 0x83000000}
-_GROUPS_OF_ROUTED = {4: 0x84000000, 6: 0x85000000}
-"""Ids of the groups: these and the router's VNI; those of multicast are below."""
+_SNAT_GROUPS = {4: 0x80000000, 6: 0x81000000}
+_HANDOFF_GROUPS = {4: 0x82000000, 6: 0x83000000}
+_ROUTED_GROUPS = {4: 0x84000000, 6: 0x85000000}
+"""The ids of a router's fast-failover groups by IP version, without its VNI. Multicast's ids are lower."""
 
 
-class _Sources(NamedTuple):
-    """Senders that a gateway treats alike. Unique local ones take precedence over all of their IP version."""
+class _SourceClass(NamedTuple):
+    """A class of source addresses whose egress a router's gateway treats alike: with SNAT, or routed.
+
+    `fields` matches the sources. The class of unique local addresses takes precedence over that of all IPv6.
+    """
 
     is_unique_local: bool
     fields: dict[str, Value]
@@ -71,7 +76,11 @@ class _Sources(NamedTuple):
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Both sides of one router."""
+    """Yield the flows and groups of centralized egress for a router with gateway hosts.
+
+    A host with endpoints behind the router tunnels their egress to the first live gateway host. A gateway
+    host with an uplink translates or routes that egress, and admits the router's ingress.
+    """
     router = lens.router(id)
     gateway = None if router is None else router.gateway
     if router is None or gateway is None or not gateway.hosts:
@@ -80,190 +89,254 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     if external is None or external.physical is None:
         return
     versions = [version for version in (4, 6) if gateway.address(version) is not None]
-    if any(lens.takes_part(each.network) for each in lens.served_by(id)):
+    if any(lens.takes_part(interface.network) for interface in lens.served_by(id)):
         for version in versions:
-            for sources in _sources(gateway, version):
-                yield from _to_a_host(lens, router, gateway, external, version, sources)
+            for sources in _source_classes(gateway, version):
+                yield from _to_gateway_host_flows(lens, router, gateway, external, version, sources)
     if lens.here_is() in gateway.hosts and lens.uplink(external) is not None:
-        yield from _from_tunnels(lens, router, external)
+        yield from _tunnel_classifier_flows(lens, router, external)
         for version in versions:
-            yield from _here(lens, router, gateway, external, version)
+            yield from _gateway_host_flows(lens, router, gateway, external, version)
 
 
 def hairpin(lens: Lens, external: Network, address: str, networks: Container[str]) -> Iterator[Flow]:
-    """Translate the routed IPv4 senders that connect to a floating IP which leads into their own `networks`.
+    """Yield the flows that SNAT routed IPv4 senders whose connection to a floating IP leads back inside.
 
-    Its endpoint would answer their own addresses directly, and nothing would translate these answers.
+    `address` is the floating IP, and `networks` are those of its endpoints. The flows are for the routers
+    without SNAT that reach one of `networks`, and have this host as a gateway host. Without them an endpoint
+    would reply directly to the sender's own address, and nothing would translate the reply.
     """
-    for each in () if ":" in address else lens.gateways_to(external.id):
-        gateway = each.gateway
+    for router in () if ":" in address else lens.gateways_to(external.id):
+        gateway = router.gateway
         if gateway is None or not gateway.routes_v4 or lens.here_is() not in gateway.hosts:
             continue
-        is_inside = any(interface.network in networks for interface in lens.answers_for(each.id))
-        translated = _as_router(lens, each, gateway, 4, then=Table.OUTSIDE)
-        if is_inside and translated is not None and gateway.mac is not None:
-            sent = match(**NETWORK.is_(external.vni), **ROUTER.is_(each.vni), **prefix_match(address, "dst"))
+        leads_back = any(interface.network in networks for interface in lens.answers_for(router.id))
+        snat = _router_snat_action(lens, router, gateway, 4, next_table=Table.OUTSIDE)
+        if leads_back and snat is not None and gateway.mac is not None:
+            to_floating = match(
+                **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(address, "dst")
+            )
             yield LeaveTable.FLOATING_HAIRPIN.flow(
-                sent, apply(set_field("eth_src", mac_number(gateway.mac)), translated)
+                to_floating, apply(set_field("eth_src", mac_number(gateway.mac)), snat)
             )
 
 
 def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
-    """Whether this host is the first that lives, and so has the router's addresses outside."""
-    return lens.uplink(external) is not None and is_first(lens, _preferred(lens, gateway, external))
+    """Return whether this host is a router's first live gateway host, which holds its external addresses."""
+    return lens.uplink(external) is not None and is_first(lens, _hosts_by_preference(lens, gateway, external))
 
 
 def is_first(lens: Lens, hosts: Sequence[str]) -> bool:
-    """Return whether this host is the first of these gateway hosts that lives."""
-    states, here = lens.peer_states(), lens.here_is()
-    # A standby whose sessions are still starting must not draw the active host's traffic to itself.
-    presumed = [host for host in hosts if lens.host(host) is not None and not states.is_down(host)]
-    return first_living(hosts, up={*states.up, *presumed}, here=here, leads_out=states.leads_out) == here
+    """Return whether this host is the first live one of `hosts`, which are gateway hosts by preference."""
+    states, local_host = lens.peer_states(), lens.here_is()
+    # A standby whose BFD sessions are still starting must not draw the active host's traffic to itself.
+    presumed_up = [host for host in hosts if lens.host(host) is not None and not states.is_down(host)]
+    return (
+        first_living(hosts, up={*states.up, *presumed_up}, here=local_host, leads_out=states.leads_out)
+        == local_host
+    )
 
 
 def live_hosts(lens: Lens, names: Sequence[str]) -> list[LiveHost]:
-    """Return the records of those of the hosts that are alive."""
+    """Return the records of the named hosts that are alive, in the order of `names`."""
     return [host for name in names if (host := lens.host(name)) is not None]
 
 
-def _preferred(lens: Lens, gateway: RouterGateway, external: Network) -> list[str]:
-    """Return the gateway hosts by preference. One without a record keeps its place, as this host may."""
+def _hosts_by_preference(lens: Lens, gateway: RouterGateway, external: Network) -> list[str]:
+    """Return the names of a router's gateway hosts, the most preferred first.
+
+    A host without a live record keeps its configured position, because this host's own record may be missing.
+    """
     live = iter(by_preference(live_hosts(lens, gateway.hosts), external))
     return [name if lens.host(name) is None else next(live).name for name in gateway.hosts]
 
 
-def _sources(gateway: RouterGateway, version: int) -> Iterator[_Sources]:
-    """Yield the senders of an IP version that have egress by the gateway hosts."""
-    everything: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
+def _source_classes(gateway: RouterGateway, version: int) -> Iterator[_SourceClass]:
+    """Yield the classes of source addresses of an IP version that have egress by a router's gateway hosts."""
+    any_source: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
     if version == 4 and (gateway.snat or gateway.routes_v4):
-        yield _Sources(False, everything, gateway.routes_v4)
+        yield _SourceClass(False, any_source, gateway.routes_v4)
     if version == 6:
-        yield _Sources(False, everything, gateway.v6 is V6Egress.ROUTED)
+        yield _SourceClass(False, any_source, gateway.v6 is V6Egress.ROUTED)
         if gateway.v6_way(UNIQUE_LOCAL) is not gateway.v6:
-            yield _Sources(True, prefix_match(UNIQUE_LOCAL, "src"), gateway.is_routed(UNIQUE_LOCAL))
+            yield _SourceClass(True, prefix_match(UNIQUE_LOCAL, "src"), gateway.is_routed(UNIQUE_LOCAL))
 
 
-def _to_a_host(
-    lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, sources: _Sources
+def _to_gateway_host_flows(
+    lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, sources: _SourceClass
 ) -> Iterator[Flow | Group]:
-    preferred = _preferred(lens, gateway, external)
+    """Yield the flow and the fast-failover group that send egress from `sources` to the active gateway host.
+
+    The group tunnels a packet to the router's first live gateway host. If that is this host, the packet goes
+    to LEAVE, with SNAT unless its source is routed.
+    """
+    preferred = _hosts_by_preference(lens, gateway, external)
     hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
-    out = resubmit(Table.LEAVE) if sources.is_routed else _as_router(lens, router, gateway, version)
-    buckets = [made for host in hosts if (made := _bucket(lens, router, external, host, out)) is not None]
+    local_egress = (
+        resubmit(Table.LEAVE) if sources.is_routed else _router_snat_action(lens, router, gateway, version)
+    )
+    buckets = [
+        host_bucket
+        for host in hosts
+        if (host_bucket := _egress_bucket(lens, router, external, host, local_egress)) is not None
+    ]
     if not buckets:
         return
-    number = (_GROUPS_OF_ROUTED if sources.is_routed else _GROUPS)[version] | router.vni
-    yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
-    # Don't match the connection's state in the port's own zone: the packet was not translated there.
-    leaving = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **sources.fields}
+    group_id = (_ROUTED_GROUPS if sources.is_routed else _SNAT_GROUPS)[version] | router.vni
+    yield Group(group_id, GroupType.FAST_FAILOVER, b"".join(buckets))
+    # Don't match the connection's state in the port's NAT zone: the packet was not translated there.
+    egress_match = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **sources.fields}
     priority = (
         ExitNewTable.UNIQUE_LOCAL_TO_GATEWAY_HOST if sources.is_unique_local else ExitNewTable.TO_GATEWAY_HOST
     )
-    yield priority.flow(match(**leaving), apply(group(number)))
+    yield priority.flow(match(**egress_match), apply(group(group_id)))
 
 
-def _bucket(lens: Lens, router: Router, external: Network, host: str, out: bytes | None) -> bytes | None:
-    """Return the egress by that host, which is `out` for this one; None while there is none."""
+def _egress_bucket(
+    lens: Lens, router: Router, external: Network, host: str, local_egress: bytes | None
+) -> bytes | None:
+    """Return the fast-failover bucket for egress by one gateway host; None while that host is not usable.
+
+    For this host, the bucket runs `local_egress` and watches the uplink. For another host, it tunnels the
+    packet there.
+    """
     if host == lens.here_is():
         uplink = lens.uplink(external)
-        return None if uplink is None or out is None else bucket(out, watch_port=uplink)
+        return None if uplink is None or local_egress is None else bucket(local_egress, watch_port=uplink)
     return bucket_to(lens, external, host, router.vni)
 
 
 def bucket_to(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
-    """The tunnel to another gateway host, with a VNI that selects its task."""
-    living, watched = lens.host(host), lens.peer_port(host)
-    tunnel = None if living is None else lens.tunnel_to(living, external.transport)
-    if living is None or watched is None or tunnel is None:
+    """Return the fast-failover bucket that tunnels a packet to another gateway host while its BFD is up.
+
+    `vni` selects how that host handles the packet. Return None if the host is not alive, or if its tunnel or
+    its BFD port is missing.
+    """
+    peer, bfd_port = lens.host(host), lens.peer_port(host)
+    tunnel = None if peer is None else lens.tunnel_to(peer, external.transport)
+    if peer is None or bfd_port is None or tunnel is None:
         return None
-    return bucket(set_field("tun_id", vni) + tunnel_to(living.vtep) + output(tunnel), watch_port=watched)
+    return bucket(set_field("tun_id", vni) + tunnel_to(peer.vtep) + output(tunnel), watch_port=bfd_port)
 
 
-def _as_router(
-    lens: Lens, router: Router, gateway: RouterGateway, version: int, *, then: Table = Table.LEAVE
+def _router_snat_action(
+    lens: Lens, router: Router, gateway: RouterGateway, version: int, *, next_table: Table = Table.LEAVE
 ) -> bytes | None:
+    """Return the conntrack action that SNATs a packet to the router's address, in the router's zone.
+
+    The packet continues in `next_table`. Return None while the router has no zone, or no address of
+    `version`.
+    """
     address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     if address is None or zone is None:
         return None
-    # Without a range a port that is free stays as it is: the next host comes to the same, and what has begun
-    # goes on there. Nothing is published at these addresses.
-    as_address = nat("src", first=packed(address))
-    # Where no port is free the packet comes there untranslated, and is dropped.
-    return ct(as_address, commit=True, zone=zone, table=then)
+    # Without a port range, conntrack keeps a source port that is free. So the next gateway host chooses the
+    # same port, and connections survive a failover. No port is published at a router's address.
+    snat = nat("src", first=packed(address))
+    # If no source port is free, the packet continues untranslated, and LEAVE drops it.
+    return ct(snat, commit=True, zone=zone, table=next_table)
 
 
 def arrival(router: Router, external: Network) -> bytes:
-    """Return the instructions for the packets that other hosts send to a gateway host."""
-    names = NETWORK.set(external.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
-    return instructions(apply(names), goto(Table.EXIT))
+    """Return the instructions for egress that other hosts tunnel to a router's gateway host.
+
+    They set the external NETWORK, ROUTER and FROM_TUNNEL, and go to EXIT.
+    """
+    set_registers = NETWORK.set(external.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
+    return instructions(apply(set_registers), goto(Table.EXIT))
 
 
-def _from_tunnels(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:
+def _tunnel_classifier_flows(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:
+    """Yield a gateway host's flows that send tunnelled packets with the router's VNI to EXIT."""
     for tunnel in lens.tunnels_in(external.transport):
-        came = match(in_port=tunnel, tun_id=router.vni)
-        # Packets from routers elsewhere are addressed to this host's MAC (`route.py`).
-        yield ClassifyTable.TO_GATEWAY_HOST.flow(came, arrival(router, external))
+        tunnelled = match(in_port=tunnel, tun_id=router.vni)
+        # Other hosts' routed packets have this VNI too, but are addressed to this host's MAC (`route.py`).
+        yield ClassifyTable.TO_GATEWAY_HOST.flow(tunnelled, arrival(router, external))
 
 
-def _here(
+def _gateway_host_flows(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int
 ) -> Iterator[Flow | Group]:
+    """Yield a gateway host's flows for a router's egress and ingress in one IP version.
+
+    Tunnelled egress gets SNAT to the router's address, unless its source is routed. Ingress to that address
+    passes conntrack, which reverses SNAT, and follows the router's routes inward. Every gateway host has
+    these flows, but only the active one answers ARP and ND.
+    """
     address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
-    as_router = _as_router(lens, router, gateway, version)
-    if address is None or zone is None or as_router is None or gateway.mac is None:
+    snat = _router_snat_action(lens, router, gateway, version)
+    if address is None or zone is None or snat is None or gateway.mac is None:
         return
     mac = mac_number(gateway.mac)
-    of_external = NETWORK.is_(external.vni)
-    # From here on it is this host's packet, which may come in again and go to another host.
-    came = {**of_external, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(1)}
-    for sources in _sources(gateway, version):
-        out = apply(FROM_TUNNEL.set(0), resubmit(Table.LEAVE) if sources.is_routed else as_router)
+    in_external = NETWORK.is_(external.vni)
+    # FROM_TUNNEL is cleared, because the packet may hairpin and then need a tunnel to another host.
+    tunnelled = {**in_external, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(1)}
+    for sources in _source_classes(gateway, version):
+        egress = apply(FROM_TUNNEL.set(0), resubmit(Table.LEAVE) if sources.is_routed else snat)
         priority = ExitTable.GATEWAY_UNIQUE_LOCAL if sources.is_unique_local else ExitTable.GATEWAY_EGRESS
-        yield priority.flow(match(**came, **sources.fields), out)
+        yield priority.flow(match(**tunnelled, **sources.fields), egress)
         if not sources.is_routed:
             yield from nat_exceptions.pings_of_router(external, router, version)
     yield from gateway_routes.routes(lens, router, external, mac, version)
     if version == 6:
-        yield nat_exceptions.mtu_exiting(came)
-    yield leaving({**of_external, **prefix_match(address, "src")}, mac)
+        yield nat_exceptions.mtu_exiting(tunnelled)
+    yield leaving({**in_external, **prefix_match(address, "src")}, mac)
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     if is_active_gateway_host(lens, gateway, external):
         yield from answered(external.vni, address, mac)
         yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
-    to = {**of_external, "eth_dst": mac, **prefix_match(address, "dst")}
-    yield EnterTable.PING.flow(match(**to | ECHO_REQUESTS[version]), goto(Table.LOCAL))
-    fits = check_mtu(_smallest_mtu_bytes(lens, router, external))
-    yield EnterTable.SNAT_ADDRESS.flow(match(**to), instructions(apply(fits), goto(Table.ENTER_FIT)))
-    yield from nat_exceptions.mtu_entering(to, zone, fits)
-    yield from nat_exceptions.fragments_entering(to, fits)
-    by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
-    known = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), by_connection)
-    yield EnterFitTable.SNAT_ADDRESS.flow(match(**to), known)
-    yield from _of_others(lens, router, gateway, external, version, to)
+    to_router = {**in_external, "eth_dst": mac, **prefix_match(address, "dst")}
+    yield EnterTable.PING.flow(match(**to_router | ECHO_REQUESTS[version]), goto(Table.LOCAL))
+    mtu_check = check_mtu(_smallest_mtu_bytes(lens, router, external))
+    yield EnterTable.SNAT_ADDRESS.flow(
+        match(**to_router), instructions(apply(mtu_check), goto(Table.ENTER_FIT))
+    )
+    yield from nat_exceptions.mtu_entering(to_router, zone, mtu_check)
+    yield from nat_exceptions.fragments_entering(to_router, mtu_check)
+    reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
+    ingress = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), reverse_snat)
+    yield EnterFitTable.SNAT_ADDRESS.flow(match(**to_router), ingress)
+    yield from _peer_handoff_flows(lens, router, gateway, external, version, to_router)
 
 
-def _of_others(
-    lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, to: dict[str, Value]
+def _peer_handoff_flows(
+    lens: Lens,
+    router: Router,
+    gateway: RouterGateway,
+    external: Network,
+    version: int,
+    to_router: dict[str, Value],
 ) -> Iterator[Flow | Group]:
-    """Send packets of connections that another gateway host knows to that host, and receive them there."""
+    """Yield the flows and the group that hand a reply without a connection over to a peer gateway host.
+
+    A packet that matches `to_router` even after conntrack is tunnelled to the first other live gateway host.
+    A packet that a peer has handed over passes conntrack in the router's zone, to ENTER_BACKEND.
+    """
     zone = lens.shared_zone(f"router/{router.id}")
-    others = [each for each in gateway.hosts if each != lens.here_is()]
-    buckets = [made for each in others if (made := bucket_to(lens, external, each, external.vni)) is not None]
+    peers = [peer for peer in gateway.hosts if peer != lens.here_is()]
+    buckets = [
+        peer_bucket
+        for peer in peers
+        if (peer_bucket := bucket_to(lens, external, peer, external.vni)) is not None
+    ]
     if zone is None or not buckets:
         return
-    number = _GROUPS_OF_OTHERS[version] | router.vni
-    yield Group(number, GroupType.FAST_FAILOVER, b"".join(buckets))
-    # A translated packet has another destination than the router; one from a tunnel is not handed over again.
-    unknown = match(**to, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0))
-    yield EnterBackendTable.GATEWAY_HANDOFF.flow(unknown, apply(group(number)))
+    group_id = _HANDOFF_GROUPS[version] | router.vni
+    yield Group(group_id, GroupType.FAST_FAILOVER, b"".join(buckets))
+    # After conntrack, only a packet without a connection still has the router's address as its destination.
+    # A packet from a tunnel is not handed over again.
+    no_connection = match(**to_router, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0))
+    yield EnterBackendTable.GATEWAY_HANDOFF.flow(no_connection, apply(group(group_id)))
     # Clear the input port, because the packet may have to return by the tunnel that it came from.
-    as_router = ROUTER.set(router.vni) + set_field("in_port", CAME_BACK_IN)
-    by_connection = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
-    yield ExitTable.GATEWAY_HANDOFF.flow(match(**to, **FROM_TUNNEL.is_(1)), apply(as_router, by_connection))
+    set_router = ROUTER.set(router.vni) + set_field("in_port", CAME_BACK_IN)
+    reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
+    yield ExitTable.GATEWAY_HANDOFF.flow(
+        match(**to_router, **FROM_TUNNEL.is_(1)), apply(set_router, reverse_snat)
+    )
 
 
 def _smallest_mtu_bytes(lens: Lens, router: Router, external: Network) -> int:
-    """Return the smallest MTU of the router's networks and the external one."""
-    networks = [lens.network(each.network) for each in lens.answers_for(router.id)]
-    known = [each for each in (*networks, external) if each is not None]
-    return min(size for each in known if (size := lens.mtu_bytes(each) or LARGEST_MTU_BYTES))
+    """Return the smallest MTU among the router's networks and its external network."""
+    networks = [lens.network(interface.network) for interface in lens.answers_for(router.id)]
+    known_networks = [network for network in (*networks, external) if network is not None]
+    return min(size for network in known_networks if (size := lens.mtu_bytes(network) or LARGEST_MTU_BYTES))

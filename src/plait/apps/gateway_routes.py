@@ -1,11 +1,11 @@
-"""From a gateway host to the inside, by the router's routes: replies to SNAT, and untranslated packets.
+"""Routing from a gateway host to the networks behind a router: replies to SNAT, and untranslated packets.
 
-On a gateway host, whether it is the first or not
+On every gateway host, active or standby
     ENTER           to the router's MAC and to an untranslated prefix --> ENTER_FIT --> ENTER_BACKEND
-                    the same from a prefix inside --> drop (RFC 3704)
-                    a ping of a router's address there --> LOCAL
-    ENTER_BACKEND   by the longest prefix --> NEIGHBOUR, and on as any packet; several next hops: ENTER_SLOT
-    LEAVE           from an untranslated prefix --> out, with the router's MAC
+                    to the router's MAC, from an untranslated prefix --> drop, as spoofed (RFC 3704)
+                    a ping of a router's address in an untranslated prefix --> LOCAL
+    ENTER_BACKEND   by the longest prefix --> NEIGHBOUR, as any routed packet; several next hops: ENTER_SLOT
+    LEAVE           from an untranslated prefix --> OUTSIDE, with the router's MAC
     UPLINK          another router's next hop is this router --> ENTER
 On the endpoint's host
     L2              from `FROM_OUTSIDE_MAC` --> the endpoint, as any packet from outside (`ingress.py`)
@@ -41,97 +41,135 @@ from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_
 from plait.wire.openflow.oxm import match
 
 FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
-"""Between hosts: the source MAC of packets that a gateway host has routed in without translation."""
+"""The source MAC that marks, between hosts, the ingress that a gateway host has routed without NAT."""
 
 
 def routes(lens: Lens, router: Router, external: Network, mac: int, version: int) -> Iterator[Flow]:
-    """Yield a gateway host's flows for one IP version; `mac` is the router's on the external network."""
+    """Yield the flows by which a gateway host routes one IP version's ingress to a router's networks.
+
+    Replies to SNAT follow these routes after conntrack. A prefix that the router does not translate also gets
+    flows that admit its ingress and let its egress leave. `mac` is the router's MAC on the external network.
+    """
     gateway = router.gateway
     if gateway is None or (address := gateway.address(version)) is None:
         return
-    known = inward_routes(router, lens.routes(router.id), lens.served_by(router.id))
-    own = [each for each in known if span(each.prefix).version == version]
-    for route in own:
+    all_routes = inward_routes(router, lens.routes(router.id), lens.served_by(router.id))
+    version_routes = [route for route in all_routes if span(route.prefix).version == version]
+    for route in version_routes:
         is_routed = gateway.is_routed(route.prefix)
-        yield from _into(lens, router, external, route, mac, is_routed=is_routed)
+        yield from _route_flows(lens, router, external, route, mac, is_routed=is_routed)
         if is_routed:
-            yield from _untranslated(lens, router, external, route, mac)
-    if any(gateway.is_routed(each.prefix) for each in own):
-        yield from _pings(lens, router, gateway, external, mac, version)
+            yield from _routed_prefix_flows(lens, router, external, route, mac)
+    if any(gateway.is_routed(route.prefix) for route in version_routes):
+        yield from _router_ping_flows(lens, router, gateway, external, mac, version)
         yield from from_beside(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
-        # A switch gets no answer to its own ARP request.
+        # Another router on this host can't resolve this next hop: a switch does not answer its own ARP.
         yield UplinkTable.LOCAL_ROUTER.flow(
             match(**NETWORK.is_(external.vni), **next_hop_is(address)), back_in(mac)
         )
 
 
 def routed_in_mac(host: str, network: Network) -> int:
-    """Return the source MAC of packets that a host routes in. Physical switches must see it at one host."""
+    """Return the source MAC that marks packets which a gateway host routes into `network` without NAT.
+
+    On a physical network each host has its own marker, because physical switches must see a MAC at one host.
+    """
     return (
         FROM_OUTSIDE_MAC if network.physical is None else mac_number(mac_of(f"{host}/{network.id}/outside"))
     )
 
 
-def _pings(
+def _router_ping_flows(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, mac: int, version: int
 ) -> Iterator[Flow]:
-    """Answer pings of the routers' addresses on untranslated subnets."""
-    served = (each for each in lens.served_by(router.id) if each.version == version)
-    for network, subnet in {(each.network, each.subnet) for each in served if gateway.is_routed(each.prefix)}:
-        for each in (each for each in lens.interfaces_on(network) if each.subnet == subnet):
-            ping = prefix_match(each.address, "dst") | ECHO_REQUESTS[each.version]
-            asked = match(**NETWORK.is_(external.vni), eth_dst=mac, **ping)
-            yield EnterTable.ROUTER_PING.flow(asked, goto(Table.LOCAL))
+    """Yield the flows that answer pings from outside of router interfaces on untranslated subnets."""
+    served = (interface for interface in lens.served_by(router.id) if interface.version == version)
+    for network, subnet in {
+        (interface.network, interface.subnet) for interface in served if gateway.is_routed(interface.prefix)
+    }:
+        for interface in (
+            interface for interface in lens.interfaces_on(network) if interface.subnet == subnet
+        ):
+            ping = prefix_match(interface.address, "dst") | ECHO_REQUESTS[interface.version]
+            ping_match = match(**NETWORK.is_(external.vni), eth_dst=mac, **ping)
+            yield EnterTable.ROUTER_PING.flow(ping_match, goto(Table.LOCAL))
 
 
-def _into(
+def _route_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
 ) -> Iterator[Flow]:
-    asked = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
-    mark = partial(routed_in_mac, lens.here_is()) if is_routed else None
-    links = [FROM_TUNNEL.set(0) + each for each in links_of(lens, route, mark=mark)]
+    """Yield the ENTER_BACKEND flows that send ingress for a route's prefix to the route's next hops.
+
+    With `is_routed`, packets get the source MAC that marks untranslated ingress. A route without a usable
+    next hop drops its packets.
+    """
+    to_prefix = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
+    source_mac = partial(routed_in_mac, lens.here_is()) if is_routed else None
+    links = [FROM_TUNNEL.set(0) + link for link in links_of(lens, route, mark=source_mac)]
     priorities = RoutePriorities(
         EnterBackendTable.INWARD_ROUTE.at(route.bits), EnterSlotTable.INWARD_ROUTE.at(route.bits)
     )
     if links:
-        yield from by_links(priorities, {**asked, "eth_dst": mac}, links, goto(Table.NEIGHBOUR))
+        yield from by_links(priorities, {**to_prefix, "eth_dst": mac}, links, goto(Table.NEIGHBOUR))
     else:
-        # No wider route may take its packets elsewhere.
-        yield priorities.prefix.flow(match(**asked, eth_dst=mac), b"")
+        # Drop the packets, so that no shorter prefix routes them elsewhere.
+        yield priorities.prefix.flow(match(**to_prefix, eth_dst=mac), b"")
 
 
-def _untranslated(lens: Lens, router: Router, external: Network, route: Route, mac: int) -> Iterator[Flow]:
-    of_external, of_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
+def _routed_prefix_flows(
+    lens: Lens, router: Router, external: Network, route: Route, mac: int
+) -> Iterator[Flow]:
+    """Yield a gateway host's flows for a prefix that the router forwards without NAT, in both directions.
+
+    Egress from the prefix leaves with the router's MAC. Ingress to the prefix is checked against the smallest
+    MTU of the route's next hops, and goes to ENTER_BACKEND. Ingress from the prefix is dropped as spoofed.
+    """
+    in_external, in_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
     source, destination = prefix_match(route.prefix, "src"), prefix_match(route.prefix, "dst")
-    out = instructions(apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
-    yield LeaveTable.ROUTED_PREFIX.flow(match(**of_external, **of_router, **source), out)
-    yield EnterTable.SPOOFED.flow(match(**of_external, eth_dst=mac, **source), b"")
+    egress = instructions(apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
+    yield LeaveTable.ROUTED_PREFIX.flow(match(**in_external, **in_router, **source), egress)
+    yield EnterTable.SPOOFED.flow(match(**in_external, eth_dst=mac, **source), b"")
     networks = filter(None, (lens.network(hop.interface.network) for hop in route.hops))
-    narrowest = min(networks, key=lambda each: lens.mtu_bytes(each) or LARGEST_MTU_BYTES, default=None)
-    if narrowest is None:
+    smallest_mtu_network = min(
+        networks, key=lambda network: lens.mtu_bytes(network) or LARGEST_MTU_BYTES, default=None
+    )
+    if smallest_mtu_network is None:
         return
-    fits = instructions(apply(going_into(lens, narrowest)), goto(Table.ENTER_FIT))
-    yield EnterTable.ROUTED_PREFIX.at(route.bits).flow(match(**of_external, eth_dst=mac, **destination), fits)
-    routed = apply(dec_ttl(), NETWORK.set(external.vni), ROUTER.set(router.vni))
-    fitting = match(**NETWORK.is_(narrowest.vni), eth_dst=mac, eth_type=destination["eth_type"])
-    yield EnterFitTable.ROUTED_PREFIX.flow(fitting, instructions(routed, goto(Table.ENTER_BACKEND)))
+    enter_network = instructions(apply(going_into(lens, smallest_mtu_network)), goto(Table.ENTER_FIT))
+    yield EnterTable.ROUTED_PREFIX.at(route.bits).flow(
+        match(**in_external, eth_dst=mac, **destination), enter_network
+    )
+    route_actions = apply(dec_ttl(), NETWORK.set(external.vni), ROUTER.set(router.vni))
+    mtu_checked = match(
+        **NETWORK.is_(smallest_mtu_network.vni), eth_dst=mac, eth_type=destination["eth_type"]
+    )
+    yield EnterFitTable.ROUTED_PREFIX.flow(
+        mtu_checked, instructions(route_actions, goto(Table.ENTER_BACKEND))
+    )
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to an endpoint of this host for packets that a gateway host has routed in."""
+    """Yield the flows that deliver a gateway host's untranslated ingress to a local endpoint.
+
+    They recognize such packets by their source MAC, and apply the endpoint's security groups as to any
+    external sender.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    ways: dict[bytes, bytes] = {}
+    instructions_by_match: dict[bytes, bytes] = {}
     for interface, _, gateway in gateways_on(lens, endpoint.network):
         external = lens.network(gateway.network) if gateway.hosts else None
         if external is None or not gateway.routes_version(interface.version):
             continue
-        for address in (each for each in endpoint.ips if span(interface.prefix).covers(span(each))):
-            if (to := inside(lens, endpoint, address, external)) is not None:
-                receiver = {"eth_dst": mac_number(to.mac), "eth_type": ETH_TYPES[interface.version]}
-                for mark in {routed_in_mac(host, to.network) for host in gateway.hosts}:
-                    came = match(**NETWORK.is_(to.network.vni), **receiver, eth_src=mark)
-                    # Track the connection, or a floating IP would translate its answers as a new one.
-                    ways.setdefault(came, delivered(to, b"", dec=False))
-    yield from (L2Table.ROUTED_INGRESS.flow(came, way) for came, way in ways.items())
+        for address in (ip for ip in endpoint.ips if span(interface.prefix).covers(span(ip))):
+            if (target := inside(lens, endpoint, address, external)) is not None:
+                receiver = {"eth_dst": mac_number(target.mac), "eth_type": ETH_TYPES[interface.version]}
+                for marker_mac in {routed_in_mac(host, target.network) for host in gateway.hosts}:
+                    routed_ingress = match(**NETWORK.is_(target.network.vni), **receiver, eth_src=marker_mac)
+                    # Track the connection, or a floating IP would SNAT its replies as a new connection.
+                    instructions_by_match.setdefault(routed_ingress, delivered(target, b"", dec=False))
+    yield from (
+        L2Table.ROUTED_INGRESS.flow(routed_ingress, deliver)
+        for routed_ingress, deliver in instructions_by_match.items()
+    )

@@ -1,33 +1,30 @@
-"""Packets that the connection tracker can't translate alone: fragments, pings, and "packet too big" errors.
+"""Packets that conntrack can't translate alone: fragments, pings, and "packet too big" errors.
 
-Datagrams that come in fragments to an address of this host: only the first fragment has ports.
+Fragments to an external address of this host need reassembly, because only the first fragment has ports.
 
-ENTER          a fragment --> as what may be an answer: ENTER_FIT --> conntrack, until all have come
-ENTER_BACKEND  an answer              --> the endpoint that asked
-               a ping                 --> LOCAL
-               a request, put together --> ENTER. A Linux kernel's tracker makes one packet of the fragments
-               a request, in fragments --> the agent, which writes their port into LINK --> ENTER. Open
-                                         vSwitch's own tracker lets them out as they came
+ENTER          a fragment, which may be a reply --> ENTER_FIT --> conntrack, until all fragments have arrived
+ENTER_BACKEND  a reply                 --> the endpoint that opened the connection
+               a ping                  --> LOCAL
+               a reassembled request   --> ENTER. The Linux kernel's conntrack joins the fragments
+               a request in fragments  --> the agent, which writes their port into LINK --> ENTER. Open
+                                           vSwitch's userspace conntrack releases the fragments unchanged
 
-Pings that leave with an address that many share, although another endpoint's have the same number.
+Pings collide if two endpoints share a SNAT address and use the same ICMP identifier. That is common, because
+small containers use the process id as the identifier, and their process ids all begin at 1.
 
-LEAVE           not translated: the number is taken        --> the agent gives it another --> conntrack, LEAVE
-ENTER_BACKEND   the answer to such a one                   --> the agent gives it back --> ENTER_BACKEND
+LEAVE          untranslated, as its identifier is in use --> the agent changes it --> conntrack, LEAVE
+ENTER_BACKEND  the reply to such a ping --> the agent restores the identifier --> ENTER_BACKEND
 
-Small containers number their pings by process, and begin at 1 all of them.
+The MTU in an ICMPv6 "packet too big" must survive NAT. Open vSwitch's userspace conntrack mistakes the MTU
+for the checksum of the quoted UDP packet, and changes it with the addresses (`conntrack.c`, 3.1). So the
+agent saves the MTU before the first translation, and restores it after the last:
 
-Keep the MTU in IPv6 "packet too big" errors through translations.
-
-Open vSwitch's userspace tracker mistakes the MTU for the checksum of the quoted UDP packet, and changes it
-with the addresses (`conntrack.c`, 3.1). So the agent notes the MTU before the first translation, and writes
-it back after the last:
-
-ENTER          to an address that is translated here --> conntrack, as it is --> ENTER_FIT
-ENTER_FIT      about a connection of UDP --> the agent, which notes the MTU --> ENTER_FIT
-NEIGHBOUR      at a gateway host, whose last translation is done --> the agent --> NEIGHBOUR
-DELIVER        at the endpoint --> the agent --> DELIVER
-EXIT           from an endpoint that forwards --> the agent --> EXIT; at its gateway host once more
-OUTSIDE        translated --> the agent --> OUTSIDE
+ENTER          to an address that this host translates --> conntrack, without NAT --> ENTER_FIT
+ENTER_FIT      about a UDP connection --> the agent saves the MTU --> ENTER_FIT
+NEIGHBOUR      on a gateway host, after its last translation --> the agent restores the MTU --> NEIGHBOUR
+DELIVER        at the endpoint --> the agent restores the MTU --> DELIVER
+EXIT           from an endpoint that forwards --> the agent saves the MTU --> EXIT; again on its gateway host
+OUTSIDE        after translation --> the agent restores the MTU --> OUTSIDE
 
 Errors about TCP, the most frequent ones, don't pass through the agent on ingress.
 """
@@ -61,41 +58,45 @@ from plait.wire.internet import (
 from plait.wire.openflow.actions import apply, ct, goto, instructions, resubmit
 from plait.wire.openflow.oxm import Value, match
 
-_IS_WAITING = 1
-"""In LINK, where nothing or a port stands otherwise: it came as a fragment, and its port is not known."""
+_PORT_UNKNOWN = 1
+"""The value of LINK for a fragment whose port is not known yet. Otherwise LINK holds 0 or a port."""
 RENUMBERED = 1 << 17
-"""In the mark of a ping's connection, whose lower half is the number that it had."""
-_ANSWERS = {4: ICMPV4 | {"icmpv4_type": ECHO_REPLY}, 6: ICMPV6 | {"icmpv6_type": ECHO_REPLY_V6}}
+"""The `ct_mark` bit of a ping whose identifier the agent has changed. The low 16 bits hold the original."""
+_ECHO_REPLIES = {4: ICMPV4 | {"icmpv4_type": ECHO_REPLY}, 6: ICMPV6 | {"icmpv6_type": ECHO_REPLY_V6}}
 _TOO_BIG = ICMPV6 | {"icmpv6_type": TOO_BIG_V6}
-_NOTE = to_agent(Punt.MTU_NOTE)
+_SAVE_MTU = to_agent(Punt.MTU_NOTE)
 
 
 def link_of(protocol: int, port: int) -> int:
-    """Return the value of LINK for fragments to a port of TCP or UDP."""
+    """Return the value of the register LINK that tells flows a fragment's protocol and destination port."""
     return protocol << 16 | port
 
 
-def fragments_entering(to: Mapping[str, Value], fits: bytes, *, is_published: bool = False) -> Iterator[Flow]:
-    """Yield the flows for fragments to one of this host's addresses; `fits` is what ENTER does with others.
+def fragments_entering(
+    to_address: Mapping[str, Value], mtu_check: bytes, *, is_published: bool = False
+) -> Iterator[Flow]:
+    """Yield the flows that reassemble fragments to a shared external address, and dispatch new requests.
 
-    `is_published`: whether ports of the address may be forwarded to endpoints.
+    `to_address` matches the address, and `mtu_check` holds the actions that check a packet's size in ENTER. A
+    fragmented ping goes to LOCAL. With `is_published`, ports of the address may be forwarded to endpoints, so
+    other requests return to ENTER once their port is known.
     """
-    waiting = instructions(apply(fits, LINK.set(_IS_WAITING)), goto(Table.ENTER_FIT))
-    yield EnterTable.FRAGMENT.flow(match(**{**to, **FRAGMENT, **LINK.is_(0)}), waiting)
-    request = {**to, **LINK.is_(_IS_WAITING), **NEW}
-    protocol = PROTO_ICMP if to["eth_type"] == ETH_IPV4 else PROTO_ICMPV6
+    to_reassembly = instructions(apply(mtu_check, LINK.set(_PORT_UNKNOWN)), goto(Table.ENTER_FIT))
+    yield EnterTable.FRAGMENT.flow(match(**{**to_address, **FRAGMENT, **LINK.is_(0)}), to_reassembly)
+    request = {**to_address, **LINK.is_(_PORT_UNKNOWN), **NEW}
+    protocol = PROTO_ICMP if to_address["eth_type"] == ETH_IPV4 else PROTO_ICMPV6
     yield EnterBackendTable.FRAGMENTED_PING.flow(match(**request, ct_nw_proto=protocol), goto(Table.LOCAL))
     if is_published:
-        again = apply(LINK.set(0), resubmit(Table.ENTER))
-        yield EnterBackendTable.REASSEMBLED_REQUEST.flow(match(**request, **UNFRAGMENTED), again)
-        asked = to_agent(Punt.FRAGMENT)
-        yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), asked)
+        reenter = apply(LINK.set(0), resubmit(Table.ENTER))
+        yield EnterBackendTable.REASSEMBLED_REQUEST.flow(match(**request, **UNFRAGMENTED), reenter)
+        punt = to_agent(Punt.FRAGMENT)
+        yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), punt)
 
 
 def pings_of_host(external: Network, version: int) -> Iterator[Flow]:
-    """For the host's address of a family on an external network."""
+    """Yield the flows that let the agent change colliding ping identifiers at this host's SNAT address."""
     aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
-    yield from _renumbered(
+    yield from _ping_collision_flows(
         NETWORK.is_(external.vni),
         aliases,
         version,
@@ -105,10 +106,10 @@ def pings_of_host(external: Network, version: int) -> Iterator[Flow]:
 
 
 def pings_of_router(external: Network, router: Router, version: int) -> Iterator[Flow]:
-    """For a router's address of a family, at a gateway host."""
-    here = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
-    yield from _renumbered(
-        here,
+    """Yield the flows that let the agent change colliding ping identifiers at a router's SNAT address."""
+    in_router = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
+    yield from _ping_collision_flows(
+        in_router,
         {},
         version,
         collision=LeaveTable.ROUTER_PING_COLLISION,
@@ -116,40 +117,57 @@ def pings_of_router(external: Network, router: Router, version: int) -> Iterator
     )
 
 
-def _renumbered(
-    here: Mapping[str, Value],
+def _ping_collision_flows(
+    scope: Mapping[str, Value],
     untranslated: Mapping[str, Value],
     version: int,
     *,
     collision: Priority,
     reply: Priority,
 ) -> Iterator[Flow]:
-    taken = match(**{**here, **untranslated, **ECHO_REQUESTS[version]})
-    yield collision.flow(taken, to_agent(Punt.ECHO_TAKEN))
-    answer = match(**{**here, **_ANSWERS[version]}, ct_mark=(RENUMBERED, RENUMBERED))
-    yield reply.flow(answer, to_agent(Punt.ECHO_ANSWERED))
+    """Yield the flows that send a ping with a colliding identifier, and its reply, to the agent.
+
+    The agent gives the request another identifier, and restores the original in the reply. `scope` matches
+    the external network and, for centralized SNAT, the router. `untranslated` matches the sources that SNAT
+    has left unchanged.
+    """
+    collided = match(**{**scope, **untranslated, **ECHO_REQUESTS[version]})
+    yield collision.flow(collided, to_agent(Punt.ECHO_TAKEN))
+    renumbered_reply = match(**{**scope, **_ECHO_REPLIES[version]}, ct_mark=(RENUMBERED, RENUMBERED))
+    yield reply.flow(renumbered_reply, to_agent(Punt.ECHO_ANSWERED))
 
 
 def mtu_flows() -> Iterator[Flow]:
-    """Yield the flows that every host has."""
-    yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _NOTE)
+    """Yield the flows by which the agent saves an ICMPv6 "packet too big" MTU before NAT, and restores it.
+
+    Every host has these flows, because userspace conntrack can corrupt that MTU.
+    """
+    yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _SAVE_MTU)
     yield mtu_exiting(FROM_TUNNEL.is_(0))
-    put_back = to_agent(Punt.MTU_RESTORE)
+    restore_mtu = to_agent(Punt.MTU_RESTORE)
     for priority in (OutsideTable.RESTORE_MTU, NeighbourTable.RESTORE_MTU, DeliverTable.RESTORE_MTU):
-        yield priority.flow(match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), put_back)
+        yield priority.flow(match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), restore_mtu)
 
 
 def mtu_exiting(sender: Mapping[str, Value]) -> Flow:
-    """EXIT's flow for errors that a sender's endpoint sends, before they are translated here."""
-    return ExitTable.SAVE_MTU.flow(match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _NOTE)
+    """Return the EXIT flow by which the agent saves the MTU of an outgoing "packet too big" before NAT.
+
+    `sender` matches where the ICMPv6 error comes from: a local endpoint, or a tunnel to this gateway host.
+    """
+    return ExitTable.SAVE_MTU.flow(match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _SAVE_MTU)
 
 
 def mtu_entering(
     receiver: Mapping[str, Value], zone: int, actions: bytes = b"", *, is_published: bool = False
 ) -> Iterator[Flow]:
-    """ENTER's flow for errors to an address that is translated in `zone`; `actions` are what others meet."""
+    """Yield the ENTER flow that looks up an incoming ICMPv6 "packet too big" in conntrack, without NAT.
+
+    ENTER_FIT can then see whether the error concerns UDP, and have its MTU saved. `receiver` matches an
+    address that is translated in `zone`; an IPv4 address gets no flow. `actions` are those that ENTER applies
+    to other packets for that address. `is_published` selects the priority for a published port.
+    """
     if receiver.get("eth_type") != ETH_IPV4:
-        looked_up = apply(actions, ct(zone=zone, table=Table.ENTER_FIT))
+        conntrack_lookup = apply(actions, ct(zone=zone, table=Table.ENTER_FIT))
         # An error about a published port still has the address of the host that received it.
         priority = EnterTable.PUBLISHED_TOO_BIG if is_published else EnterTable.TOO_BIG
-        yield priority.flow(match(**{**receiver, **_TOO_BIG}), looked_up)
+        yield priority.flow(match(**{**receiver, **_TOO_BIG}), conntrack_lookup)
