@@ -1,12 +1,15 @@
-"""The packets that a confined host may send. WireGuard proves the source address of its tunnels.
+"""Source validation of the packets that a confined host sends by tunnel.
 
-    CLASSIFY   from a confined host's address, unless it is a probe --> SCREEN
-    SCREEN     from an address that it holds, into that network or one that routers join to it --> L2
-               the same, to a router whose gateway host this is --> EXIT
-               from a floating IP that this host relays for an endpoint there --> EXIT
-               an answer from a port that this host publishes for an endpoint there --> EXIT
+A confined host is a cluster member that may use only the networks and addresses that it was granted.
+WireGuard authenticates the outer source address of its tunnels, so that address identifies the host.
+
+    CLASSIFY   from a confined host's mesh address, unless it is a tunnel probe --> SCREEN
+    SCREEN     from a granted address, into its network or one that routers join to it --> L2
+               from a granted address, to a router for which this host is a gateway host --> EXIT
+               from a floating IP that this host relays for an endpoint of the confined host --> EXIT
+               a reply from a port that this host publishes for an endpoint of the confined host --> EXIT
                BFD --> PEERS
-               all else --> dropped, and shown to the agent
+               any other packet --> dropped, and reported to the agent
 
 Packets of other hosts never enter SCREEN, which is empty unless a host is confined.
 """
@@ -50,13 +53,13 @@ from plait.wire.internet import ETHERNET_HEADER_BYTES, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import apply, goto, move
 from plait.wire.openflow.oxm import match
 
-_SHOWN_BYTES = ETHERNET_HEADER_BYTES + 40
+_REPORTED_BYTES = ETHERNET_HEADER_BYTES + 40
 _NEVER_TUNNELLED = (*OF_ROUTERS_ONLY, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6)
-"""An honest host drops or answers these itself."""
+"""Matches for the ND, DHCP and ICMP redirects that a correct host drops or answers, and never tunnels."""
 
 
 class Permit(NamedTuple):
-    """The flow that admits packets from a `source` address with a VNI."""
+    """A flow that admits a confined host's packets with the VNI `vni` and the inner source `source`."""
 
     vni: int
     source: str
@@ -64,43 +67,59 @@ class Permit(NamedTuple):
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows for the tunnels from one confined host."""
+    """Yield the flows that validate the tunnelled packets of the confined host `id`.
+
+    BFD and packets from permitted source addresses pass. All others are dropped, and the agent gets their
+    headers through a meter, which is also yielded. A host that is not confined needs no flows.
+    """
     confinement = lens.get(Confinement, id)
     if confinement is None or not confinement.mesh_address or id == lens.here_is():
         return
-    sender = from_vtep(confinement.mesh_address)
-    # Below the flows of probes, and above all others for tunnels.
-    yield ClassifyTable.CONFINED_HOST.flow(match(**sender), goto(Table.SCREEN))
-    yield ScreenTable.BFD.flow(match(**sender, tun_id=0), goto(Table.PEERS))
+    from_host = from_vtep(confinement.mesh_address)
+    # CONFINED_HOST is below TUNNEL_PROBE and TUNNEL_ECHO, and above all other flows for tunnels.
+    yield ClassifyTable.CONFINED_HOST.flow(match(**from_host), goto(Table.SCREEN))
+    yield ScreenTable.BFD.flow(match(**from_host, tun_id=0), goto(Table.PEERS))
     yield from (permit.flow for permit in permits(lens, confinement))
-    shown = punt(Punt.SCREENED, _SHOWN_BYTES, note=id.encode(), meter=SCREEN_METER)
-    refused = apply(NETWORK.set(UNDERLAY), move("tun_id", LOOKUP.field, 24), shown)
+    report = punt(Punt.SCREENED, _REPORTED_BYTES, note=id.encode(), meter=SCREEN_METER)
+    drop_and_report = apply(NETWORK.set(UNDERLAY), move("tun_id", LOOKUP.field, 24), report)
     yield SCREEN_METER
     yield from (
-        ScreenTable.NEVER_TUNNELLED.flow(match(**sender, **fields), refused) for fields in _NEVER_TUNNELLED
+        ScreenTable.NEVER_TUNNELLED.flow(match(**from_host, **fields), drop_and_report)
+        for fields in _NEVER_TUNNELLED
     )
-    yield ScreenTable.REFUSED.flow(match(**sender), refused)
+    yield ScreenTable.REFUSED.flow(match(**from_host), drop_and_report)
 
 
 def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
-    """Yield all that this host admits from a confined one, which has an address."""
-    sender = {**from_vtep(confinement.mesh_address), "vlan_vid": 0}
-    kinds = _of_endpoints(lens, confinement), _relayed(lens, confinement), _answers(lens, confinement)
-    for vni, source, fields, onward in chain(*kinds):
-        admitted = match(**sender, tun_id=vni, **prefix_match(source, "src") | fields)
-        yield Permit(vni, source, ScreenTable.GRANTED_SOURCE.flow(admitted, onward))
+    """Yield a permit for each VNI and source address that this host accepts from a confined host.
+
+    The confined host must have a mesh address. Only frames without a VLAN tag match.
+    """
+    from_host = {**from_vtep(confinement.mesh_address), "vlan_vid": 0}
+    source_kinds = (
+        _endpoint_sources(lens, confinement),
+        _floating_ip_sources(lens, confinement),
+        _published_port_sources(lens, confinement),
+    )
+    for vni, source, fields, ingress in chain(*source_kinds):
+        permit_match = match(**from_host, tun_id=vni, **prefix_match(source, "src") | fields)
+        yield Permit(vni, source, ScreenTable.GRANTED_SOURCE.flow(permit_match, ingress))
 
 
-_Admitted = tuple[int, str, Fields, bytes]
-"""A VNI, a source address, further fields, and the instructions."""
+_PermittedSource = tuple[int, str, Fields, bytes]
+"""A confined host's permitted traffic: its VNI, source address, further match fields, and instructions."""
 
 
-def _of_endpoints(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
+def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
+    """Yield the source addresses that a confined host's endpoints may use, with the VNIs that they may reach.
+
+    An endpoint with an IPv6 address may also send from its link-local address, inside its own network.
+    """
     for network in filter(None, map(lens.network, sorted(confinement.networks))):
         if (grant := grant_in(confinement, network)) is None:
             continue
-        for vni, onward in _destinations(lens, network.id):
-            yield from ((vni, address, {}, onward) for address in grant.addresses)
+        for vni, ingress in _reachable_vnis(lens, network.id):
+            yield from ((vni, address, {}, ingress) for address in grant.addresses)
         for address in grant.addresses:
             endpoint = lens.endpoint_at(network.id, address) if ":" in address else None
             if endpoint is not None and endpoint.host == confinement.host:
@@ -108,43 +127,55 @@ def _of_endpoints(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
                 yield network.vni, link_local, {}, transport.arrival(network)
 
 
-def _destinations(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
-    """Yield the VNIs with which a network's packets may arrive, each with its instructions."""
+def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
+    """Yield each VNI with which packets from the network `id` may arrive, and the instructions for them.
+
+    The VNIs are those of the network and of the networks that routers join to it, except physical ones, and
+    those of the routers for which this host is the network's gateway host.
+    """
     for network in filter(None, map(lens.network, lens.joined(id))):
         if network.physical is None:
             yield network.vni, transport.arrival(network)
     for external in lens.external_networks():
         for router in lens.gateways_to(external.id):
-            is_here = router.enabled and router.gateway and lens.here_is() in router.gateway.hosts
-            if is_here and any(interface.network == id for interface in lens.served_by(router.id)):
+            is_gateway_host = router.enabled and router.gateway and lens.here_is() in router.gateway.hosts
+            if is_gateway_host and any(interface.network == id for interface in lens.served_by(router.id)):
                 yield router.vni, gateway_hosts.arrival(router, external)
 
 
-def _relayed(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
+def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
+    """Yield the floating IPs that this host relays for a confined host's endpoints, as permitted sources.
+
+    Their packets must have the VNI of a relaying router and the destination RELAYED_MAC, and go to EXIT.
+    """
     for network in sorted(confinement.networks):
         for id in sorted(lens.members("floating of network", network)):
             if (relayed := relayed_here(lens, id)) is None or relayed.host.name != confinement.host:
                 continue
             for router in relayed.routers:
-                onward = gateway_hosts.arrival(router, relayed.external)
-                yield router.vni, relayed.floating.address, {"eth_dst": RELAYED_MAC}, onward
+                ingress = gateway_hosts.arrival(router, relayed.external)
+                yield router.vni, relayed.floating.address, {"eth_dst": RELAYED_MAC}, ingress
 
 
-def _answers(lens: Lens, confinement: Confinement) -> Iterator[_Admitted]:
-    """Only an endpoint's host knows the connections of a published port, so these flows are stateless."""
+def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
+    """Yield the permitted sources for a confined host's replies from the ports that this host publishes.
+
+    Only the endpoint's host has conntrack entries for a published port's connections, so the matches are
+    stateless: the public address, the published port, and the destination PUBLISHED_REPLY_MAC.
+    """
     for external in lens.external_networks():
         for _, publication in sorted(lens.members("publications", external.id).items()):
             assert isinstance(publication, Publication)
-            for version in sorted(set(map(version_of, _held_targets(lens, confinement, publication)))):
-                if (front := public_address(lens, publication, version)) is None:
+            for version in sorted(set(map(version_of, _granted_targets(lens, confinement, publication)))):
+                if (public := public_address(lens, publication, version)) is None:
                     continue
-                for fields in _answers_of(publication, version):
-                    answer = fields | {"eth_dst": PUBLISHED_REPLY_MAC}
-                    yield external.vni, front.address, answer, transport.arrival(external)
+                for fields in _reply_matches(publication, version):
+                    reply = fields | {"eth_dst": PUBLISHED_REPLY_MAC}
+                    yield external.vni, public.address, reply, transport.arrival(external)
 
 
-def _held_targets(lens: Lens, confinement: Confinement, publication: Publication) -> Iterator[str]:
-    """Yield the addresses of a confined host that a published port forwards to."""
+def _granted_targets(lens: Lens, confinement: Confinement, publication: Publication) -> Iterator[str]:
+    """Yield the target addresses of a published port that are granted to a confined host."""
     targets = [(publication.port_network, address) for address in publication.inside]
     if publication.service and (service := lens.service(publication.service)):
         targets += (
@@ -157,10 +188,15 @@ def _held_targets(lens: Lens, confinement: Confinement, publication: Publication
             yield address
 
 
-def _answers_of(publication: Publication, version: int) -> list[Fields]:
-    port = at_port(publication.protocol, "src", publication.number)
+def _reply_matches(publication: Publication, version: int) -> list[Fields]:
+    """Return the matches for a published port's replies: packets with its number as their source port.
+
+    A TCP packet must have ACK or lack SYN, so that it can't open a connection. For other protocols, fragments
+    and ICMP "destination unreachable" errors match, too.
+    """
+    from_port = at_port(publication.protocol, "src", publication.number)
     if publication.protocol is Protocol.TCP:
-        return [port | {"tcp_flags": flags} for flags in ((TCP_ACK, TCP_ACK), (0, TCP_SYN))]
-    # Fragments show no port to the switch, and IPv6's later ones no protocol.
+        return [from_port | {"tcp_flags": flags} for flags in ((TCP_ACK, TCP_ACK), (0, TCP_SYN))]
+    # The switch can't match the ports of a fragment, nor the protocol of a later IPv6 fragment.
     fragments = FRAGMENT | {"ip_proto": publication.protocol.number}, LATER_FRAGMENT
-    return [port, *fragments, ICMP_ERRORS[version][0]]
+    return [from_port, *fragments, ICMP_ERRORS[version][0]]

@@ -1,6 +1,6 @@
-"""Flows that every switch has: table misses, answers to ARP and ND, and the output to tunnels.
+"""The static flows of every switch: table misses, the ARP and ND responder, and guards of ports and tunnels.
 
-Flows that all routers share are in `router_rules.py`.
+The static flows that all routers share are defined in `router_rules.py`.
 """
 
 from collections.abc import Iterator
@@ -60,15 +60,19 @@ _TARGET_LINK_LAYER_ADDRESS = 2
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
-    """The same on every host."""
+    """Yield the static flows, the meters and the multicast group that are identical on every host."""
     yield from METERS
     yield FORK
-    yield from _FLOWS
+    yield from _STATIC_FLOWS
 
 
-def _misses() -> Iterator[Flow]:
-    """Explicit, so that drops are counted by table."""
-    leads_on = {
+def _table_miss_flows() -> Iterator[Flow]:
+    """Yield the table-miss flows, which drop a packet unless the table has another default action.
+
+    The drops are explicit flows, so that each table counts its own. The tables in USUALLY_EMPTY, and those
+    from OBSERVE on, get no such flow.
+    """
+    miss_instructions = {
         Table.ROUTE: router_rules.NO_ROUTE,
         Table.NEIGHBOUR: router_rules.NO_HOST,
         Table.LOCAL: router_rules.NO_PORT,
@@ -89,7 +93,7 @@ def _misses() -> Iterator[Flow]:
     }
     for table in Table:
         if table < Table.OBSERVE and table not in USUALLY_EMPTY:
-            yield flow(table, MISS, match(), leads_on.get(table, b""))
+            yield flow(table, MISS, match(), miss_instructions.get(table, b""))
 
 
 OF_ROUTERS_ONLY: tuple[Fields, ...] = (
@@ -100,39 +104,46 @@ OF_ROUTERS_ONLY: tuple[Fields, ...] = (
     FROM_DHCP_SERVER,
     {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546},
 )
+"""Matches for what no endpoint may send: ICMP redirects, ND advertisements, and DHCP and DHCPv6 replies."""
 
 
-def _refused_of_endpoints() -> Iterator[Flow]:
-    """Drop packets that only a router or a DHCP server may send.
+def _router_guard_flows() -> Iterator[Flow]:
+    """Yield the PORT_SECURITY flows that drop an endpoint's packets if only a router or server may send them.
 
-    Neighbour advertisements are all dropped: solicitations are answered on the sender's host.
-    An address pair may cover the gateway, whose ICMP redirects other endpoints would follow (RFC 1122,
-    3.3.1.2). Source: RFC 6105 (RA guard), RFC 7610 (DHCPv6 shield).
+    These are router advertisements (RA guard, RFC 6105), DHCP replies (DHCPv6 shield, RFC 7610), ICMP
+    redirects and neighbour advertisements. Endpoints need not send the last, because each solicitation is
+    answered on its sender's host. Redirects are dropped because an address pair may cover the gateway's
+    address, and other endpoints would follow them (RFC 1122, 3.3.1.2).
     """
-    for refused in OF_ROUTERS_ONLY:
-        yield PortSecurityTable.ROUTER_ONLY.flow(match(**refused), b"")
+    for fields in OF_ROUTERS_ONLY:
+        yield PortSecurityTable.ROUTER_ONLY.flow(match(**fields), b"")
 
 
-def _unanswered() -> Iterator[Flow]:
-    """A request for an unknown address stops in RESOLVE.
+def _unanswered_request_flows() -> Iterator[Flow]:
+    """Yield the RESOLVE flows for the ARP and ND packets that no responder flow has answered.
 
-    It may have come too early: the agent asks again for own endpoints, once there is an answer.
+    A local port's request goes to the agent, through one of the meters that the ports share. The request may
+    have come before the address's flow, so the agent resubmits it once that flow exists. All other ARP
+    packets and solicitations are dropped.
     """
-    # Only own ports have a zone, and it ends as the port's number does.
-    end_of_zone = nat_zone(len(METERS_OF_ASKERS) - 1)
+    # Only local ports have a NAT zone. Its lowest bits are those of the port's number, and select the meter.
+    zone_mask = nat_zone(len(METERS_OF_ASKERS) - 1)
     for port, meter in enumerate(METERS_OF_ASKERS, start=1):
-        asker = NAT_ZONE.is_(nat_zone(port), end_of_zone)
-        ask_again = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter))
-        for question in (REQUEST, SOLICITATION):
-            yield ResolveTable.UNANSWERED.flow(match(**asker, **question), ask_again)
-    for question in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
-        yield ResolveTable.OTHER_DISCOVERY.flow(match(**question), b"")
-    # Docker 28 announces each container of a plugin's network as 0.0.0.0. That asks for nothing.
+        from_local_ports = NAT_ZONE.is_(nat_zone(port), zone_mask)
+        report = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter))
+        for request in (REQUEST, SOLICITATION):
+            yield ResolveTable.UNANSWERED.flow(match(**from_local_ports, **request), report)
+    for request in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
+        yield ResolveTable.OTHER_DISCOVERY.flow(match(**request), b"")
+    # Docker 28 announces each container of a plugin's network as 0.0.0.0, which needs no reply.
     yield ResolveTable.REQUEST_FOR_ZERO.flow(match(**REQUEST, arp_tpa=0), b"")
 
 
-def _arp_reply() -> Flow:
-    """Turn a request around (RFC 826). RESOLVE has put the MAC asked for into eth_dst."""
+def _arp_reply_flow() -> Flow:
+    """Return the flow that turns an ARP request into its reply (RFC 826), and outputs it to the input port.
+
+    The previous table, such as RESOLVE, has written the requested MAC into `eth_dst`.
+    """
     return AnswerTable.ARP.flow(
         match(**ARP),
         apply(
@@ -149,54 +160,65 @@ def _arp_reply() -> Flow:
     )
 
 
-def _solicitations_turned() -> Iterator[Flow]:
-    """A solicitation from :: is answered to all nodes. Source: RFC 4861, 7.2.4."""
+def _nd_reply_flows() -> Iterator[Flow]:
+    """Yield the flows that turn a neighbour solicitation into an advertisement, and send it to ANSWER_ND.
+
+    A solicitation from :: (duplicate address detection) is answered to all nodes, and any other one to its
+    sender. Source: RFC 4861, 7.2.4.
+    """
     to_sender = SWAP_MACS + move("ipv6_src", "ipv6_dst", 128)
-    to_all = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
-    to_all += set_field("ipv6_dst", ALL_NODES)
-    advertised = move("nd_target", "ipv6_src", 128) + set_field("icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT)
-    for priority, sender, addressed in (
+    to_all_nodes = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
+    to_all_nodes += set_field("ipv6_dst", ALL_NODES)
+    as_advertisement = move("nd_target", "ipv6_src", 128) + set_field(
+        "icmpv6_type", ND_NEIGHBOUR_ADVERTISEMENT
+    )
+    for priority, source, addressing in (
         (AnswerTable.SOLICITATION, {}, to_sender),
-        (AnswerTable.DAD_SOLICITATION, {"ipv6_src": 0}, to_all),
+        (AnswerTable.DAD_SOLICITATION, {"ipv6_src": 0}, to_all_nodes),
     ):
-        turned = instructions(apply(addressed, advertised), goto(Table.ANSWER_ND))
-        yield priority.flow(match(**ANY_SOLICITATION, **sender), turned)
+        reply = instructions(apply(addressing, as_advertisement), goto(Table.ANSWER_ND))
+        yield priority.flow(match(**ANY_SOLICITATION, **source), reply)
 
 
-def _advertisements() -> Iterator[Flow]:
-    """Set the flags of an advertisement; one to all nodes is unsolicited (RFC 4861, 7.2.4)."""
+def _advertisement_flag_flows() -> Iterator[Flow]:
+    """Yield the ANSWER_ND flows that complete a neighbour advertisement, and output it to the input port.
+
+    They set its flags and its target link-layer address option. An advertisement to all nodes does not get
+    the Solicited flag (RFC 4861, 7.2.4).
+    """
     not_a_router = ROUTER.is_(0)
     # Without the router flag, neighbours remove the router from their default routers (RFC 4861, 7.2.5).
-    for priority, more, flags in (
+    for priority, fields, flags in (
         (AnswerNdTable.SOLICITED_ROUTER, {}, _FROM_ROUTER | _SOLICITED | _OVERRIDE),
         (AnswerNdTable.SOLICITED, not_a_router, _SOLICITED | _OVERRIDE),
         (AnswerNdTable.UNSOLICITED_ROUTER, {"ipv6_dst": ALL_NODES}, _FROM_ROUTER | _OVERRIDE),
         (AnswerNdTable.UNSOLICITED, {**not_a_router, "ipv6_dst": ALL_NODES}, _OVERRIDE),
     ):
         yield priority.flow(
-            match(**ADVERTISEMENT, **more),
+            match(**ADVERTISEMENT, **fields),
             apply(
-                *_written("nd_reserved", 32, flags),
-                *_written("nd_options_type", 8, _TARGET_LINK_LAYER_ADDRESS),
+                *_set_nd_field("nd_reserved", 32, flags),
+                *_set_nd_field("nd_options_type", 8, _TARGET_LINK_LAYER_ADDRESS),
                 move("eth_src", "nd_tll", 48),
                 output(IN_PORT),
             ),
         )
 
 
-def _written(field: str, bits: int, value: int) -> tuple[bytes, bytes]:
-    """Write a field of neighbour discovery that Linux kernels can't write.
+def _set_nd_field(field: str, bits: int, value: int) -> tuple[bytes, bytes]:
+    """Return the actions that write `value` into an ND field that the Linux kernel can't write.
 
-    Open vSwitch refuses `set_field` of it on the kernel's datapath, but carries out `move` itself there.
+    The value is moved there from SCRATCH. With the kernel datapath, Open vSwitch refuses a `set_field` of
+    such a field, but executes a `move` into it in userspace.
     """
     return set_field(SCRATCH.field, value), move(SCRATCH.field, field, bits)
 
 
-def _no_way_out() -> Iterator[Flow]:
-    """Drop packets from a tunnel that would enter another one, and packets larger than the network's MTU.
+def _tunnel_guard_flows() -> Iterator[Flow]:
+    """Yield the flows that keep a packet out of a tunnel if it came from one, or exceeds the network's MTU.
 
-    The sender of a packet that is too large gets an error, as from a router, so that path MTU discovery works
-    where an MTU was set wrong.
+    An oversized IP packet goes to the agent, which sends an ICMP error as a router would, so that path MTU
+    discovery works where an MTU is misconfigured. The other packets are dropped.
     """
     yield TransportTable.SPLIT_HORIZON.flow(match(**FROM_TUNNEL.is_(1)), b"")
     yield EncapsulateTable.OVERSIZE.flow(match(**OVERSIZE.is_(1)), b"")
@@ -205,18 +227,18 @@ def _no_way_out() -> Iterator[Flow]:
         yield EncapsulateTable.OVERSIZE_IP.flow(oversize, to_agent(Punt.TOO_BIG, quoted_bytes))
 
 
-_FLOWS: tuple[Flow, ...] = (
-    *_misses(),
-    *_refused_of_endpoints(),
-    *_unanswered(),
+_STATIC_FLOWS: tuple[Flow, ...] = (
+    *_table_miss_flows(),
+    *_router_guard_flows(),
+    *_unanswered_request_flows(),
     *(
-        ResolveTable.MEMBERSHIP_REPORT.flow(match(**each), to_agent(Punt.MEMBERSHIP))
-        for each in MEMBERSHIP_REPORTS
+        ResolveTable.MEMBERSHIP_REPORT.flow(match(**report), to_agent(Punt.MEMBERSHIP))
+        for report in MEMBERSHIP_REPORTS
     ),
-    _arp_reply(),
-    *_solicitations_turned(),
-    *_advertisements(),
-    *_no_way_out(),
+    _arp_reply_flow(),
+    *_nd_reply_flows(),
+    *_advertisement_flag_flows(),
+    *_tunnel_guard_flows(),
     *router_rules.flows(),
     *nat_exceptions.mtu_flows(),
 )

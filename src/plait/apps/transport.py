@@ -1,26 +1,29 @@
-"""A network's transport between hosts: its tunnel, its VNI, and its MTU.
+"""Tunnels between hosts: encapsulation and decapsulation of a network's packets, BFD, and tunnel probes.
 
-L2 --tun_dst set--> TRANSPORT: tun_id, tunnel port, larger than the MTU? --> ENCAPSULATE: out, or drop
-tunnel port, tun_id --> CLASSIFY: the network, FROM_TUNNEL --> L2; of an external network --> EXIT
+A network's transport consists of its tunnel type, its VNI and its MTU.
 
-TRANSPORT takes the tunnel port at this host's own UDP port. Hosts that have another one are exceptions in
-ENCAPSULATE, by their address: so they cost a flow each, and where all have the same port there are none.
+    L2 --tun_dst set--> TRANSPORT: set tun_id and tunnel port, check the MTU --> ENCAPSULATE: output or drop
+    tunnel port, tun_id --> CLASSIFY: set NETWORK and FROM_TUNNEL --> L2; for an external network --> EXIT
 
-BFD between hosts. Its packets pass flows, so a host is alive only while its switch has flows.
+TRANSPORT selects the tunnel port that has this host's own UDP port. A host with another UDP port is an
+exception in ENCAPSULATE, matched by its VTEP. So each such host costs one flow, and a cluster with a single
+UDP port needs none.
 
-CLASSIFY    from the port that a session goes by --> a tunnel to that host, with VNI 0, which no network has
-            from a tunnel, with VNI 0 --> PEERS
-PEERS       from that host --> its session
+BFD between hosts uses VNI 0, which no network has. Its packets pass through the pipeline, so a host counts as
+alive only while its switch has flows.
 
-The flows of PEERS are the last that a switch gets (`reconcile/switch.py`). Until then the host is dead to the
-others, even if other programs answer there already.
+    CLASSIFY   from the port of a BFD session --> the tunnel to the session's peer, with VNI 0
+               from a tunnel, with VNI 0 --> PEERS
+    PEERS      from a peer's VTEP --> the port of the session with that peer
 
-A gateway host whose uplinks have no carrier counts as dead, too.
+A switch gets the flows of PEERS last (`reconcile/switch.py`). Until then the other hosts consider its host
+dead, even if other programs on it already respond. A gateway host whose uplinks have no carrier counts as
+dead, too.
 
-Probes of tunnels, by `plait doctor` and by other hosts' agents.
+Tunnel probes are sent by `plait doctor` and by the agents of other hosts, also with VNI 0.
 
-CLASSIFY    from a tunnel, with VNI 0, which no network has, and to the probes' MAC --> the agent
-            the same to the echoes' MAC --> back to the sender, to the probes' MAC: so it can't return again
+    CLASSIFY   from a tunnel, to the probes' MAC --> the agent
+               from a tunnel, to the echoes' MAC --> back to the sender, to the probes' MAC, so it can't loop
 """
 
 from collections.abc import Iterator
@@ -46,20 +49,23 @@ _TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ip
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """In from tunnels and out to them, for one network of this host."""
+    """Yield the flows that receive the packets of the network `id` from tunnels, and send them to tunnels."""
     network = lens.network(id)
     if network is None:
         return
     tunnel = lens.tunnel(network.transport)
     if tunnel is None:
         return
-    for each in lens.tunnels_in(network.transport):
-        yield ClassifyTable.TUNNEL.flow(match(in_port=each, tun_id=network.vni), arrival(network))
+    for in_port in lens.tunnels_in(network.transport):
+        yield ClassifyTable.TUNNEL.flow(match(in_port=in_port, tun_id=network.vni), arrival(network))
     yield from into_tunnel(lens, network, tunnel)
 
 
 def arrival(network: Network) -> bytes:
-    """Return the instructions for a network's packets from a tunnel."""
+    """Return the instructions for a network's packet that has arrived by a tunnel.
+
+    They set NETWORK and FROM_TUNNEL, and send the packet to L2, or to EXIT if the network is a physical one.
+    """
     return instructions(
         apply(NETWORK.set(network.vni), FROM_TUNNEL.set(1)),
         goto(Table.L2) if network.physical is None else goto(Table.EXIT),
@@ -67,79 +73,110 @@ def arrival(network: Network) -> bytes:
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to a host whose tunnels use other UDP ports than this one's, or have moved."""
-    living = lens.host(id)
-    if living is None or id == lens.here_is():
+    """Yield the ENCAPSULATE flows for a remote host that uses another UDP port, or has changed its VTEP.
+
+    Packets to a host with another UDP port leave by the tunnel port for that UDP port, or are dropped if the
+    switch has none. Packets to the unencrypted VTEP of a host that has joined the WireGuard mesh are
+    redirected to its mesh address.
+    """
+    host = lens.host(id)
+    if host is None or id == lens.here_is():
         return
-    for transport in living.transports:
-        own, there = lens.tunnel(transport), lens.tunnel_to(living, transport)
-        if own is not None and own != there:
-            to_host = match(**TUNNEL_PORT.is_(own), **to_vtep(living.vtep))
+    for transport in host.transports:
+        default_port, host_port = lens.tunnel(transport), lens.tunnel_to(host, transport)
+        if default_port is not None and default_port != host_port:
+            to_host = match(**TUNNEL_PORT.is_(default_port), **to_vtep(host.vtep))
             yield EncapsulateTable.OTHER_UDP_PORT.flow(
-                to_host, b"" if there is None else apply(output(there))
+                to_host, b"" if host_port is None else apply(output(host_port))
             )
-        if own is not None and there is not None and living.encryption and living.other_vtep:
-            # Connections of published ports remember the plain address of a host that is in the mesh now.
-            to_former = match(**TUNNEL_PORT.is_(own), **to_vtep(living.other_vtep))
-            yield EncapsulateTable.FORMER_VTEP.flow(to_former, apply(tunnel_to(living.vtep), output(there)))
+        if default_port is not None and host_port is not None and host.encryption and host.other_vtep:
+            # Connections of published ports still have the VTEP that the host had before it joined the mesh.
+            to_former_vtep = match(**TUNNEL_PORT.is_(default_port), **to_vtep(host.other_vtep))
+            yield EncapsulateTable.FORMER_VTEP.flow(
+                to_former_vtep, apply(tunnel_to(host.vtep), output(host_port))
+            )
 
 
 def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
-    """Yield the flows for packets that leave this host in `network`."""
+    """Yield the TRANSPORT flows for a network's packets to other hosts, which leave by the port `tunnel`.
+
+    They set `tun_id` and TUNNEL_PORT, set OVERSIZE if the packet exceeds the tunnel's MTU, and continue to
+    ENCAPSULATE. With hardware offload, the TCP packets of an overlay network skip the size check.
+    """
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
         return
 
-    def sent(fits: bytes) -> bytes:
-        chosen = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), fits)
-        return instructions(chosen, goto(Table.ENCAPSULATE))
+    def encapsulate(size_check: bytes) -> bytes:
+        tunnel_actions = apply(set_field("tun_id", network.vni), TUNNEL_PORT.set(tunnel), size_check)
+        return instructions(tunnel_actions, goto(Table.ENCAPSULATE))
 
-    inside = NETWORK.is_(network.vni)
-    yield TransportTable.TUNNEL.flow(match(**inside), sent(check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES))))
-    here = lens.here()
-    # Endpoints of other networks may have a larger MTU than the tunnel.
-    if here is not None and OFFLOADS in here.abilities and network.physical is None and not network.is_direct:
-        # tc takes no flow that may hand a packet to the agent. TCP's ends agree on a size that fits both.
+    in_network = NETWORK.is_(network.vni)
+    yield TransportTable.TUNNEL.flow(
+        match(**in_network), encapsulate(check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES)))
+    )
+    local_host = lens.here()
+    # Physical and direct networks keep the size check: their endpoints' MTU may exceed the tunnel's.
+    if (
+        local_host is not None
+        and OFFLOADS in local_host.abilities
+        and network.physical is None
+        and not network.is_direct
+    ):
+        # tc can't offload a flow that may send a packet to the agent. TCP negotiates an MSS that fits.
         for eth_type in IP_TYPES:
-            tcp = match(**inside, eth_type=eth_type, ip_proto=PROTO_TCP)
-            yield TransportTable.OFFLOADED_TCP.flow(tcp, sent(OVERSIZE.set(0)))
+            tcp = match(**in_network, eth_type=eth_type, ip_proto=PROTO_TCP)
+            yield TransportTable.OFFLOADED_TCP.flow(tcp, encapsulate(OVERSIZE.set(0)))
 
 
 def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """For all hosts that this one watches."""
+    """Yield the flows that carry BFD packets between the local sessions' ports and the monitored hosts.
+
+    The packets have VNI 0, and leave by the first of the peer's transports for which the switch has a tunnel
+    port.
+    """
     tunnels: set[int] = set()
-    for host, _, way in lens.peer_ports():
-        living = lens.host(host)
-        if living is None:
+    for name, _, session_port in lens.peer_ports():
+        peer = lens.host(name)
+        if peer is None:
             continue
-        ways = ((each, lens.tunnel_to(living, each)) for each in Transport if each in living.transports)
-        transport, tunnel = next((known for known in ways if known[1] is not None), (None, None))
+        candidates = (
+            (transport, lens.tunnel_to(peer, transport))
+            for transport in Transport
+            if transport in peer.transports
+        )
+        transport, tunnel = next(
+            (candidate for candidate in candidates if candidate[1] is not None), (None, None)
+        )
         if transport is None or tunnel is None:
             continue
         tunnels.update(lens.tunnels_in(transport))
-        there = way_to(living.vtep, tunnel)
-        yield ClassifyTable.BFD_OUT.flow(match(in_port=way), apply(there))
-        for vtep in living.vteps:
-            yield PeersTable.BFD.flow(match(**from_vtep(vtep)), apply(output(way)))
+        to_peer = way_to(peer.vtep, tunnel)
+        yield ClassifyTable.BFD_OUT.flow(match(in_port=session_port), apply(to_peer))
+        for vtep in peer.vteps:
+            yield PeersTable.BFD.flow(match(**from_vtep(vtep)), apply(output(session_port)))
     for tunnel in sorted(tunnels):
         yield ClassifyTable.BFD_IN.flow(match(in_port=tunnel, tun_id=0), goto(Table.PEERS))
 
 
 def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Two flows for each port into tunnels.
+    """Yield two flows for each tunnel port: a probe goes to the agent, and an echo returns to its sender.
 
-    Echoes read the sender's address only in the IP versions of this host's own addresses. The kernel's
-    datapath refuses a flow that reads both, and logs each packet: "Mixed IPv4 and IPv6 tunnel attributes".
+    The echo flow reads the outer source address only in the IP versions of this host's own VTEPs. The kernel
+    datapath refuses a flow that reads both versions, and logs each packet: "Mixed IPv4 and IPv6 tunnel
+    attributes".
     """
-    here = lens.here()
-    versions = _TO_SENDER if here is None else sorted({version_of(each) for each in here.vteps})
-    back = apply(*(_TO_SENDER[each] for each in versions), set_field("eth_dst", MAC), output(IN_PORT))
+    local_host = lens.here()
+    versions = _TO_SENDER if local_host is None else sorted({version_of(vtep) for vtep in local_host.vteps})
+    reflect = apply(
+        *(_TO_SENDER[version] for version in versions), set_field("eth_dst", MAC), output(IN_PORT)
+    )
     for transport in Transport:
         for tunnel in lens.tunnels_in(transport):
             yield ClassifyTable.TUNNEL_PROBE.flow(match(in_port=tunnel, tun_id=0, eth_dst=MAC), _TO_AGENT)
-            yield ClassifyTable.TUNNEL_ECHO.flow(match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), back)
+            yield ClassifyTable.TUNNEL_ECHO.flow(match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), reflect)
 
 
 def way_to(vtep: str, tunnel: int) -> bytes:
-    """Return the actions that send a probe or a BFD packet to another host."""
+    """Return the actions that send a probe or a BFD packet to `vtep`, with VNI 0, by the port `tunnel`."""
     return tunnel_to(vtep) + set_field("tun_id", 0) + output(tunnel)
