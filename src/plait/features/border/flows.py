@@ -1,16 +1,22 @@
-"""Packets across the border. A host without a neighbour has none of these flows.
+"""Flows at the border, where the cluster exchanges packets with foreign machines by BGP EVPN and VXLAN.
 
-    CLASSIFY      from the border's port, by a VTEP that has announced this VNI --> BORDER
-    BORDER        with a source of this cluster --> drop
-                  ARP or ND for an address on this host --> ANSWER
-                  an announcement of an address --> the agent
-                  IP; ARP and ND replies of a MAC that has a route --> BORDER_TO
-    BORDER_TO     to an endpoint of this host --> L2 and its ingress rules; a reply --> DELIVER
+A foreign machine is outside the cluster, behind a foreign VTEP. A shared network or router is one that the
+cluster announces to its BGP neighbours. A host without a BGP neighbour has none of these flows.
+
+    CLASSIFY      from the border's tunnel port, from a VTEP that has announced the VNI --> BORDER
+    BORDER        from a MAC or an address of this cluster --> drop
+                  an ARP or ND request for an address on this host --> ANSWER
+                  gratuitous ARP or an unsolicited neighbour advertisement --> the agent
+                  IP; ARP and ND replies from a MAC that BGP has announced --> BORDER_TO
+    BORDER_TO     to a local endpoint --> L2 and its ingress rules; an ARP or ND reply --> DELIVER
                   to a shared router's own subnets --> ROUTE
                   larger than the MTU --> ICMP error
 
-    RESOLVE       a request for an announced address --> ANSWER; for an unknown one --> BORDER_FLOOD
-    L2, ROUTE     to a foreign MAC or prefix --> TRANSPORT, with the border's port in TUNNEL_PORT
+    RESOLVE       a request for an address that BGP has announced --> ANSWER; for another --> BORDER_FLOOD
+    L2, ROUTE     to a foreign MAC or prefix --> TRANSPORT, with the border's tunnel port in TUNNEL_PORT
+
+With the reach plane `evpn` (`Border.is_of_plane`), the cluster's own tunnels carry the foreign machines'
+packets, and the border adds only ARP and ND.
 
 `gateway_flows.py` routes for the foreign machines of a shared network.
 """
@@ -105,90 +111,130 @@ _REPLIES = (REPLY, ADVERTISEMENT)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the tunnels of a shared network, and the guards of the addresses that no endpoint has."""
+    """Yield a shared network's flows to and from foreign VTEPs, and its anti-spoofing flows.
+
+    A foreign packet is dropped if its source is a router interface or a DNS resolver of the network, or lies
+    in a subnet that routers join to the network and that foreign machines can't be in. Foreign address
+    announcements and unanswered ARP requests go to the agent. `endpoint_flows` protects the addresses of
+    endpoints.
+    """
     if (shared := shared_network(lens, id)) is None:
         return
     border, network = shared
-    yield from _tunnels(lens, border, network)
+    yield from _tunnel_flows(lens, border, network)
     if border.is_of_plane:
         return
-    vnis = entrances(lens, network)
-    for other in lens.joined(id):
-        if (joined := lens.network(other)) is None or joined.vni not in vnis:
-            yield from _forged_prefixes(network.vni, (subnet.prefix for subnet in lens.subnets(other)))
+    ingress_vnis = entrances(lens, network)
+    for joined_id in lens.joined(id):
+        if (joined := lens.network(joined_id)) is None or joined.vni not in ingress_vnis:
+            yield from _spoofed_prefix_flows(
+                network.vni, (subnet.prefix for subnet in lens.subnets(joined_id))
+            )
     for interface in lens.interfaces_on(id):
         yield from forged(lens, network, [interface.mac], [interface.address, link_local(interface.mac)])
     resolvers = (resolver_of(network, subnet) for subnet in lens.subnets(id))
     yield from forged(lens, network, [], filter(None, resolvers))
-    inside = NETWORK.is_(network.vni)
-    claimed = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
-    yield InBorder.OTHER_REQUEST.flow(match(**inside, **REQUEST), claimed)
-    yield InBorder.ANNOUNCEMENT.flow(match(**inside, **REPLY, eth_dst=BROADCAST_MAC), claimed)
-    yield InBorder.ANNOUNCEMENT.flow(match(**inside, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), claimed)
+    in_network = NETWORK.is_(network.vni)
+    report = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
+    yield InBorder.OTHER_REQUEST.flow(match(**in_network, **REQUEST), report)
+    yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **REPLY, eth_dst=BROADCAST_MAC), report)
+    yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), report)
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the tunnels of a shared router. They reach its own subnets and routes, and not its peers'."""
+    """Yield the flows that exchange packets with foreign VTEPs in a shared router's VNI, and route them in.
+
+    Foreign packets reach the router's own subnets and routes, but not those of its peer routers. They are
+    dropped if their source lies in one of the cluster's subnets, except in a network that is itself stretched
+    across the border.
+    """
     if (shared := shared_router(lens, id)) is None:
         return
     border, router = shared
-    yield from _tunnels(lens, border, segment_between(router))
+    yield from _tunnel_flows(lens, border, segment_between(router))
     stretched = {network.id for network in stretched_networks(lens, router)}
-    closed = (subnet.prefix for subnet in subnets_around(lens, id) if subnet.network not in stretched)
-    yield from _forged_prefixes(router.vni, closed)
+    internal_prefixes = (
+        subnet.prefix for subnet in subnets_around(lens, id) if subnet.network not in stretched
+    )
+    yield from _spoofed_prefix_flows(router.vni, internal_prefixes)
     yield too_big(NETWORK.is_(router.vni))
     yield from into_router(lens, id, NETWORK.is_(router.vni), ROUTER.set(router.vni))
 
 
-def into_router(lens: Lens, router: str, sent: Mapping[str, Value], actions: bytes) -> Iterator[Flow]:
-    """Yield the flows that route these foreign packets, unless they are for a peer or for the outside."""
-    routed = instructions(apply(actions), goto(Table.ROUTE))
+def into_router(
+    lens: Lens, router: str, ingress_match: Mapping[str, Value], actions: bytes
+) -> Iterator[Flow]:
+    """Yield the BORDER_TO flows that send foreign packets to ROUTE, one for each route of a shared router.
+
+    The packets must match `ingress_match`, and get `actions` first. Packets for a route that leads to a peer
+    router or to the external gateway are dropped.
+    """
+    to_route = instructions(apply(actions), goto(Table.ROUTE))
     for route in lens.routes(router):
-        is_own = bool(route.hops) and all(hop.interface.router == router for hop in route.hops)
+        is_own_route = bool(route.hops) and all(hop.interface.router == router for hop in route.hops)
         destination = prefix_match(route.prefix, "dst")
-        if sent.get("eth_type") in (None, destination["eth_type"]):
+        if ingress_match.get("eth_type") in (None, destination["eth_type"]):
             yield InBorderTo.ROUTE.at(route.bits).flow(
-                match(**{**sent, **destination}), routed if is_own else b""
+                match(**{**ingress_match, **destination}), to_route if is_own_route else b""
             )
 
 
-def too_big(received: Mapping[str, Value]) -> Flow:
-    """Return the flow for a receiver's oversized packets. A leaf also floods packets that are for others."""
-    error = to_agent(Punt.TOO_BIG, max(QUOTED_BYTES.values()))
-    return InBorderTo.OVERSIZE.flow(match(**received, **OVERSIZE.is_(1)), error)
+def too_big(receiver_match: Mapping[str, Value]) -> Flow:
+    """Return the flow that sends an oversized foreign packet to the agent, which replies with an ICMP error.
+
+    `receiver_match` limits the flow to one receiver on this host, because a leaf switch also floods packets
+    that are meant for other hosts.
+    """
+    icmp_error = to_agent(Punt.TOO_BIG, max(QUOTED_BYTES.values()))
+    return InBorderTo.OVERSIZE.flow(match(**receiver_match, **OVERSIZE.is_(1)), icmp_error)
 
 
-def _tunnels(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
-    inside = NETWORK.is_(segment.vni)
+def _tunnel_flows(lens: Lens, border: Border, segment: Network) -> Iterator[Flow]:
+    """Yield the flows that receive, filter and send the border's VXLAN packets in one segment's VNI.
+
+    `segment` is a shared network, or stands for a shared router. Packets are accepted only from the foreign
+    VTEPs that have announced it. IP packets continue to BORDER_TO with their size checked, and packets that
+    no other flow takes are dropped, or go to L2 with the reach plane `evpn`.
+    """
+    in_segment = NETWORK.is_(segment.vni)
     for foreign in foreign_vteps(lens, segment.id):
-        announced = match(in_port=border.ofport, tun_id=segment.vni, vlan_vid=0, **from_vtep(foreign.vtep))
-        # The switch's own answers return to the sender's VTEP.
-        arrival = apply(NETWORK.set(segment.vni), FROM_TUNNEL.set(1), tunnel_to(foreign.vtep))
-        yield InClassify.FOREIGN_VTEP.flow(announced, instructions(arrival, goto(Table.BORDER)))
+        from_foreign_vtep = match(
+            in_port=border.ofport, tun_id=segment.vni, vlan_vid=0, **from_vtep(foreign.vtep)
+        )
+        # The tunnel destination is set, so that replies made by the switch return to the sender's VTEP.
+        ingress_actions = apply(NETWORK.set(segment.vni), FROM_TUNNEL.set(1), tunnel_to(foreign.vtep))
+        yield InClassify.FOREIGN_VTEP.flow(
+            from_foreign_vtep, instructions(ingress_actions, goto(Table.BORDER))
+        )
     for priority in (InBorder.OTHER, InBorderTo.OTHER):
-        yield priority.flow(match(**inside), goto(Table.L2) if border.is_of_plane else b"")
+        yield priority.flow(match(**in_segment), goto(Table.L2) if border.is_of_plane else b"")
     if border.is_of_plane:
         return
-    for refused in (*OF_ROUTERS_ONLY, ANY_SOLICITATION):
-        yield InBorder.ROUTER_ONLY.flow(match(**inside, **refused), b"")
-    measured = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))
+    for fields in (*OF_ROUTERS_ONLY, ANY_SOLICITATION):
+        yield InBorder.ROUTER_ONLY.flow(match(**in_segment, **fields), b"")
+    check_and_continue = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))
     for eth_type in IP_TYPES:
-        yield InBorder.IP.flow(match(**inside, eth_type=eth_type), measured)
-    sent = instructions(apply(into_tunnel(lens, segment)), goto(Table.ENCAPSULATE))
-    yield InTransport.TO_BORDER.flow(match(**inside, **TUNNEL_PORT.is_(border.ofport)), sent)
+        yield InBorder.IP.flow(match(**in_segment, eth_type=eth_type), check_and_continue)
+    encapsulate = instructions(apply(into_tunnel(lens, segment)), goto(Table.ENCAPSULATE))
+    yield InTransport.TO_BORDER.flow(match(**in_segment, **TUNNEL_PORT.is_(border.ofport)), encapsulate)
 
 
 def into_tunnel(lens: Lens, segment: Network) -> bytes:
-    """Return the actions that prepare a segment's packet for ENCAPSULATE."""
+    """Return the actions that set a segment's VNI in `tun_id` and check a packet's size, for ENCAPSULATE."""
     return set_field("tun_id", segment.vni) + _check_size(lens, segment)
 
 
 def _check_size(lens: Lens, segment: Network) -> bytes:
+    """Return the action that sets OVERSIZE if a packet exceeds the segment's tunnel MTU."""
     return check_mtu(min(lens.tunnel_mtu_bytes(segment) or LARGEST_MTU_BYTES, LARGEST_MTU_BYTES))
 
 
 def to_foreign_vteps(lens: Lens, id: str) -> bytes:
-    """Return the actions that copy a shared network's packet to the VTEPs with a type 3 route, if any."""
+    """Return the actions that flood a packet of the shared network `id` to its foreign VTEPs.
+
+    Each VTEP with an EVPN type 3 (inclusive multicast) route gets a copy. Without such a VTEP, the result is
+    empty.
+    """
     vteps = [foreign.vtep for foreign in foreign_vteps(lens, id) if foreign.floods]
     if not vteps or (shared := shared_network(lens, id)) is None:
         return b""
@@ -198,18 +244,23 @@ def to_foreign_vteps(lens: Lens, id: str) -> bytes:
     )
 
 
-def _forged_prefixes(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
+def _spoofed_prefix_flows(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
+    """Yield the flows that drop foreign packets in the VNI `vni` whose source is in one of `prefixes`."""
     for prefix in prefixes:
         yield InBorder.FORGED.flow(match(**NETWORK.is_(vni), **prefix_match(prefix, "src")), b"")
 
 
 def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterable[str]) -> Iterator[Flow]:
-    """Yield the flows that drop foreign packets from these MACs and addresses, and claims of them."""
+    """Yield the flows that drop foreign packets whose source is one of the cluster's `macs` or `addresses`.
+
+    ARP packets and neighbour advertisements that claim one of the addresses are dropped, too. IP sources are
+    checked in every VNI by which foreign packets can reach `network`.
+    """
     sources: list[Fields] = [{"eth_src": mac_number(mac)} for mac in macs]
-    vnis = entrances(lens, network)
+    ingress_vnis = entrances(lens, network)
     for address in addresses:
-        for vni in vnis:
-            yield from _forged_prefixes(vni, [address])
+        for vni in ingress_vnis:
+            yield from _spoofed_prefix_flows(vni, [address])
         if ":" in address:
             sources.append(ADVERTISEMENT | {"icmpv6_code": 0, "nd_target": ipv6_number(address)})
         else:
@@ -219,103 +270,131 @@ def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterabl
 
 
 def answer(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
-    """Return the flow that answers foreign requests for an address."""
+    """Return the flow that answers a foreign machine's ARP or ND request for `address` with `mac`.
+
+    `actions` are applied before the request goes to ANSWER.
+    """
     request = match(**NETWORK.is_(vni), **request_for(address))
     return InBorder.LOCAL_ADDRESS.flow(request, responder_instructions(mac_number(mac), *actions))
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the guards of a member's addresses, and on its own host its paths across the border."""
-    member = lens.endpoint(id)
-    network = None if member is None else lens.network(member.network)
-    if member is None or network is None or (member.ofport is None and not network.is_shared):
+    """Yield the border's flows for one endpoint of a shared network.
+
+    Every host drops foreign packets that spoof the endpoint's MACs or addresses. The endpoint's own host also
+    answers foreign ARP and ND requests for it, delivers foreign packets to it, and floods its unanswered
+    requests to the foreign VTEPs.
+    """
+    endpoint = lens.endpoint(id)
+    network = None if endpoint is None else lens.network(endpoint.network)
+    if endpoint is None or network is None or (endpoint.ofport is None and not network.is_shared):
         return
-    if (shared := shared_network(lens, member.network)) is None:
+    if (shared := shared_network(lens, endpoint.network)) is None:
         return
     border, vni = shared[0], network.vni
-    mac_of = {address: member.mac_of(address) for address in member.ips}
-    macs = sorted({member.mac, *mac_of.values()})
-    if any(":" in address for address in member.ips):
-        mac_of |= {link_local(mac): mac for mac in macs}
+    mac_by_address = {address: endpoint.mac_of(address) for address in endpoint.ips}
+    macs = sorted({endpoint.mac, *mac_by_address.values()})
+    if any(":" in address for address in endpoint.ips):
+        mac_by_address |= {link_local(mac): mac for mac in macs}
     if not border.is_of_plane:
-        yield from forged(lens, network, macs, mac_of)
-    if member.ofport is None:
+        yield from forged(lens, network, macs, mac_by_address)
+    if endpoint.ofport is None:
         return
-    for address, mac in mac_of.items():
+    for address, mac in mac_by_address.items():
         yield answer(vni, address, mac)
-    past_rules = instructions(apply(OUT_PORT.set(member.ofport)), goto(Table.DELIVER))
+    deliver_unfiltered = instructions(apply(OUT_PORT.set(endpoint.ofport)), goto(Table.DELIVER))
     for mac in macs:
-        to_member = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
-        yield InBorderTo.ENDPOINT.flow(match(**to_member), goto(Table.L2))
+        to_endpoint = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
+        yield InBorderTo.ENDPOINT.flow(match(**to_endpoint), goto(Table.L2))
         if not border.is_of_plane:
-            yield too_big(to_member)
+            yield too_big(to_endpoint)
         for reply in _REPLIES:
-            yield InBorderTo.REPLY_TO_ENDPOINT.flow(match(**to_member, **reply), past_rules)
-    yield from _flooded_requests(lens, member)
+            yield InBorderTo.REPLY_TO_ENDPOINT.flow(match(**to_endpoint, **reply), deliver_unfiltered)
+    yield from _request_flood_flows(lens, endpoint)
 
 
-def _flooded_requests(lens: Lens, member: ResolvedEndpoint) -> Iterator[Flow]:
-    copies = to_foreign_vteps(lens, member.network)
-    if not copies or member.ofport is None:
+def _request_flood_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow]:
+    """Yield the flows that flood a local endpoint's unanswered ARP and ND requests to the foreign VTEPs.
+
+    The flooding is rate limited. The agent gets a copy of each request, and so do the network's ports with
+    unknown addresses.
+    """
+    flood = to_foreign_vteps(lens, endpoint.network)
+    if not flood or endpoint.ofport is None:
         return
-    limit = meter_of_asker(member.ofport)
-    # The address may also be a member's whose flows are late, or be behind a port with unknown addresses.
-    inside = punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=limit)
-    if lens.group_number(member.network, REQUESTS) is not None:
-        inside += clone(resubmit(Table.L2))
-    unanswered = instructions(apply(inside), goto(Table.BORDER_FLOOD))
+    request_meter = meter_of_asker(endpoint.ofport)
+    # The owner may be in the cluster: an endpoint whose flows are late, or a port with unknown addresses.
+    cluster_copies = punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=request_meter)
+    if lens.group_number(endpoint.network, REQUESTS) is not None:
+        cluster_copies += clone(resubmit(Table.L2))
+    unanswered = instructions(apply(cluster_copies), goto(Table.BORDER_FLOOD))
     for request in (REQUEST, SOLICITATION):
-        yield InResolve.UNANSWERED.flow(match(in_port=member.ofport, **request), unanswered)
+        yield InResolve.UNANSWERED.flow(match(in_port=endpoint.ofport, **request), unanswered)
     yield InBorderFlood.REQUEST.flow(
-        match(in_port=member.ofport), instructions(meter(limit.id), apply(copies))
+        match(in_port=endpoint.ofport), instructions(meter(request_meter.id), apply(flood))
     )
 
 
 def foreign_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to one foreign machine, and for its ARP and ND replies."""
+    """Yield the flows for one foreign MAC that BGP has announced (EVPN type 2 route).
+
+    They accept the machine's ARP and ND replies, tunnel frames for the MAC to its VTEP, answer local requests
+    for its addresses, and resolve these addresses as next hops of shared routers.
+    """
     foreign = lens.get(ForeignMac, id)
     if foreign is None or (shared := shared_network(lens, foreign.segment)) is None:
         return
     border, network = shared
-    inside, mac = NETWORK.is_(network.vni), mac_number(foreign.mac)
+    in_network, mac = NETWORK.is_(network.vni), mac_number(foreign.mac)
     for reply in _REPLIES:
-        yield InBorder.FOREIGN_REPLY.flow(match(**inside, eth_src=mac, **reply), goto(Table.BORDER_TO))
+        yield InBorder.FOREIGN_REPLY.flow(match(**in_network, eth_src=mac, **reply), goto(Table.BORDER_TO))
     if border.is_of_plane:
         return
-    sent = instructions(apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT))
-    yield InL2.FOREIGN_MAC.flow(match(**inside, eth_dst=mac), sent)
+    to_vtep = instructions(
+        apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT)
+    )
+    yield InL2.FOREIGN_MAC.flow(match(**in_network, eth_dst=mac), to_vtep)
     for address in foreign.ips:
         yield responder_flow(network.vni, address, responder_instructions(mac), InResolve.FOREIGN_ADDRESS)
         yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED)
 
 
 def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: Priority) -> Iterator[Flow]:
-    """Yield the flows by which a network's shared routers reach a foreign address."""
+    """Yield the NEIGHBOUR flows that resolve the foreign next hop `address` to `mac`, and continue to L2.
+
+    There is one flow for each shared router that routes for the foreign machines of the network `id`.
+    """
     if (network := lens.network(id)) is None:
         return
-    hop = NEXT_HOP_V6.is_(ipv6_number(address)) if ":" in address else NEXT_HOP.is_(ipv4_number(address))
-    resolved = instructions(apply(set_field("eth_dst", mac_number(mac))), goto(Table.L2))
+    next_hop = NEXT_HOP_V6.is_(ipv6_number(address)) if ":" in address else NEXT_HOP.is_(ipv4_number(address))
+    set_mac = instructions(apply(set_field("eth_dst", mac_number(mac))), goto(Table.L2))
     for router in stretching_routers(lens, id):
-        routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **hop)
-        yield priority.flow(routed, resolved)
+        routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **next_hop)
+        yield priority.flow(routed, set_mac)
 
 
 def foreign_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the route to one foreign prefix (RFC 9136, section 4.4.1)."""
+    """Yield the flows that route a shared router's packets to one foreign prefix (EVPN type 5 route).
+
+    The packets are tunnelled in the router's VNI to the announcing VTEP's router MAC, with ECMP if there are
+    several (RFC 9136, section 4.4.1). A prefix inside one of the cluster's subnets gets no flows.
+    """
     foreign = lens.get(ForeignPrefix, id)
     if foreign is None or (shared := shared_router(lens, foreign.segment)) is None:
         return
     if overlapped_subnet(lens, foreign) is not None:
         return
     border, router = shared
-    as_router = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(border.vtep)))
-    as_router += TUNNEL_PORT.set(border.ofport)
-    links = [as_router + set_field("eth_dst", mac_number(mac)) + tunnel_to(vtep) for vtep, mac in foreign.via]
+    egress_actions = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(border.vtep)))
+    egress_actions += TUNNEL_PORT.set(border.ofport)
+    next_hop_actions = [
+        egress_actions + set_field("eth_dst", mac_number(mac)) + tunnel_to(vtep) for vtep, mac in foreign.via
+    ]
     priorities = route_priorities(span(foreign.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(foreign.prefix, "dst")}
-    yield from by_links(priorities, destination, links, goto(Table.TRANSPORT))
+    yield from by_links(priorities, destination, next_hop_actions, goto(Table.TRANSPORT))
 
 
 def link_local(mac: str) -> str:
-    """Return the IPv6 address that follows from a MAC."""
+    """Return the IPv6 link-local address that is derived from a MAC (modified EUI-64)."""
     return str(IPv6Address(link_local_number(mac_number(mac))))

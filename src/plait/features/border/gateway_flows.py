@@ -1,12 +1,15 @@
-"""A shared router as the gateway of the foreign machines in its shared networks.
+"""Flows by which a shared router is the default gateway of the foreign machines in its shared networks.
 
-    BORDER       ARP or ND for the gateway, if the fabric has none --> ANSWER
-    BORDER_TO    to the gateway's MAC, for the router's own subnets --> ROUTE, as if it began on this host
-                 a reply to this host's probe --> the agent
-    NEIGHBOUR    a foreign address, by BGP or by a probe --> L2; an unknown one --> the agent
+Foreign machines are outside the cluster, and reached by EVPN. A shared network with such a router is called
+stretched.
+
+    BORDER       an ARP or ND request for the gateway, unless the fabric is the gateway --> ANSWER
+    BORDER_TO    to the gateway's MAC, for the router's own subnets --> ROUTE, like a local endpoint's packet
+                 a reply to this host's own ARP or ND request --> the agent
+    NEIGHBOUR    a foreign next hop, learned by BGP, ARP or ND --> L2; an unknown one --> the agent
     EXIT         from the border --> drop
 
-The flows in NEIGHBOUR match the router, so no other one brings a foreign machine any packet.
+The flows in NEIGHBOUR match the shared router, so no other router can send a packet to a foreign machine.
 """
 
 from collections.abc import Iterator
@@ -29,52 +32,74 @@ from plait.wire.openflow.oxm import match
 
 
 def meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """Yield the meters of the border's packets for the agent."""
+    """Yield the meters that limit foreign ARP and ND, and packets with unresolved next hops, to the agent."""
     if (border := lens.get(Border, "")) is not None and not border.is_of_plane:
         yield from (FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between a stretched network's foreign machines and its shared routers."""
-    routers = {router.id: router.vni for router in stretching_routers(lens, id)}
-    if not routers or (shared := shared_network(lens, id)) is None:
+    """Yield the flows by which shared routers route for the foreign machines of the shared network `id`.
+
+    Besides the flows of each router interface, they send replies to this host's ARP and ND requests to the
+    agent, let a packet from the border return to it, and keep foreign packets from leaving by EXIT.
+    """
+    router_vnis = {router.id: router.vni for router in stretching_routers(lens, id)}
+    if not router_vnis or (shared := shared_network(lens, id)) is None:
         return
     border, vni = shared[0], shared[1].vni
-    to_prober = {**NETWORK.is_(vni), "eth_dst": mac_number(probe_mac(lens.here_is(), id))}
-    answered = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
+    to_probe_mac = {**NETWORK.is_(vni), "eth_dst": mac_number(probe_mac(lens.here_is(), id))}
+    report = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
     for reply in (REPLY, ADVERTISEMENT):
-        yield InBorderTo.REPLY_TO_PROBE.flow(match(**to_prober, **reply), answered)
-    # Between foreign machines in two networks, a packet leaves by the port that it came from.
-    returning = match(in_port=border.ofport, **TUNNEL_PORT.is_(border.ofport))
-    yield InEncapsulate.BACK_TO_BORDER.flow(returning, apply(output(IN_PORT)))
-    # A wide static route admits packets that ROUTE then sends to an external network, or to the host.
+        yield InBorderTo.REPLY_TO_PROBE.flow(match(**to_probe_mac, **reply), report)
+    # A packet that is routed between foreign machines of two networks leaves by its input port.
+    hairpin = match(in_port=border.ofport, **TUNNEL_PORT.is_(border.ofport))
+    yield InEncapsulate.BACK_TO_BORDER.flow(hairpin, apply(output(IN_PORT)))
+    # A short static prefix may admit packets that ROUTE then sends to an external network, or to the host.
     yield InExit.FOREIGN_SENDER.flow(match(in_port=border.ofport), b"")
     for interface in lens.interfaces_on(id):
-        if interface.router in routers:
-            yield from _gateway(lens, border, interface, vni=vni, router=routers[interface.router])
+        if interface.router in router_vnis:
+            yield from _interface_flows(
+                lens, border, interface, vni=vni, router_vni=router_vnis[interface.router]
+            )
 
 
-def _gateway(
-    lens: Lens, border: Border, interface: RouterInterface, *, vni: int, router: int
+def _interface_flows(
+    lens: Lens, border: Border, interface: RouterInterface, *, vni: int, router_vni: int
 ) -> Iterator[Flow]:
-    routed = {**NETWORK.is_(vni), **ROUTER.is_(router), "eth_type": ETH_TYPES[interface.version]}
+    """Yield the flows by which one router interface is the gateway of the foreign machines in its subnet.
+
+    ARP or ND requests for the interface are answered, unless the EVPN fabric is the gateway. Packets from the
+    subnet to the interface's MAC go to ROUTE, or to LOCAL if they are for the router itself. Routed packets
+    to an unknown next hop in the network go to the agent, which resolves it.
+    """
+    routed = {**NETWORK.is_(vni), **ROUTER.is_(router_vni), "eth_type": ETH_TYPES[interface.version]}
     resolve = apply(punt(Punt.FOREIGN_HOP, WHOLE_PACKET, meter=FOREIGN_HOPS_METER))
     yield InNeighbour.UNKNOWN.flow(match(**routed, **FROM_TUNNEL.is_(0)), resolve)
     if not fabric_is_gateway(lens, interface):
-        yield answer(vni, interface.address, interface.mac, ROUTER.set(router))
-    sent = {**NETWORK.is_(vni), "eth_dst": mac_number(interface.mac), **prefix_match(interface.prefix, "src")}
-    yield too_big(sent)
-    # Not by ROUTE, which gives the host the packets for the gateway of a subnet that it routes.
-    answered = instructions(apply(ROUTER.set(router)), goto(Table.LOCAL))
-    for own in lens.answers_for(interface.router):
-        if (own.router, own.version) == (interface.router, interface.version):
-            yield InBorderTo.ROUTER_ADDRESS.flow(match(**sent | prefix_match(own.address, "dst")), answered)
-    # The next tunnel may have the other IP version.
-    as_local = ROUTER.set(router) + FROM_TUNNEL.set(0) + tunnel_to("::" if ":" in border.vtep else "0.0.0.0")
-    yield from into_router(lens, interface.router, sent, as_local)
+        yield answer(vni, interface.address, interface.mac, ROUTER.set(router_vni))
+    to_gateway = {
+        **NETWORK.is_(vni),
+        "eth_dst": mac_number(interface.mac),
+        **prefix_match(interface.prefix, "src"),
+    }
+    yield too_big(to_gateway)
+    # These packets skip ROUTE, which would send those for a host-routed subnet's gateway to the host.
+    to_local = instructions(apply(ROUTER.set(router_vni)), goto(Table.LOCAL))
+    for candidate in lens.answers_for(interface.router):
+        if (candidate.router, candidate.version) == (interface.router, interface.version):
+            yield InBorderTo.ROUTER_ADDRESS.flow(
+                match(**to_gateway | prefix_match(candidate.address, "dst")), to_local
+            )
+    # The tunnel destination is cleared, because the next tunnel may have the other IP version.
+    as_local_packet = (
+        ROUTER.set(router_vni) + FROM_TUNNEL.set(0) + tunnel_to("::" if ":" in border.vtep else "0.0.0.0")
+    )
+    yield from into_router(lens, interface.router, to_gateway, as_local_packet)
 
 
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to an address that this host has resolved."""
-    if (known := lens.get(ForeignNeighbour, id)) is not None:
-        yield from next_hops(lens, known.network, known.address, mac=known.mac, priority=InNeighbour.PROBED)
+    """Yield the NEIGHBOUR flows for one foreign next hop that this host has resolved by ARP or ND."""
+    if (neighbour := lens.get(ForeignNeighbour, id)) is not None:
+        yield from next_hops(
+            lens, neighbour.network, neighbour.address, mac=neighbour.mac, priority=InNeighbour.PROBED
+        )

@@ -1,11 +1,13 @@
-"""Services for foreign clients: the host that receives a connection balances it over its own backends.
+"""Load balancing for clients outside the cluster, whose packets arrive at the EVPN border.
 
-    BORDER_TO       to a service's address --> its connection, in the network's zone --> BORDER_BACKEND
-    BORDER_BACKEND  known --> NEIGHBOUR; new --> a slot, by a hash --> BORDER_SLOT
-    BORDER_SLOT     the backend's address and port --> NEIGHBOUR
-    TRANSPORT       from a backend, to the border --> the service's address, if the client has asked that
+The host that receives a foreign client's connection balances it over the service's backends on that host.
 
-Every host with a backend has these flows, so they are in place when the service's route moves there.
+    BORDER_TO       to a service's address --> conntrack, in the network's border zone --> BORDER_BACKEND
+    BORDER_BACKEND  a known connection --> NEIGHBOUR; a new one --> a hash selects a slot --> BORDER_SLOT
+    BORDER_SLOT     DNAT to the address and port of the slot's backend --> NEIGHBOUR
+    TRANSPORT       from a backend, to the border --> conntrack undoes the connection's DNAT, if any
+
+Every host with a backend has these flows, so they are already installed when the service's route moves there.
 """
 
 from collections.abc import Iterator
@@ -41,7 +43,11 @@ from plait.wire.openflow.oxm import match
 
 
 def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows of one service, if its network or a router of that is shared."""
+    """Yield the flows and groups that balance foreign clients' connections to a service over local backends.
+
+    They exist if the service's network, or a router of that network, is shared by EVPN. In a shared network,
+    even a host without a backend drops foreign packets that spoof the service's MAC or addresses.
+    """
     service = lens.service(id)
     network = None if service is None else lens.network(service.network)
     border = lens.get(Border, "")
@@ -51,7 +57,7 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     if is_shared:
         yield from forged(lens, network, [service.mac], service.ips)
     zone = lens.shared_zone(f"border/{network.id}")
-    if zone is None or not (own_addresses := _own_backend_addresses(lens, service)):
+    if zone is None or not (backend_addresses := _local_backend_addresses(lens, service)):
         return
     for address in service.ips:
         segments = [*_router_segments(lens, network, address)]
@@ -59,19 +65,22 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
             segments.append(network)
             yield answer(network.vni, address, service.mac)
         if segments:
-            yield from _balanced(lens, service, network, address, zone)
+            yield from _balancing_flows(lens, service, network, address, zone)
         for segment in segments:
             request = {**NETWORK.is_(segment.vni), **prefix_match(address, "dst")}
             yield too_big(request)
-            look_up = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
+            conntrack_actions = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
             if segment is not network:  # The foreign router's MAC means nothing in this network.
-                look_up = set_field("eth_src", mac_number(service.mac)) + look_up
-            yield InBorderTo.SERVICE.flow(match(**request), apply(look_up))
-            yield from _replies(lens, border, segment, own_addresses, zone)
+                conntrack_actions = set_field("eth_src", mac_number(service.mac)) + conntrack_actions
+            yield InBorderTo.SERVICE.flow(match(**request), apply(conntrack_actions))
+            yield from _reply_flows(lens, border, segment, backend_addresses, zone)
 
 
-def _own_backend_addresses(lens: Lens, service: Service) -> list[str]:
-    """Include draining backends, because their connections go on."""
+def _local_backend_addresses(lens: Lens, service: Service) -> list[str]:
+    """Return the addresses of a service's backends that are on this host and in the service's network.
+
+    Draining backends are included, because their connections continue.
+    """
     addresses: list[str] = []
     for backend in lens.backends(service.id):
         if backend.port and backend.network == service.network and lens.ofport(backend.port) is not None:
@@ -80,21 +89,32 @@ def _own_backend_addresses(lens: Lens, service: Service) -> list[str]:
 
 
 def _router_segments(lens: Lens, network: Network, address: str) -> Iterator[Network]:
+    """Yield the segments from which shared routers route foreign packets to `address` in `network`.
+
+    These are each router's own VNI, and the other shared networks for whose foreign machines it routes.
+    """
     for interface in lens.interfaces_on(network.id):
         shared = shared_router(lens, interface.router)
         if shared is not None and span(interface.prefix).covers(span(address)):
             yield segment_between(shared[1])
-            yield from (other for other in stretched_networks(lens, shared[1]) if other != network)
+            yield from (
+                stretched for stretched in stretched_networks(lens, shared[1]) if stretched != network
+            )
 
 
-def _balanced(
+def _balancing_flows(
     lens: Lens, service: Service, network: Network, address: str, zone: int
 ) -> Iterator[Flow | Group]:
-    inside, version = NETWORK.is_(network.vni), version_of(address)
-    known = match(**inside, eth_type=ETH_TYPES[version], **in_state(State.DESTINATION_TRANSLATED))
+    """Yield the flows and select groups that DNAT foreign connections to `address` to a local backend.
+
+    A new connection to a port of the service is hashed to a backend's slot, and committed in the conntrack
+    zone `zone`. Packets of known connections go straight to NEIGHBOUR.
+    """
+    in_network, version = NETWORK.is_(network.vni), version_of(address)
+    established = match(**in_network, eth_type=ETH_TYPES[version], **in_state(State.DESTINATION_TRANSLATED))
     to_backend = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
-    yield InBorderBackend.ESTABLISHED.flow(known, to_backend)
-    # These tables follow a tracker: see `apps/tracking.py`.
+    yield InBorderBackend.ESTABLISHED.flow(established, to_backend)
+    # NEIGHBOUR and ENCAPSULATE follow conntrack, which may release expired fragments (`apps/tracking.py`).
     for priority in (InNeighbour.EXPIRED_FRAGMENT, InEncapsulate.EXPIRED_FRAGMENT):
         yield priority.flow(match(**OVERDUE), b"")
     backends = border_backends(lens, service).get(lens.here_is(), [])
@@ -105,35 +125,47 @@ def _balanced(
         if number is None or not targets:
             continue
         to_port = {
-            **inside,
+            **in_network,
             **prefix_match(address, "dst"),
             **at_balanced_port(port.protocol, "dst", port.number),
         }
-        of_port = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number)}
+        service_port_match = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number)}
         select = select_group(
             lens, service, port, targets, slots=Table.BORDER_SLOT, number=number, version=version
         )
         if select is None:
-            choose = apply(SERVICE.set(number), first_choice(service, port, targets))
-            choose = instructions(choose, goto(Table.BORDER_SLOT))
+            choose_slot = apply(SERVICE.set(number), first_choice(service, port, targets))
+            choose_slot = instructions(choose_slot, goto(Table.BORDER_SLOT))
         else:
-            choose = apply(SERVICE.set(number), group(select.id))
+            choose_slot = apply(SERVICE.set(number), group(select.id))
             yield select
-            yield InBorderSlot.OTHER_SLOT.flow(match(**of_port), _translated(targets[0], zone))
+            yield InBorderSlot.OTHER_SLOT.flow(
+                match(**service_port_match), _dnat_instructions(targets[0], zone)
+            )
         priority = InBorderBackend.NEW_ANY_PORT if port.number == ANY_PORT else InBorderBackend.NEW
-        yield priority.flow(match(**to_port, **NEW), choose)
+        yield priority.flow(match(**to_port, **NEW), choose_slot)
         for slot, target in enumerate(targets):
-            yield InBorderSlot.SLOT.flow(match(**of_port, **LINK.is_(slot)), _translated(target, zone))
+            yield InBorderSlot.SLOT.flow(
+                match(**service_port_match, **LINK.is_(slot)), _dnat_instructions(target, zone)
+            )
 
 
-def _translated(target: Target, zone: int) -> bytes:
-    towards = nat("dst", first=packed(target.address), first_port=target.port or None)
-    return apply(set_next_hop(target.address), ct(towards, commit=True, zone=zone, table=Table.NEIGHBOUR))
+def _dnat_instructions(target: Target, zone: int) -> bytes:
+    """Return the instructions that commit a connection with DNAT to `target`, and continue to NEIGHBOUR."""
+    dnat = nat("dst", first=packed(target.address), first_port=target.port or None)
+    return apply(set_next_hop(target.address), ct(dnat, commit=True, zone=zone, table=Table.NEIGHBOUR))
 
 
-def _replies(lens: Lens, border: Border, segment: Network, backends: list[str], zone: int) -> Iterator[Flow]:
-    restored = apply(into_tunnel(lens, segment), ct_clear(), ct(nat(), zone=zone, table=Table.ENCAPSULATE))
-    leaving = {**NETWORK.is_(segment.vni), **TUNNEL_PORT.is_(border.ofport)}
+def _reply_flows(
+    lens: Lens, border: Border, segment: Network, backends: list[str], zone: int
+) -> Iterator[Flow]:
+    """Yield the TRANSPORT flows that undo the DNAT of local backends' replies to foreign clients.
+
+    Every packet from one of the addresses in `backends` to the border passes conntrack in `zone`, and goes to
+    ENCAPSULATE. Packets of other connections keep their addresses.
+    """
+    undo_dnat = apply(into_tunnel(lens, segment), ct_clear(), ct(nat(), zone=zone, table=Table.ENCAPSULATE))
+    to_border = {**NETWORK.is_(segment.vni), **TUNNEL_PORT.is_(border.ofport)}
     for address in backends:
-        reply = match(**leaving, **prefix_match(address, "src"))
-        yield InTransport.SERVICE_REPLY.flow(reply, restored)
+        reply = match(**to_border, **prefix_match(address, "src"))
+        yield InTransport.SERVICE_REPLY.flow(reply, undo_dnat)
