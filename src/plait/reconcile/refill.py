@@ -1,18 +1,19 @@
-"""The order in which an empty switch gets many flows: those that packets wait for come first.
+"""The order in which the agent refills an empty switch: the flows that packets are waiting for come first.
 
-Most flows forward to endpoints of other hosts, and few of these are in use. So they are postponed, and
-temporary flows (the "scaffold") report to the agent which of them packets need.
+On a large host, nine in ten flows only forward to endpoints of other hosts, and few of them are in use. So
+these flows are postponed. Meanwhile temporary flows (`REFILL_FLOWS`, the scaffold) send the packets that miss
+a postponed flow to the agent, which installs that flow next.
 
-    the scaffold --> all flows but the postponed --> the postponed, missed ones first --> the scaffold goes
+    add the temporary flows --> add all flows that are not postponed
+        --> add the postponed flows, missed ones first --> delete the temporary flows
 
-Rule 1: meanwhile a packet takes its final path or is dropped. No postponed flow forbids anything, and the
-scaffold hides the flows that would treat an endpoint as unknown.
-Rule 2: the scaffold is not desired, so it is removed like any other such flow: after all have been added.
+Rule 1: during the refill, a packet takes its final path or is dropped. No postponed flow denies traffic, and
+the temporary flows override the flows that would treat an endpoint as unknown.
+Rule 2: the temporary flows are not in the desired state, so they are deleted like any stale flow: after all
+desired flows have been added.
 
-Counters could name the flows in use, too, but would have to be read all the time. New ports, and ARP for the
-host's services or for a physical network, wait for the last flow.
-
-On a large host, nine in ten flows only lead to remote endpoints.
+Flow counters could also identify the flows in use, but would have to be polled all the time. New ports, and
+ARP for the host services or for a physical network, work only once the last flow is installed.
 """
 
 from plait.apps.assignment import DISCOVERY_BYTES
@@ -32,27 +33,36 @@ from plait.wire.openflow.actions import apply
 from plait.wire.openflow.oxm import match
 
 SCAFFOLD_METER = packets_per_s(Punt.MISSED, 2000, burst=500)
-"""If this meter drops a packet, its flows are merely not sent early."""
+"""The meter for the packets that miss a postponed flow, and go to the agent.
 
-_TELL_AGENT = apply(punt(Punt.MISSED, DISCOVERY_BYTES, meter=SCAFFOLD_METER))
+If it drops a packet, the packet's flows are still installed, only not early.
+"""
+
+_REPORT_MISS = apply(punt(Punt.MISSED, DISCOVERY_BYTES, meter=SCAFFOLD_METER))
 
 SCAFFOLD = (
-    ResolveTable.REFILL.flow(match(**REQUEST), _TELL_AGENT),
-    ResolveTable.REFILL.flow(match(**SOLICITATION), _TELL_AGENT),
-    NeighbourTable.REFILL.flow(match(), _TELL_AGENT),
-    L2Table.REFILL.flow(match(**FROM_TUNNEL.is_(0)), _TELL_AGENT),
+    ResolveTable.REFILL.flow(match(**REQUEST), _REPORT_MISS),
+    ResolveTable.REFILL.flow(match(**SOLICITATION), _REPORT_MISS),
+    NeighbourTable.REFILL.flow(match(), _REPORT_MISS),
+    L2Table.REFILL.flow(match(**FROM_TUNNEL.is_(0)), _REPORT_MISS),
 )
-"""In L2 it is below the flows of physical networks, whose endpoints on other hosts have no flows."""
+"""The temporary flows of a refill, which send packets that miss in RESOLVE, NEIGHBOUR or L2 to the agent.
+
+The flow in L2 is below the flows of physical networks, whose endpoints on other hosts have no flows.
+"""
 
 _POSTPONED_APPS = frozenset(app.number for app in ENDPOINT_FORWARDING)
 
 
 def can_wait(view: View) -> CanWait:
-    """Return the test for flows that only forward to an endpoint of another host.
+    """Return the predicate for the flows that a refill postpones: those that forward to a remote endpoint.
 
-    Those of PEERS wait, too, because they signal to other hosts that this one is complete.
+    The flows of PEERS are postponed, too, because they enable BFD, which signals to other hosts that this
+    switch has all its flows.
     """
-    own = {each.port for each in view.all(Attachment)}
+    local_ports = {attachment.port for attachment in view.all(Attachment)}
     return lambda key, entry: (
-        entry.owner.id not in own if app_of(entry.cookie) in _POSTPONED_APPS else key[0] == Table.PEERS
+        entry.owner.id not in local_ports
+        if app_of(entry.cookie) in _POSTPONED_APPS
+        else key[0] == Table.PEERS
     )

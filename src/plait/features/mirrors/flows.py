@@ -1,20 +1,20 @@
-"""Mirrors: copies of what a port sends and receives, which take their own path from MIRROR on.
+"""Port mirroring: the packets of a source port are copied to a target port, or to a collector by a tunnel.
 
-    CLASSIFY   from a source, before anything judges it --> a copy --+
-    DELIVER    to a source, after everything has        --> a copy --+--> MIRROR --> the target, its host,
-    CLASSIFY   from a tunnel, with the mirror's VNI -----------------+               or a collector
+    CLASSIFY   from a source port, before any filtering --> a copy --+
+    DELIVER    to a source port, after all filtering    --> a copy --+--> MIRROR --> the target port, its
+    CLASSIFY   from a tunnel, with the mirror's VNI -----------------+               host, or a collector
 
-Rule 1: a copy passes no other table. So no mirror copies it again, no tracker or meter sees it, and the
-packet itself goes on whatever becomes of the copy.
-Rule 2: a copy that is addressed to the target is dropped. The target would take it for the packet itself,
-past its own rules and the sender's port security.
-Rule 3: in the userspace datapath, copies are cut to the MTU of their path. A frame that is too large for a
-device takes the rest of its batch with it, which are packets of others.
-Rule 4: a host's tunnel to a collector is not copied, in case the collector's address is routed back to a
-source.
+Rule 1: a copy passes no table but MIRROR. So no mirror copies it again, it passes neither conntrack nor a
+meter, and the original packet continues whatever happens to the copy.
+Rule 2: a copy that is addressed to the target's MAC is dropped. The target would accept it as the original,
+which would bypass the target's rules and the sender's port security.
+Rule 3: in the userspace datapath, copies are truncated to the MTU of their path. If a frame is too large for
+a device, that datapath also drops the rest of the batch, which contains unrelated packets.
+Rule 4: a host's tunnel packets to a collector are not copied, in case the collector's address is routed back
+to a source port.
 
-Mirrors are flows, because the table Mirror of Open vSwitch allows only 32 on a bridge and reserves the
-target's port. A mirror has a VNI, so its copies can't enter a network.
+Mirrors are implemented as flows, because the Mirror table of Open vSwitch allows only 32 on a bridge and
+reserves the target's port. Each mirror has its own VNI, so its copies can't enter a network.
 """
 
 from collections.abc import Iterator
@@ -48,101 +48,135 @@ from plait.wire.openflow.actions import (
 )
 from plait.wire.openflow.oxm import match
 
-# A switch sends nothing back out of its in_port, which may be the tunnel that the copy has to take.
-_AS_NEW = FROM_TUNNEL.set(0) + load("in_port", 0, 16, 0)
+# A switch never outputs a packet to its in_port, which may be the tunnel that the copy has to take.
+_CLEAR_INGRESS = FROM_TUNNEL.set(0) + load("in_port", 0, 16, 0)
 
 
 def copies(lens: Lens, port: str, direction: MirrorDirection) -> bytes:
-    """Return the actions that copy a packet of a port of this host, one copy for each of its mirrors."""
-    mirrors = (each for each in mirrors_of(lens, port) if each.direction in (direction, MirrorDirection.BOTH))
-    return b"".join(clone(NETWORK.set(each.vni), _AS_NEW, resubmit(Table.MIRROR)) for each in mirrors)
+    """Return the actions that send a local port's packet to MIRROR, once for each mirror of `direction`."""
+    mirrors = (
+        mirror for mirror in mirrors_of(lens, port) if mirror.direction in (direction, MirrorDirection.BOTH)
+    )
+    return b"".join(
+        clone(NETWORK.set(mirror.vni), _CLEAR_INGRESS, resubmit(Table.MIRROR)) for mirror in mirrors
+    )
 
 
 TAP = PortTap(
     on_send=lambda lens, port: copies(lens, port, MirrorDirection.EGRESS),
     has_copies=lambda lens, port: bool(mirrors_of(lens, port)),
 )
+"""The hook by which a local port's flow in CLASSIFY copies the packets that the port sends."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows for a source's ingress; `TAP` has its egress."""
+    """Yield the DELIVER flows that copy the packets which a mirrored local port receives, and deliver them.
+
+    The packets that the port sends are copied in CLASSIFY, by the actions of `TAP`.
+    """
     endpoint = lens.endpoint(id)
     if (
         endpoint is None
         or endpoint.ofport is None
-        or not (copied := copies(lens, id, MirrorDirection.INGRESS))
+        or not (copy_actions := copies(lens, id, MirrorDirection.INGRESS))
     ):
         return
     to_port = OUT_PORT.is_(endpoint.ofport)
-    limit = qos.rate_limit(lens, endpoint, TrafficDirection.INGRESS)
-    delivered = apply(copied, output_reg(OUT_PORT.field, 0, 16))
-    yield InDeliver.MIRRORED_PORT.flow(match(**to_port), instructions(limit, delivered))
+    rate_limit = qos.rate_limit(lens, endpoint, TrafficDirection.INGRESS)
+    copy_and_deliver = apply(copy_actions, output_reg(OUT_PORT.field, 0, 16))
+    yield InDeliver.MIRRORED_PORT.flow(match(**to_port), instructions(rate_limit, copy_and_deliver))
     # The port does not receive its own multicast.
     yield InDeliver.OWN_PACKET.flow(match(**to_port, in_port=endpoint.ofport), b"")
 
 
 def mirror_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a mirror's copies, on the hosts of its sources and of its target."""
-    parts, here = parts_of(lens, id), lens.here()
-    if not parts or here is None:
+    """Yield the flows that forward one mirror's copies to its target port, the target's host, or a collector.
+
+    Only the hosts of the mirror's source ports and of its target port have such flows.
+    """
+    parts, local_host = parts_of(lens, id), lens.here()
+    if not parts or local_host is None:
         return
-    first, is_sending = parts[0], any(has_source_here(lens, each) for each in parts)
-    if first.tunnel is not None and is_sending:
-        yield from _to_collector(lens, first.vni, first.tunnel, here)
-    target = None if first.target is None else lens.endpoint(first.target.port)
+    mirror, has_local_source = parts[0], any(has_source_here(lens, part) for part in parts)
+    if mirror.tunnel is not None and has_local_source:
+        yield from _collector_flows(lens, mirror.vni, mirror.tunnel, local_host)
+    target = None if mirror.target is None else lens.endpoint(mirror.target.port)
     network = None if target is None else lens.network(target.network)
     if target is None or network is None:
         return
     if target.ofport is not None:
-        yield from _to_port(lens, first, target, target.ofport, network)
-    elif is_sending and (there := lens.host(target.host or "")) is not None:
-        yield from _to_host(lens, first.vni, there, network)
+        yield from _local_target_flows(lens, mirror, target, target.ofport, network)
+    elif has_local_source and (target_host := lens.host(target.host or "")) is not None:
+        yield from _remote_target_flows(lens, mirror.vni, target_host, network)
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Rule 4 for the tunnels from one host; nothing while this host sends to no collector."""
+    """Yield the MIRROR flows that drop copies of the GRE and VXLAN packets from the VTEP of the host `id`.
+
+    Such packets may be that host's tunnel to a collector, and copying them could form a loop (rule 4). There
+    are no flows while this host sends to no collector.
+    """
     collectors = lens.collector_ports()
-    if not collectors or (living := lens.host(id)) is None:
+    if not collectors or (host := lens.host(id)) is None:
         return
-    sent = prefix_match(living.vtep, "src")
-    yield InMirror.COLLECTOR_TUNNEL.flow(match(**sent, ip_proto=PROTO_GRE), b"")
-    for port in sorted({Transport.VXLAN.standard_port, *(each.port for each in collectors if each.port)}):
-        yield InMirror.COLLECTOR_TUNNEL.flow(match(**sent, ip_proto=PROTO_UDP, udp_dst=port), b"")
+    from_host = prefix_match(host.vtep, "src")
+    yield InMirror.COLLECTOR_TUNNEL.flow(match(**from_host, ip_proto=PROTO_GRE), b"")
+    for port in sorted(
+        {Transport.VXLAN.standard_port, *(collector.port for collector in collectors if collector.port)}
+    ):
+        yield InMirror.COLLECTOR_TUNNEL.flow(match(**from_host, ip_proto=PROTO_UDP, udp_dst=port), b"")
 
 
-def _to_port(
-    lens: Lens, of: Mirroring, target: ResolvedEndpoint, ofport: int, network: Network
+def _local_target_flows(
+    lens: Lens, mirror: Mirroring, target: ResolvedEndpoint, ofport: int, network: Network
 ) -> Iterator[Flow]:
+    """Yield the flows that output a mirror's copies, from this host or from tunnels, to a local target port.
+
+    Copies that are addressed to the target's own MAC are dropped (rule 2). A target in another project than
+    the mirror gets no flows.
+    """
     port = lens.port(target.id)
-    if port is None or port.project != of.project:
+    if port is None or port.project != mirror.project:
         return
-    copy = NETWORK.is_(of.vni)
-    # The switch can't cut what goes to a patch port, which a subport is.
-    out = output(ofport) if port.has_patch_ports else _output(lens, ofport, lens.mtu_bytes(network))
-    yield InMirror.TO_TARGET.flow(match(**copy), apply(out))
-    yield InMirror.FOR_TARGET.flow(match(**copy, eth_dst=mac_number(target.mac)), b"")
-    arrived = instructions(apply(NETWORK.set(of.vni), FROM_TUNNEL.set(1)), goto(Table.MIRROR))
+    copy_match = NETWORK.is_(mirror.vni)
+    # The switch can't truncate its output to a patch port, such as a trunk's subport.
+    output_action = (
+        output(ofport) if port.has_patch_ports else _truncating_output(lens, ofport, lens.mtu_bytes(network))
+    )
+    yield InMirror.TO_TARGET.flow(match(**copy_match), apply(output_action))
+    yield InMirror.FOR_TARGET.flow(match(**copy_match, eth_dst=mac_number(target.mac)), b"")
+    to_mirror = instructions(apply(NETWORK.set(mirror.vni), FROM_TUNNEL.set(1)), goto(Table.MIRROR))
     for tunnel in lens.tunnels_in(network.transport):
-        yield InClassify.REMOTE_COPY.flow(match(in_port=tunnel, tun_id=of.vni), arrived)
+        yield InClassify.REMOTE_COPY.flow(match(in_port=tunnel, tun_id=mirror.vni), to_mirror)
 
 
-def _to_host(lens: Lens, vni: int, host: LiveHost, network: Network) -> Iterator[Flow]:
-    """Copies take the transport of the target's network."""
+def _remote_target_flows(lens: Lens, vni: int, host: LiveHost, network: Network) -> Iterator[Flow]:
+    """Yield the flow that tunnels the copies made on this host to the host of the mirror's target port.
+
+    The copies have the mirror's VNI, and use the transport of `network`, which is the target's network.
+    """
     if (tunnel := lens.tunnel_to(host, network.transport)) is not None:
-        out = _output(lens, tunnel, lens.tunnel_mtu_bytes(network))
-        away = apply(set_field("tun_id", vni), tunnel_to(host.vtep), out)
-        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni), **FROM_TUNNEL.is_(0)), away)
+        output_action = _truncating_output(lens, tunnel, lens.tunnel_mtu_bytes(network))
+        to_host = apply(set_field("tun_id", vni), tunnel_to(host.vtep), output_action)
+        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni), **FROM_TUNNEL.is_(0)), to_host)
 
 
-def _to_collector(lens: Lens, vni: int, collector: Collector, here: LiveHost) -> Iterator[Flow]:
+def _collector_flows(lens: Lens, vni: int, collector: Collector, local_host: LiveHost) -> Iterator[Flow]:
+    """Yield the flow that outputs a mirror's copies to the tunnel port of its collector."""
     if (tunnel := lens.collector_ports().get(collector)) is not None:
-        out = _output(lens, tunnel, here.underlay_mtu_bytes - collector.overhead_bytes)
-        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni)), apply(out))
+        output_action = _truncating_output(
+            lens, tunnel, local_host.underlay_mtu_bytes - collector.overhead_bytes
+        )
+        yield InMirror.TO_TARGET.flow(match(**NETWORK.is_(vni)), apply(output_action))
 
 
-def _output(lens: Lens, ofport: int, mtu_bytes: int | None) -> bytes:
-    """Return the action of rule 3. The kernel's datapath would cut packets that it has yet to segment."""
-    here = lens.here()
-    if mtu_bytes is None or here is None or here.datapath != "netdev":
+def _truncating_output(lens: Lens, ofport: int, mtu_bytes: int | None) -> bytes:
+    """Return the action that outputs a copy to `ofport`, truncated to the MTU in the userspace datapath.
+
+    That datapath drops the rest of a batch after an oversized frame (rule 3). Copies are not truncated in the
+    kernel datapath, which would cut packets that it has yet to segment.
+    """
+    local_host = lens.here()
+    if mtu_bytes is None or local_host is None or local_host.datapath != "netdev":
         return output(ofport)
     return output_cut(ofport, mtu_bytes + ETHERNET_HEADER_BYTES)

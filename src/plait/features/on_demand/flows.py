@@ -1,19 +1,21 @@
-"""Networks whose endpoints are asked for: a packet waits in each table that needs an unknown endpoint.
+"""On-demand lookup: a packet that needs an unknown endpoint is paused while the agent fetches that endpoint.
 
-    RESOLVE                      which endpoint has the address that ARP or ND asks for?
-    SERVICE                      which backends of the service live?
-    EGRESS_RULES, INGRESS_RULES  which groups is the other side in?
-    NEIGHBOUR                    which MAC has the next hop?
-    L2                           where does the MAC live?
+    RESOLVE                      needs the owner of the address in an ARP or ND request
+    SERVICE                      needs the live backends of the service
+    EGRESS_RULES, INGRESS_RULES  need the security groups of the remote endpoint
+    NEIGHBOUR                    needs the MAC of the next hop
+    L2                           needs the host of the destination MAC
 
-    the table --> ASK: a meter, then the agent holds the packet --the answer is in flows--> the table again
+    the table --> ASK: a meter, then the agent holds the packet --the flows are installed--> the table again
 
-Rule 1: a packet asks once in a table. If no endpoint has the subject, it then meets the flows of any network.
-Rule 2: rules judge no packet whose other side may be an unknown endpoint, because a rule may deny its group.
+Rule 1: a packet causes at most one lookup in a table. If no endpoint has the address or MAC, the packet then
+matches the same flows as in a network without on-demand lookup.
+Rule 2: security groups evaluate no packet whose remote side may be an unknown endpoint, because a rule may
+deny that endpoint's group.
 
-A service is asked for whole, because a packet that asked for its backend alone would already be translated to
-a dead one. Until then its unknown backends count as alive, so forgetting them flushes no connection. Open
-vSwitch 3.1 ignores the meter of a pausing action, so the flow has a meter of its own.
+All backends of a service are looked up together, because a packet that looked up only its own backend might
+already be translated to a dead one. Until then, unknown backends count as alive, so evicting them flushes no
+connection. Open vSwitch 3.1 ignores the meter of a pausing action, so the flow has a meter of its own.
 """
 
 from collections.abc import Iterable, Iterator
@@ -57,8 +59,8 @@ from plait.wire.internet import ETH_EXPERIMENTAL
 from plait.wire.openflow.actions import apply, controller, instructions, meter, resubmit
 from plait.wire.openflow.oxm import match
 
-_RULES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
-_LOOKUP = {
+_RULE_TABLES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
+_LOOKUP_PRIORITIES = {
     Table.CHAIN_END: InChainEnd.LOOKUP,
     Table.RESOLVE: InResolve.LOOKUP,
     Table.SERVICE: InService.LOOKUP,
@@ -67,12 +69,13 @@ _LOOKUP = {
     Table.L2: InL2.LOOKUP,
     Table.INGRESS_RULES: InIngressRules.LOOKUP,
 }
-"""Lookups are below the flows of known endpoints, but above all rules and the flows of a service.
+"""The priority of the lookup flows in each table.
 
-Later fragments, which no rule judges, wait too: Open vSwitch's tracker joins only fragments that took the
-same path.
+They are below the flows of known endpoints, but above all security group rules and the flows of a service.
+Later fragments, which no rule evaluates, are paused too, because Open vSwitch's conntrack reassembles only
+fragments that took the same path.
 """
-_SKIP_LOOKUP = {
+_SKIP_PRIORITIES = {
     Table.RESOLVE: InResolve.SKIP_LOOKUP,
     Table.EGRESS_RULES: InEgressRules.SKIP_LOOKUP,
     Table.NEIGHBOUR: InNeighbour.SKIP_LOOKUP,
@@ -82,21 +85,32 @@ _SKIP_LOOKUP = {
 _LINK_LOCAL = "fe80::/64"
 
 HINT_HEADER = bytes(12) + ETH_EXPERIMENTAL.to_bytes(2, "big")
-"""The start of a hint (`waiting.py`). Endpoints can't send one, because no endpoint has the MAC 0."""
+"""The Ethernet header of a hint: a frame that tells another host to look up a sender early (`waiting.py`).
+
+Endpoints can't send a hint, because no endpoint has the MAC 0.
+"""
 _HINT_MAX_BYTES = 128
 
 WAIT = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))
-"""A meter has to come before it: Open vSwitch 3.1 ignores that of a `controller` action that pauses."""
+"""The instruction that pauses a packet in the pipeline, and sends it to the agent for a lookup.
+
+A meter instruction must precede it, because Open vSwitch 3.1 ignores the meter of a pausing `controller`
+action.
+"""
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The table ASK and the flows for hints, on hosts that ask for endpoints of any network."""
+    """Yield the flows and meters that pause packets in ASK, and that send other hosts' hints to the agent.
+
+    A hint names an endpoint whose packets are about to arrive, so that the agent can look it up early. Only a
+    host that uses on-demand lookup for some network has these flows.
+    """
     if not lens.asks_at_all():
         return
-    for number, bound in enumerate(METERS_OF_FIRST_PACKETS):
-        of_ports = NAT_ZONE.is_(number, len(METERS_OF_FIRST_PACKETS) - 1)
-        yield bound
-        yield InAsk.WAIT.flow(match(**of_ports), instructions(meter(bound.id), WAIT))
+    for number, lookup_meter in enumerate(METERS_OF_FIRST_PACKETS):
+        from_ports = NAT_ZONE.is_(number, len(METERS_OF_FIRST_PACKETS) - 1)
+        yield lookup_meter
+        yield InAsk.WAIT.flow(match(**from_ports), instructions(meter(lookup_meter.id), WAIT))
     yield HINTS_METER
     hint = match(**FROM_TUNNEL.is_(1), eth_dst=0, eth_type=ETH_EXPERIMENTAL)
     to_agent = punt(Punt.HINT, _HINT_MAX_BYTES, meter=HINTS_METER)
@@ -104,27 +118,37 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The questions about a network's endpoints."""
+    """Yield the flows that pause a packet for a lookup if it needs an unknown endpoint of the network `id`.
+
+    They match ARP and ND requests in RESOLVE, IP in NEIGHBOUR, unicast in L2, and in the security groups'
+    tables the packets whose remote address is in one of the network's subnets or is link-local.
+    """
     network = asked_network(lens, id)
     if network is None:
         return
-    here: Fields = {**NETWORK.is_(network.vni)}
+    in_network: Fields = {**NETWORK.is_(network.vni)}
     for request in (REQUEST, SOLICITATION):
-        yield asking(Table.RESOLVE, {**here, **request}, network)
+        yield asking(Table.RESOLVE, {**in_network, **request}, network)
     for eth_type in IP_TYPES:
-        yield asking(Table.NEIGHBOUR, {**here, "eth_type": eth_type}, network)
-    yield asking(Table.L2, {**here, **UNICAST}, network)
+        yield asking(Table.NEIGHBOUR, {**in_network, "eth_type": eth_type}, network)
+    yield asking(Table.L2, {**in_network, **UNICAST}, network)
     prefixes = (_LINK_LOCAL, *(subnet.prefix for subnet in lens.subnets(id)))
-    yield from (asking(table, fields, network) for table, fields in _other_sides(lens, network, prefixes))
+    yield from (
+        asking(table, fields, network) for table, fields in _remote_address_matches(lens, network, prefixes)
+    )
 
 
 def backend_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The question for a service's backends, until the agent follows them."""
+    """Yield the SERVICE flows that pause packets to a service while the agent looks up its backends.
+
+    The flows exist only while this host may lack a live backend, which ends once the agent watches the
+    service.
+    """
     service = lens.service(id)
     if service is None or not lens.asks_at_all():
         return
     network = lens.network(service.network)
-    if network is None or not any(lens.has_to_ask(service, each) for each in lens.backends(id)):
+    if network is None or not any(lens.has_to_ask(service, backend) for backend in lens.backends(id)):
         return
     for vni in networks_of_clients(lens, service):
         for address in service.ips:
@@ -132,78 +156,104 @@ def backend_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Let rules judge the packets from and to a known endpoint."""
+    """Yield the flows that let security groups evaluate a known endpoint's packets without a lookup."""
     endpoint = lens.endpoint(id)
     network = None if endpoint is None else asked_network(lens, endpoint.network)
     if endpoint is None or network is None:
         return
     macs = {endpoint.mac_of(address) for address in endpoint.ips if ":" in address}
     link_locals = (str(IPv6Address(link_local_number(mac_number(mac)))) for mac in macs)
-    yield from (_spare(*each) for each in _other_sides(lens, network, (*endpoint.ips, *link_locals)))
+    yield from (
+        _skip_lookup_flow(*table_and_match)
+        for table_and_match in _remote_address_matches(lens, network, (*endpoint.ips, *link_locals))
+    )
 
 
 def negative_cache_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Keep packets from the agent whose address or MAC is known to have no owner."""
-    question = lens.question(id)
-    network = None if question is None else asked_network(lens, question.network)
-    if question is None or network is None:
+    """Yield the flows that prevent a second lookup of an address or MAC that the agent already watches.
+
+    Without them, every packet to an address or MAC that no endpoint has would go to the agent.
+    """
+    lookup = lens.question(id)
+    network = None if lookup is None else asked_network(lens, lookup.network)
+    if lookup is None or network is None:
         return
-    here, subject = NETWORK.is_(network.vni), question.subject
-    if question.about is LookupKind.MAC:
-        yield _spare(Table.L2, {**here, "eth_dst": mac_number(subject)})
-    elif question.about is LookupKind.ADDRESS:
-        yield _spare(Table.RESOLVE, {**here, **request_for(subject)})
-        yield _spare(Table.NEIGHBOUR, {**here, **next_hop_is(subject)})
-        yield from (_spare(*each) for each in _other_sides(lens, network, (subject,)))
+    in_network, subject = NETWORK.is_(network.vni), lookup.subject
+    if lookup.about is LookupKind.MAC:
+        yield _skip_lookup_flow(Table.L2, {**in_network, "eth_dst": mac_number(subject)})
+    elif lookup.about is LookupKind.ADDRESS:
+        yield _skip_lookup_flow(Table.RESOLVE, {**in_network, **request_for(subject)})
+        yield _skip_lookup_flow(Table.NEIGHBOUR, {**in_network, **next_hop_is(subject)})
+        yield from (
+            _skip_lookup_flow(*table_and_match)
+            for table_and_match in _remote_address_matches(lens, network, (subject,))
+        )
 
 
 def hint_to(vni: int, vtep: str) -> bytes:
-    """Return the actions that send a hint to a host, by the tunnel of a network."""
+    """Return the actions that tunnel a lookup hint to the host at `vtep`, with the network's VNI `vni`."""
     return NETWORK.set(vni) + tunnel_to(vtep) + resubmit(Table.TRANSPORT)
 
 
 def origin_of(register: int) -> tuple[int, int]:
-    """Return the table that asks, and the VNI of the network that it asks about, from QUESTION."""
+    """Return the table that paused a packet and the VNI to look up, from the value of the register LOOKUP."""
     return register & 0xFF, register >> 8
 
 
 def asked_network(lens: Lens, id: str) -> Network | None:
-    """Return a network if its endpoints are looked up on demand."""
+    """Return the network `id` if this host looks up its endpoints on demand, and otherwise None."""
     return lens.network(id) if lens.asks(id) else None
 
 
-def _other_sides(lens: Lens, network: Network, prefixes: Iterable[str]) -> Iterator[tuple[Table, Fields]]:
-    """Yield the matches of packets that rules judge here, and whose other side is in one of `prefixes`."""
+def _remote_address_matches(
+    lens: Lens, network: Network, prefixes: Iterable[str]
+) -> Iterator[tuple[Table, Fields]]:
+    """Yield the tables and matches for the filtered packets whose remote address is in one of `prefixes`.
+
+    The remote address is the destination in EGRESS_RULES, and the source in INGRESS_RULES. A link-local
+    prefix is matched inside `network`, and any other in each routing domain from which a local port with
+    security groups can reach `network`.
+    """
     domains = [DOMAIN.is_(domain) for domain in lens.scopes(network.id)]
-    link: Fields = {**NETWORK.is_(network.vni)}
+    on_link: Fields = {**NETWORK.is_(network.vni)}
     for prefix in prefixes if domains else ():
-        for scope in [link] if is_link_local(prefix.partition("/")[0]) else domains:
-            yield from ((table, {**scope, **from_or_to(table, prefix)}) for table in _RULES)
+        for scope in [on_link] if is_link_local(prefix.partition("/")[0]) else domains:
+            yield from ((table, {**scope, **from_or_to(table, prefix)}) for table in _RULE_TABLES)
 
 
-def asking(table: Table, fields: Fields, about: Network) -> Flow:
-    """Return the flow by which packets wait in a table until the agent has looked up their endpoint."""
-    wait = LOOKUP.set(about.vni << 8 | table) + resubmit(Table.ASK)
-    return _LOOKUP[table].flow(_before_asking(table, fields), apply(wait, _again(table)))
+def asking(table: Table, fields: Fields, network: Network) -> Flow:
+    """Return the flow that pauses the packets matching `fields` in `table` for a lookup in `network`.
+
+    After the agent's lookup, a packet is marked as looked up, and passes `table` again.
+    """
+    pause = LOOKUP.set(network.vni << 8 | table) + resubmit(Table.ASK)
+    return _LOOKUP_PRIORITIES[table].flow(
+        _not_looked_up_match(table, fields), apply(pause, _mark_and_resubmit(table))
+    )
 
 
-def _spare(table: Table, fields: Fields) -> Flow:
-    return _SKIP_LOOKUP[table].flow(_before_asking(table, fields), apply(_again(table)))
+def _skip_lookup_flow(table: Table, fields: Fields) -> Flow:
+    """Return the flow that skips the lookup in `table` for the packets that match `fields`."""
+    return _SKIP_PRIORITIES[table].flow(_not_looked_up_match(table, fields), apply(_mark_and_resubmit(table)))
 
 
-def _before_asking(table: Table, fields: Fields) -> bytes:
-    """Return the match of packets that have not asked yet. In L2, those from a tunnel never ask."""
-    unset = (LOOKED_UP, FROM_TUNNEL) if table is Table.L2 else (_mark(table),)
-    return match(**fields, **{LOOKED_UP.field: (0, sum(1 << each.offset for each in unset))})
+def _not_looked_up_match(table: Table, fields: Fields) -> bytes:
+    """Return the match of `fields`, limited to packets that are not yet marked as looked up for `table`.
+
+    In L2, packets from a tunnel are excluded, too, because they never cause a lookup.
+    """
+    clear_bits = (LOOKED_UP, FROM_TUNNEL) if table is Table.L2 else (_looked_up_bit(table),)
+    return match(**fields, **{LOOKED_UP.field: (0, sum(1 << bit.offset for bit in clear_bits))})
 
 
 @cache
-def _again(table: Table) -> bytes:
-    return _mark(table).set(1) + resubmit(table)
+def _mark_and_resubmit(table: Table) -> bytes:
+    """Return the actions that mark a packet as looked up for `table`, and resubmit it to that table."""
+    return _looked_up_bit(table).set(1) + resubmit(table)
 
 
-def _mark(table: Table) -> Register:
-    """Return the bit that is set once a packet has asked in a table."""
+def _looked_up_bit(table: Table) -> Register:
+    """Return the register bit that marks a packet as looked up for `table`."""
     return {Table.EGRESS_RULES: LOOKED_UP_RECEIVER, Table.INGRESS_RULES: LOOKED_UP_SENDER}.get(
         table, LOOKED_UP
     )
