@@ -1,32 +1,35 @@
-"""The transport `direct`: packets cross the underlay without a tunnel, between addresses that stand in for
-their endpoints (`model/segments.py`).
+"""The flows of the transport `direct`, by which packets cross the underlay without a tunnel.
 
-    L2              to an endpoint with a number, on a host with a range: note the number
-    DIRECT_SENDER   from such an endpoint of this host: note its number, too; all else --> TRANSPORT
-    DIRECT          write both underlay addresses and the MACs; out of the uplink
+Each host has a direct range of underlay addresses. An endpoint's number is its position in its host's range,
+and gives its direct address, which replaces its own address on the underlay (`model/segments.py`).
 
-    CLASSIFY        from the uplink, for the MAC of this host's ranges; ARP and ND --> ANSWER
+    L2              to an endpoint with a number, on a host with a range: store its number
+    DIRECT_SENDER   from a local endpoint with a number: store that number, too; all else --> TRANSPORT
+    DIRECT          write both direct addresses and the MACs; output to the uplink
+
+    CLASSIFY        from the uplink, to the MAC of this host's ranges --> DIRECT_FROM; ARP and ND --> ANSWER
     DIRECT_FROM     from an endpoint that this host knows: restore its address and MAC
-    DIRECT_TO       to an endpoint of this host: restore its address, MAC and network
-    DIRECT_JOINED   are the two in one network, or in networks that routers join? --> L2
+    DIRECT_TO       to a local endpoint: restore its address, MAC and network
+    DIRECT_JOINED   sender and receiver are in one network, or in networks that routers join --> L2
 
-Rule 1: the network keeps its tunnel, for all packets that the other host could not restore.
-Rule 2: rules, routers and services see the endpoints' own addresses only, on both hosts.
-Rule 3: where one of two hosts has a single address, DIRECT and DIRECT_FROM go by connections' numbers.
+Rule 1: the network keeps its tunnel, for all packets that the receiving host could not restore.
+Rule 2: rules, routers and services see only the endpoints' own addresses, on both hosts.
+Rule 3: if one of two hosts has a single address, DIRECT and DIRECT_FROM translate by connection numbers.
 
 Routed packets arrive with the MAC of the first router on the receiver's network, whichever router they
-passed. The fast path leaves direct packets to the switch, because it learns only from packets of which one
-end is unchanged. In the store the network is one of VXLAN with a flag, which older agents ignore.
+passed. The fast path leaves direct packets to the switch, because it learns only from packets whose source or
+destination is unchanged. In the store, the network is a VXLAN network with a flag, which older agents ignore.
 
-The transport `direct` where a host has one address only: each connection gets a number.
+If a host has only one underlay address, each connection gets a number, which is its L4 port on the underlay:
 
     10.0.0.2:40000 -> 10.0.0.3:443    is on the underlay    172.16.0.33:50002 -> 172.16.0.65:50002
 
-    DIRECT        with a number --> rewritten, out; the first packets of TCP and UDP --> the agent
-    DIRECT_FROM   with a number --> restored --> DIRECT_JOINED; messages, unknown numbers --> the agent
+    DIRECT        a numbered connection --> rewritten, to the uplink; first TCP and UDP packets --> the agent
+    DIRECT_FROM   a numbered connection --> restored --> DIRECT_JOINED
+                  other agents' messages, and unknown numbers --> the agent
 
-The agents agree on numbers (`numbering.py`). Other protocols take the tunnel, and so does
-a TCP connection that began without a number.
+The two hosts' agents agree on the numbers (`numbering.py`). Other protocols take the tunnel, and so does a
+TCP connection that began without a number.
 """
 
 from collections.abc import Iterator
@@ -84,7 +87,8 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.oxm import Value, match
 
 _ON_LINK_TTLS = (1, 255)
-"""TTLs of protocols that must not meet a router (RFC 5082). A tunnel hides the underlay's routers."""
+"""The TTLs of protocols that must not cross a router (RFC 5082). Such packets take the tunnel, which hides
+the underlay's routers."""
 _TO_TUNNEL = goto(Table.TRANSPORT)
 _PROTOCOLS = {"tcp": PROTO_TCP, "udp": PROTO_UDP}
 _FIRST_PACKETS: tuple[dict[str, Value], ...] = (
@@ -92,10 +96,12 @@ _FIRST_PACKETS: tuple[dict[str, Value], ...] = (
     {"ip_proto": PROTO_UDP},
 )
 _ANY_NUMBER = CONNECTION_NUMBERS[0], 0x10000 - len(CONNECTION_NUMBERS)
+"""The value and mask that match every L4 port that can be a connection's number."""
 
 
 class DirectUplink(NamedTuple):
-    """This host's link, and the switch's port that connects to it."""
+    """This host's attachment to the underlay for the transport `direct`: its address ranges, its gateways'
+    MACs, and the OpenFlow port of its uplink."""
 
     direct: DirectHere
     uplink: int
@@ -106,12 +112,13 @@ class DirectUplink(NamedTuple):
 
     @property
     def from_uplink(self) -> dict[str, Value]:
-        """The keywords of `match` for frames from the link."""
+        """The keywords of `match` for untagged frames that arrive by the uplink."""
         return {"in_port": self.uplink, "vlan_vid": 0}
 
-    def leave(self, far: DirectLink, version: int) -> bytes | None:
-        """Return the actions that send a packet towards another host; None while its MAC is unknown."""
-        mac = self.direct.next_mac(far, version)
+    def output_towards(self, remote_link: DirectLink, version: int) -> bytes | None:
+        """Return the actions that write the MACs for the next hop towards another host, and output the packet
+        to the uplink; None while the next hop's MAC is unknown."""
+        mac = self.direct.next_mac(remote_link, version)
         if mac is None:
             return None
         macs = set_field("eth_src", mac_number(self.link.mac)) + set_field("eth_dst", mac_number(mac))
@@ -119,7 +126,8 @@ class DirectUplink(NamedTuple):
 
 
 def here_of(lens: Lens) -> DirectUplink | None:
-    """Return this host's part; None if it takes none."""
+    """Return this host's attachment for the transport `direct`; None if the host has no direct range, its
+    published record differs from its configuration, or its uplink is missing."""
     direct = lens.direct_here()
     if direct is None or lens.direct_link(lens.here_is()) != direct.link:
         return None
@@ -128,69 +136,96 @@ def here_of(lens: Lens) -> DirectUplink | None:
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """This host on its link, and the packets that stay in tunnels."""
-    here = here_of(lens)
-    if here is None:
+    """Yield the host-wide flows of the transport `direct`.
+
+    They accept frames from the uplink, answer ARP and ND for the host's own underlay addresses, and send the
+    gateways' ARP and ND replies to the agent. Oversize packets, fragments and packets with a TTL of 1 or 255
+    are handed to the tunnel's tables.
+    """
+    uplink = here_of(lens)
+    if uplink is None:
         return
-    to_ranges = match(**here.from_uplink, eth_dst=mac_number(here.link.mac))
+    to_ranges = match(**uplink.from_uplink, eth_dst=mac_number(uplink.link.mac))
     yield InClassify.FROM_UPLINK.flow(to_ranges, goto(Table.DIRECT_FROM))
     yield InDirect.OVERSIZE.flow(match(**OVERSIZE.is_(1)), goto(Table.ENCAPSULATE))
-    for each in here.link.ranges:
-        eth_type = ETH_TYPES[each.version]
-        yield _answer(here, each.own)
-        if each.gateway:
-            yield _from_gateway(each.gateway)
-        # Fragments may have to wait for their datagram, in TRANSPORT.
+    for local_range in uplink.link.ranges:
+        eth_type = ETH_TYPES[local_range.version]
+        yield _responder_flow(uplink, local_range.own)
+        if local_range.gateway:
+            yield _gateway_reply_flow(local_range.gateway)
+        # Fragments take the tunnel, because they may have to wait for reassembly in TRANSPORT.
         yield InDirectSender.NEEDS_TUNNEL.flow(match(eth_type=eth_type, **FRAGMENT), _TO_TUNNEL)
         for ttl in _ON_LINK_TTLS:
             yield InDirectSender.NEEDS_TUNNEL.flow(match(eth_type=eth_type, nw_ttl=ttl), _TO_TUNNEL)
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to another host, for each family of which both have a range."""
+    """Yield the flows that send packets to another host without a tunnel, and the flows that probe this path.
+
+    Both IP addresses are replaced by the endpoints' direct addresses. This applies to each IP version in
+    which both hosts have a range of several addresses. While the other host answers no probes, packets take
+    the tunnel.
+    """
     direct = lens.direct_here()
-    for own, theirs, to_host, leave in paths_to(lens, id):
-        if own.numbers_connections(theirs):
+    for local_range, remote_range, to_host, output_actions in paths_to(lens, id):
+        if local_range.numbers_connections(remote_range):
             continue
-        yield from _echoes(id, own, theirs)
-        if direct is not None and (id, own.version) not in direct.silent:
-            ends = _numbered("src", own, SENDER_NUMBER.field), _numbered("dst", theirs, RECEIVER_NUMBER.field)
-            yield InDirect.TO_HOST.flow(match(**to_host), apply(*ends, leave))
+        yield from _probe_flows(id, local_range, remote_range)
+        if direct is not None and (id, local_range.version) not in direct.silent:
+            set_addresses = (
+                _set_direct_address("src", local_range, SENDER_NUMBER.field),
+                _set_direct_address("dst", remote_range, RECEIVER_NUMBER.field),
+            )
+            yield InDirect.TO_HOST.flow(match(**to_host), apply(*set_addresses, output_actions))
 
 
-def _echoes(host: str, own: DirectRange, theirs: DirectRange) -> Iterator[Flow]:
-    """Return another host's probes, and hand this host's own to the agent (`probes.py`)."""
-    probe = match(**_between("udp", (theirs.own, ECHO_PORT), (own.own, MESSAGE_PORT)))
-    turned = _written("udp", (own.own, MESSAGE_PORT), (theirs.own, ECHO_PORT))
-    yield InDirectFrom.PROBE.flow(probe, apply(turned, SWAP_MACS, output(IN_PORT)))
-    echo = match(**_between("udp", (theirs.own, MESSAGE_PORT), (own.own, ECHO_PORT)))
+def _probe_flows(host: str, local_range: DirectRange, remote_range: DirectRange) -> Iterator[Flow]:
+    """Yield the flows that reflect another host's probes of the direct path, and send the replies to this
+    host's probes to the agent (`probes.py`)."""
+    probe = match(**_five_tuple("udp", (remote_range.own, ECHO_PORT), (local_range.own, MESSAGE_PORT)))
+    reflect = _set_addresses_and_ports("udp", (local_range.own, MESSAGE_PORT), (remote_range.own, ECHO_PORT))
+    yield InDirectFrom.PROBE.flow(probe, apply(reflect, SWAP_MACS, output(IN_PORT)))
+    reply = match(**_five_tuple("udp", (remote_range.own, MESSAGE_PORT), (local_range.own, ECHO_PORT)))
     punted = punt(Punt.DIRECT_ECHO, WHOLE_PACKET, note=host.encode())
-    yield InDirectFrom.PROBE_REPLY.flow(echo, apply(NETWORK.set(UNDERLAY), punted))
+    yield InDirectFrom.PROBE_REPLY.flow(reply, apply(NETWORK.set(UNDERLAY), punted))
 
 
 def paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, Fields, bytes]]:
-    """Yield for each family: both ranges, the match of packets to another host, and their output actions."""
-    here = here_of(lens)
-    if here is None or host == lens.here_is():
+    """Yield the direct path to another host for each IP version in which the next hop's MAC is known.
+
+    A path is this host's range, the other host's range, the match of packets to that host's VTEP, and the
+    actions that output them to the uplink.
+    """
+    uplink = here_of(lens)
+    if uplink is None or host == lens.here_is():
         return
-    living, far = lens.host(host), lens.direct_link(host)
-    if living is None or far is None:
+    remote_host, remote_link = lens.host(host), lens.direct_link(host)
+    if remote_host is None or remote_link is None:
         return
-    for own, theirs in shared_ranges(here.link, far):
-        if (leave := here.leave(far, own.version)) is not None:
-            yield own, theirs, {"eth_type": ETH_TYPES[own.version], **to_vtep(living.vtep)}, leave
+    for local_range, remote_range in shared_ranges(uplink.link, remote_link):
+        if (output_actions := uplink.output_towards(remote_link, local_range.version)) is not None:
+            yield (
+                local_range,
+                remote_range,
+                {"eth_type": ETH_TYPES[local_range.version], **to_vtep(remote_host.vtep)},
+                output_actions,
+            )
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The networks whose endpoints may send to those of this one, on this host."""
+    """Yield the flows that admit packets that arrived without a tunnel to a network with local endpoints.
+
+    The sender must be in the same network, or in a direct network that routers join to it. A routed packet
+    gets the MAC of the first router on the receiver's network as its source.
+    """
     network = lens.network(id)
     if network is None or not network.is_direct or here_of(lens) is None or not lens.takes_part(id):
         return
-    for each in map(lens.network, lens.joined(id)):
-        if each is None or not each.is_direct:
+    for sender_network in map(lens.network, lens.joined(id)):
+        if sender_network is None or not sender_network.is_direct:
             continue
-        pair = match(**SENDER.is_(each.vni), **NETWORK.is_(network.vni))
-        if each.id == id:
+        pair = match(**SENDER.is_(sender_network.vni), **NETWORK.is_(network.vni))
+        if sender_network.id == id:
             yield InDirectJoined.JOINED.flow(pair, goto(Table.L2))
         elif interfaces := lens.interfaces_on(id):
             routed = apply(set_field("eth_src", mac_number(interfaces[0].mac)))
@@ -198,191 +233,238 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """An endpoint with a number, here or elsewhere."""
+    """Yield the flows that translate between a local or remote endpoint's own addresses and its direct
+    addresses on the underlay. An endpoint without a number in its host's direct range has no such flows."""
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.direct_number:
         return
-    network, here = lens.network(endpoint.network), here_of(lens)
-    if network is None or not network.is_direct or here is None:
+    network, uplink = lens.network(endpoint.network), here_of(lens)
+    if network is None or not network.is_direct or uplink is None:
         return
     if endpoint.ofport is not None:
-        yield from _own_endpoint(here, network, endpoint, endpoint.ofport)
+        yield from _local_endpoint_flows(uplink, network, endpoint, endpoint.ofport)
     else:
-        yield from _far_endpoint(lens, here, network, endpoint)
+        yield from _remote_endpoint_flows(lens, uplink, network, endpoint)
 
 
-def shared_ranges(link: DirectLink, far: DirectLink) -> Iterator[tuple[DirectRange, DirectRange]]:
-    """Yield the ranges of two hosts that are of one family."""
-    return ((own, theirs) for own in link.ranges if (theirs := far.range(own.version)) is not None)
+def shared_ranges(link: DirectLink, remote_link: DirectLink) -> Iterator[tuple[DirectRange, DirectRange]]:
+    """Yield the direct ranges of two hosts in pairs, one for each IP version that both hosts have."""
+    return (
+        (local_range, remote_range)
+        for local_range in link.ranges
+        if (remote_range := remote_link.range(local_range.version)) is not None
+    )
 
 
-def _own_endpoint(
-    here: DirectUplink, network: Network, endpoint: ResolvedEndpoint, ofport: int
+def _local_endpoint_flows(
+    uplink: DirectUplink, network: Network, endpoint: ResolvedEndpoint, ofport: int
 ) -> Iterator[Flow]:
-    for own in here.link.ranges:
-        if (address := direct_address(endpoint, own.version)) is None:
+    """Yield the flows for a local endpoint's packets that cross the underlay without a tunnel.
+
+    Packets from the endpoint get SENDER_NUMBER. Unless the host has a single underlay address, ARP and ND for
+    the endpoint's direct address are answered, and packets to that address get the endpoint's own address,
+    MAC and network back.
+    """
+    for local_range in uplink.link.ranges:
+        if (address := direct_address(endpoint, local_range.version)) is None:
             continue
-        sent = match(in_port=ofport, **prefix_match(address, "src"))
-        noted = apply(SENDER_NUMBER.set(endpoint.direct_number))
-        yield InDirectSender.SENDER.flow(sent, instructions(noted, goto(Table.DIRECT)))
-        if own.is_single:
+        from_endpoint = match(in_port=ofport, **prefix_match(address, "src"))
+        set_number = apply(SENDER_NUMBER.set(endpoint.direct_number))
+        yield InDirectSender.SENDER.flow(from_endpoint, instructions(set_number, goto(Table.DIRECT)))
+        if local_range.is_single:
             continue
-        underlay = own.address(endpoint.direct_number)
-        yield _answer(here, underlay)
+        underlay = local_range.address(endpoint.direct_number)
+        yield _responder_flow(uplink, underlay)
         restored = apply(
             set_address("dst", address),
             set_field("eth_dst", mac_number(endpoint.mac)),
             NETWORK.set(network.vni),
             FROM_TUNNEL.set(1),
         )
-        to_it = match(**prefix_match(underlay, "dst"))
-        yield InDirectTo.RECEIVER.flow(to_it, instructions(restored, goto(Table.DIRECT_JOINED)))
+        to_endpoint = match(**prefix_match(underlay, "dst"))
+        yield InDirectTo.RECEIVER.flow(to_endpoint, instructions(restored, goto(Table.DIRECT_JOINED)))
 
 
-def _far_endpoint(
-    lens: Lens, here: DirectUplink, network: Network, endpoint: ResolvedEndpoint
+def _remote_endpoint_flows(
+    lens: Lens, uplink: DirectUplink, network: Network, endpoint: ResolvedEndpoint
 ) -> Iterator[Flow]:
-    living, far = lens.host(endpoint.host or ""), lens.direct_link(endpoint.host or "")
+    """Yield the flows for packets to and from a remote endpoint that cross the underlay without a tunnel.
+
+    Packets to the endpoint get its VTEP, RECEIVER_NUMBER and an MTU check. Unless one of the two hosts has a
+    single underlay address, packets from the endpoint's direct address get its own address and MAC back.
+    """
+    remote_host, remote_link = lens.host(endpoint.host or ""), lens.direct_link(endpoint.host or "")
     mtu_bytes = lens.mtu_bytes(network)
-    if living is None or far is None or mtu_bytes is None:
+    if remote_host is None or remote_link is None or mtu_bytes is None:
         return
     mac = mac_number(endpoint.mac)
-    for own, theirs in shared_ranges(here.link, far):
-        address = direct_address(endpoint, theirs.version)
-        if address is None or endpoint.direct_number > theirs.last_number:
+    for local_range, remote_range in shared_ranges(uplink.link, remote_link):
+        address = direct_address(endpoint, remote_range.version)
+        if address is None or endpoint.direct_number > remote_range.last_number:
             continue
-        to_it = match(**NETWORK.is_(network.vni), eth_dst=mac, **prefix_match(address, "dst"))
-        noted = apply(
-            tunnel_to(living.vtep),
+        to_endpoint = match(**NETWORK.is_(network.vni), eth_dst=mac, **prefix_match(address, "dst"))
+        set_receiver = apply(
+            tunnel_to(remote_host.vtep),
             RECEIVER_NUMBER.set(endpoint.direct_number),
             check_mtu(min(mtu_bytes, LARGEST_MTU_BYTES)),
         )
-        yield InL2.REMOTE_ENDPOINT.flow(to_it, instructions(noted, goto(Table.DIRECT_SENDER)))
-        if own.numbers_connections(theirs):
+        yield InL2.REMOTE_ENDPOINT.flow(to_endpoint, instructions(set_receiver, goto(Table.DIRECT_SENDER)))
+        if local_range.numbers_connections(remote_range):
             continue
-        from_it = match(**prefix_match(theirs.address(endpoint.direct_number), "src"))
+        from_endpoint = match(**prefix_match(remote_range.address(endpoint.direct_number), "src"))
         restored = apply(set_address("src", address), set_field("eth_src", mac), SENDER.set(network.vni))
-        yield InDirectFrom.SENDER.flow(from_it, instructions(restored, goto(Table.DIRECT_TO)))
+        yield InDirectFrom.SENDER.flow(from_endpoint, instructions(restored, goto(Table.DIRECT_TO)))
 
 
-def _numbered(end: str, within: DirectRange, register: str) -> bytes:
-    """Return the actions that write the address of a range whose number is in a register."""
-    field = f"ipv{within.version}_{end}"
-    return set_address(end, within.address(0)) + move(register, field, within.number_bits)
+def _set_direct_address(end: str, direct_range: DirectRange, register: str) -> bytes:
+    """Return the actions that set a packet's IP address at `end` (src or dst) to the address in
+    `direct_range` whose position is in `register`."""
+    field = f"ipv{direct_range.version}_{end}"
+    return set_address(end, direct_range.address(0)) + move(register, field, direct_range.number_bits)
 
 
-def _answer(here: DirectUplink, address: str) -> Flow:
-    """The link's router asks for each address; other hosts know the MAC from this host's record."""
-    answer = responder_instructions(mac_number(here.link.mac))
-    return InClassify.UNDERLAY_REQUEST.flow(match(**here.from_uplink, **request_for(address)), answer)
+def _responder_flow(uplink: DirectUplink, address: str) -> Flow:
+    """Return the flow that answers ARP or ND requests from the uplink for one of this host's direct
+    addresses.
+
+    The underlay's router sends such requests. Other hosts know the MAC from this host's record.
+    """
+    reply = responder_instructions(mac_number(uplink.link.mac))
+    return InClassify.UNDERLAY_REQUEST.flow(match(**uplink.from_uplink, **request_for(address)), reply)
 
 
-def _from_gateway(gateway: str) -> Flow:
-    """The gateway's answer to the agent's question for its MAC."""
+def _gateway_reply_flow(gateway: str) -> Flow:
+    """Return the flow that sends the underlay gateway's ARP or ND replies to the agent, which learns its
+    MAC."""
     parsed = ip_address(gateway)
-    answer = (
+    reply = (
         match(**REPLY, arp_spa=int(parsed))
         if parsed.version == 4
         else match(**SOLICITATION | {"icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}, nd_target=int(parsed))
     )
     punted = apply(NETWORK.set(UNDERLAY), punt(Punt.DIRECT_GATEWAY, WHOLE_PACKET))
-    return InDirectFrom.GATEWAY_REPLY.flow(answer, punted)
+    return InDirectFrom.GATEWAY_REPLY.flow(reply, punted)
 
 
 class Rewrite(NamedTuple):
-    """The packets of a connection in one direction, and the actions that rewrite them."""
+    """The match for one direction of a connection, and the actions that translate its packets to or from
+    underlay addresses and ports."""
 
     fields: dict[str, Value]
     actions: bytes
 
 
 class Rewrites(NamedTuple):
-    """Both directions of a connection, as this host sees them, and the VNI of the far endpoint's network."""
+    """This host's translations of a connection to and from the underlay, and the VNI of the remote endpoint's
+    network."""
 
     outbound: Rewrite
     inbound: Rewrite
     far_vni: int
 
 
-class _End(NamedTuple):
+class _ConnectionEnd(NamedTuple):
+    """One end of a connection: the endpoint, its network, and its own IP address."""
+
     endpoint: ResolvedEndpoint
     network: Network
     address: str
 
 
 def numbered_host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The packets to and from another host that the agent gets. Those of strangers never reach it."""
-    for own, theirs, to_host, _ in paths_to(lens, id):
-        if not own.numbers_connections(theirs):
+    """Yield the flows that let the agent set up numbered connections with another host.
+
+    Connections need numbers, which become their L4 ports on the underlay, if one of the two hosts has a
+    single underlay address. The agent gets the first packets of connections to that host, that host's packets
+    with an unknown number, and its agent's messages. Packets from unknown hosts never reach the agent.
+    """
+    for local_range, remote_range, to_host, _ in paths_to(lens, id):
+        if not local_range.numbers_connections(remote_range):
             continue
-        unnumbered = punt(Punt.DIRECT_OPENING, WHOLE_PACKET)
-        unknown = punt(Punt.DIRECT_NUMBER, WHOLE_PACKET, note=id.encode())
-        message = punt(Punt.DIRECT_MESSAGE, WHOLE_PACKET, note=id.encode())
-        for first in _FIRST_PACKETS:
-            yield InDirect.NEW_CONNECTION.flow(match(**to_host, **first), apply(unnumbered))
-        from_host = {**prefix_match(theirs.public, "src"), **prefix_match(own.own, "dst")}
+        punt_new = punt(Punt.DIRECT_OPENING, WHOLE_PACKET)
+        punt_unknown = punt(Punt.DIRECT_NUMBER, WHOLE_PACKET, note=id.encode())
+        punt_message = punt(Punt.DIRECT_MESSAGE, WHOLE_PACKET, note=id.encode())
+        for first_packet in _FIRST_PACKETS:
+            yield InDirect.NEW_CONNECTION.flow(match(**to_host, **first_packet), apply(punt_new))
+        from_host = {**prefix_match(remote_range.public, "src"), **prefix_match(local_range.own, "dst")}
         for name, protocol in _PROTOCOLS.items():
             numbered = match(**from_host, ip_proto=protocol, **{f"{name}_dst": _ANY_NUMBER})
-            yield InDirectFrom.UNKNOWN_NUMBER.flow(numbered, apply(NETWORK.set(UNDERLAY), unknown))
+            yield InDirectFrom.UNKNOWN_NUMBER.flow(numbered, apply(NETWORK.set(UNDERLAY), punt_unknown))
         to_agent = match(**from_host, ip_proto=PROTO_UDP, udp_dst=MESSAGE_PORT)
-        yield InDirectFrom.MESSAGE.flow(to_agent, apply(NETWORK.set(UNDERLAY), message))
+        yield InDirectFrom.MESSAGE.flow(to_agent, apply(NETWORK.set(UNDERLAY), punt_message))
 
 
 def connection_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """One connection. The agent is shown its end, to forget it sooner."""
-    known = lens.direct_connection(id)
-    rewrites = None if known is None or not known.has_flows else rewrites_of(lens, known)
-    if known is None or rewrites is None:
+    """Yield the flows that translate one connection to the two hosts' underlay addresses and ports, and back.
+
+    The connection takes the tunnel if the other host did not accept its number. The agent is notified of an
+    outbound TCP FIN and of any reset, so that it can release the number sooner.
+    """
+    connection = lens.direct_connection(id)
+    rewrites = None if connection is None or not connection.has_flows else rewrites_of(lens, connection)
+    if connection is None or rewrites is None:
         return
-    out, back = rewrites.outbound, rewrites.inbound
-    if known.is_tunnelled:
-        yield InDirect.CONNECTION.flow(match(**out.fields), goto(Table.TRANSPORT))
+    outbound, inbound = rewrites.outbound, rewrites.inbound
+    if connection.is_tunnelled:
+        yield InDirect.CONNECTION.flow(match(**outbound.fields), goto(Table.TRANSPORT))
         return
     onward = goto(Table.DIRECT_JOINED)
-    yield InDirect.CONNECTION.flow(match(**out.fields), apply(out.actions))
-    yield InDirectFrom.CONNECTION.flow(match(**back.fields), instructions(apply(back.actions), onward))
-    if known.ends.protocol == "tcp":
-        shown = punt(Punt.DIRECT_CLOSING, ETHERNET_HEADER_BYTES, note=id.encode())
+    yield InDirect.CONNECTION.flow(match(**outbound.fields), apply(outbound.actions))
+    yield InDirectFrom.CONNECTION.flow(match(**inbound.fields), instructions(apply(inbound.actions), onward))
+    if connection.ends.protocol == "tcp":
+        notify_agent = punt(Punt.DIRECT_CLOSING, ETHERNET_HEADER_BYTES, note=id.encode())
         for priority, flag in ((InDirect.CONNECTION_FIN, TCP_FIN), (InDirect.CONNECTION_RESET, TCP_RST)):
-            closing = match(**out.fields, tcp_flags=(flag, flag))
-            yield priority.flow(closing, apply(shown, out.actions))
-        reset = match(**back.fields, tcp_flags=(TCP_RST, TCP_RST))
-        yield InDirectFrom.CONNECTION_RESET.flow(reset, instructions(apply(back.actions, shown), onward))
+            closing = match(**outbound.fields, tcp_flags=(flag, flag))
+            yield priority.flow(closing, apply(notify_agent, outbound.actions))
+        reset = match(**inbound.fields, tcp_flags=(TCP_RST, TCP_RST))
+        yield InDirectFrom.CONNECTION_RESET.flow(
+            reset, instructions(apply(inbound.actions, notify_agent), onward)
+        )
 
 
 def rewrites_of(lens: Lens, connection: DirectConnection) -> Rewrites | None:
-    """Return the paths of a connection; None unless its endpoints and their hosts are as it began."""
+    """Return the matches and actions that translate a numbered connection to the underlay and back.
+
+    Return None if an endpoint has gone or moved to another host since the connection began, or if there is no
+    direct path between the two hosts.
+    """
     ends, version = connection.ends, connection.ends.version
-    here, link = here_of(lens), lens.direct_link(connection.host)
-    own, far = _end(lens, ends.own, version), _end(lens, ends.far, version)
-    if here is None or link is None or own is None or far is None:
+    uplink, remote_link = here_of(lens), lens.direct_link(connection.host)
+    local, remote = _connection_end(lens, ends.own, version), _connection_end(lens, ends.far, version)
+    if uplink is None or remote_link is None or local is None or remote is None:
         return None
-    ours, theirs, leave = here.link.range(version), link.range(version), here.leave(link, version)
-    if ours is None or theirs is None or leave is None:
+    local_range, remote_range, output_actions = (
+        uplink.link.range(version),
+        remote_link.range(version),
+        uplink.output_towards(remote_link, version),
+    )
+    if local_range is None or remote_range is None or output_actions is None:
         return None
-    if own.endpoint.ofport is None or far.endpoint.host != connection.host:
+    if local.endpoint.ofport is None or remote.endpoint.host != connection.host:
         return None
-    inside = (own.address, ends.own_port), (far.address, ends.far_port)
-    outside = (ours.own, connection.number), (theirs.public, connection.far_port)
+    overlay = (local.address, ends.own_port), (remote.address, ends.far_port)
+    underlay = (local_range.own, connection.number), (remote_range.public, connection.far_port)
     sent = {
-        "in_port": own.endpoint.ofport,
-        **NETWORK.is_(far.network.vni),
-        **_between(ends.protocol, *inside),
+        "in_port": local.endpoint.ofport,
+        **NETWORK.is_(remote.network.vni),
+        **_five_tuple(ends.protocol, *overlay),
     }
     restored = (
-        _written(ends.protocol, *reversed(inside)),
-        set_field("eth_src", mac_number(far.endpoint.mac)),
-        set_field("eth_dst", mac_number(own.endpoint.mac)),
-        NETWORK.set(own.network.vni) + SENDER.set(far.network.vni) + FROM_TUNNEL.set(1),
+        _set_addresses_and_ports(ends.protocol, *reversed(overlay)),
+        set_field("eth_src", mac_number(remote.endpoint.mac)),
+        set_field("eth_dst", mac_number(local.endpoint.mac)),
+        NETWORK.set(local.network.vni) + SENDER.set(remote.network.vni) + FROM_TUNNEL.set(1),
     )
     return Rewrites(
-        Rewrite(sent, _written(ends.protocol, *outside) + leave),
-        Rewrite(_between(ends.protocol, *reversed(outside)), b"".join(restored)),
-        far.network.vni,
+        Rewrite(sent, _set_addresses_and_ports(ends.protocol, *underlay) + output_actions),
+        Rewrite(_five_tuple(ends.protocol, *reversed(underlay)), b"".join(restored)),
+        remote.network.vni,
     )
 
 
-def _end(lens: Lens, id: str, version: int) -> _End | None:
+def _connection_end(lens: Lens, id: str, version: int) -> _ConnectionEnd | None:
+    """Return an endpoint with its network and its address of an IP version; None if the endpoint is unknown,
+    has no such address, or is not in a network with the transport `direct`."""
     endpoint = lens.endpoint(id)
     if endpoint is None:
         return None
@@ -390,18 +472,18 @@ def _end(lens: Lens, id: str, version: int) -> _End | None:
     return (
         None
         if network is None or not network.is_direct or address is None
-        else _End(endpoint, network, address)
+        else _ConnectionEnd(endpoint, network, address)
     )
 
 
-def _between(protocol: str, source: tuple[str, int], target: tuple[str, int]) -> dict[str, Value]:
-    """Return the keywords of `match` for packets between two addresses with their ports."""
+def _five_tuple(protocol: str, source: tuple[str, int], target: tuple[str, int]) -> dict[str, Value]:
+    """Return the keywords of `match` for TCP or UDP packets from one (address, port) to another."""
     ports = {"ip_proto": _PROTOCOLS[protocol], f"{protocol}_src": source[1], f"{protocol}_dst": target[1]}
     return {**prefix_match(source[0], "src"), **prefix_match(target[0], "dst"), **ports}
 
 
-def _written(protocol: str, source: tuple[str, int], target: tuple[str, int]) -> bytes:
-    """Return the actions that write them."""
+def _set_addresses_and_ports(protocol: str, source: tuple[str, int], target: tuple[str, int]) -> bytes:
+    """Return the actions that set a TCP or UDP packet's source and destination, each an (address, port)."""
     ends = (("src", source), ("dst", target))
     return b"".join(
         set_address(end, address) + set_field(f"{protocol}_{end}", port) for end, (address, port) in ends
