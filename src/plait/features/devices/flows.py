@@ -1,10 +1,10 @@
-"""The flows that keep a device away from hosts and from the outside, whatever its rules allow.
+"""The flows that keep a WireGuard device from reaching hosts and external networks, whatever its rules allow.
 
     EXIT   from a device --> drop
     L2     from a device, to the MAC of a host's own port, or in an external network --> drop
 
-The namespace's routes can't do this alone: a host's own port is on the device's link, and the switch chooses
-a service's backend later. Both tables follow the load balancer and the routers.
+The routes in the device's network namespace can't do this alone: a host's own port is on the device's link,
+and the switch chooses a service's backend later. Both tables come after the load balancer and the routers.
 """
 
 from collections.abc import Iterator
@@ -17,15 +17,17 @@ from plait.model.addresses import HOST_MACS
 from plait.model.view.lens import Lens
 from plait.wire.openflow.oxm import match
 
-_HOSTS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
+_HOST_PORT_MACS = mac_number(f"{HOST_MACS}:00:00"), mac_number("ff:ff:ff:ff:00:00")
+"""The value and mask that match the MAC of any host's own port."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a device's port that is plugged in here."""
+    """Yield the flows that drop the packets from a WireGuard device's local port to hosts' own ports, into
+    physical networks, and out of a router's external gateway."""
     if (ofport := lens.ofport(id)) is None or (port := lens.port(id)) is None or not port.is_of_device:
         return
     yield InExit.DEVICE.flow(match(in_port=ofport), b"")
-    yield InL2.DEVICE.flow(match(in_port=ofport, eth_dst=_HOSTS), b"")
+    yield InL2.DEVICE.flow(match(in_port=ofport, eth_dst=_HOST_PORT_MACS), b"")
     for network in map(lens.network, lens.joined(port.network)):
         if network is not None and network.physical is not None:
             yield InL2.DEVICE.flow(match(in_port=ofport, **NETWORK.is_(network.vni)), b"")

@@ -1,4 +1,7 @@
-"""The flows of learned addresses. An address has none while no rule names its domain."""
+"""The flows of security group rules that name a DNS domain, for the addresses learned from DNS replies.
+
+An address has no flows while no rule names its domain.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator
@@ -14,28 +17,32 @@ from plait.wire.openflow.oxm import match
 
 
 def address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Put an address into the sets of the domains that it was resolved for."""
-    sets = defaultdict[int | None, list[str]](list)
+    """Yield the conjunction clauses by which an IP address matches the rules for the domains that resolved to
+    it.
+
+    If the address is allowed only at certain TCP ports, the clauses match only those ports.
+    """
+    sets_by_port = defaultdict[int | None, list[str]](list)
     for record in lens.members(ADDRESS, id).values():
         if isinstance(record, DomainAddress):
             for port in record.tcp_ports or (None,):
-                sets[port].append(record.address_set)
-    for port, ids in sets.items():
-        yield from prefix_clauses(lens, ids, id, tcp_port=port)
+                sets_by_port[port].append(record.address_set)
+    for port, address_sets in sets_by_port.items():
+        yield from prefix_clauses(lens, address_sets, id, tcp_port=port)
 
 
 def cache_narrowing_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Make the datapath cache a policy's verdicts for single addresses, if one of its rules has a domain.
+    """Yield the flows that make the datapath cache a policy's verdicts per address, if a rule names a domain.
 
-    Open vSwitch caches a drop for the widest prefix that its flows permit, and revalidates it only after it
-    has confirmed a change. The first packet to a new address in that prefix would be lost. A mask that is no
-    prefix prevents this. These flows match only addresses that are never routed: 127.0.0.0, 255.0.0.0,
-    :: and 8000::.
+    Open vSwitch caches a drop for the widest prefix that its flows permit, and revalidates the cache only
+    after it has confirmed a flow change. The first packet to a newly resolved address in that prefix would be
+    lost. A flow whose mask is not a prefix prevents this. These flows drop only addresses that are never
+    routed: 127.0.0.0, 255.0.0.0, :: and 8000::.
     """
     number = lens.policy_number(id) if lens.is_policy(id) else None
     if number is None or not any(lens.members("domain rules", group) for group in id.split(",")):
         return
-    for priority, way, end in (
+    for priority, direction, end in (
         (InEgressRules.NARROW_CACHE, ONWARD, "dst"),
         (InIngressRules.NARROW_CACHE, CT_REPLY, "src"),
     ):
@@ -43,5 +50,5 @@ def cache_narrowing_flows(lens: Lens, id: str) -> Iterator[Flow]:
             unrouted: Fields = {
                 f"ipv{version}_{end}": (127 << 24 if version == 4 else 0, (1 << bits - 1) - 1)
             }
-            fields = {**POLICY.is_(number), **way, "eth_type": ETH_TYPES[version], **unrouted}
+            fields = {**POLICY.is_(number), **direction, "eth_type": ETH_TYPES[version], **unrouted}
             yield priority.flow(match(**fields), b"")

@@ -1,9 +1,11 @@
-"""The path of a forwarded connection between the host's own services and an endpoint.
+"""The flows of `plait forward`, which relays TCP connections from the host's own services to an endpoint.
+
+The services address the endpoint by its alias, an address that is unique on the host (`flows/alias.py`).
 
     to the endpoint   HOST: its alias --> its address, as for health checks (`apps/host_services.py`)
-    replies           RESOLVE: its address --> its alias --> out to the services
+    replies           RESOLVE: its address --> its alias --> the host services' port
 
-Neither direction passes a security group. An alias leads to one port only, so no other destination can be
+Neither direction passes a security group. An alias belongs to one port only, so no other destination can be
 reached. The flows exist only while the TCP port is forwarded.
 """
 
@@ -25,7 +27,10 @@ from plait.wire.openflow.oxm import match
 
 
 class EndpointPath(NamedTuple):
-    """A socket of the services reaches the endpoint at `address` by its `alias`, from `source`."""
+    """The addresses by which a socket of the host's services reaches a local endpoint.
+
+    The socket connects from `source` to `alias`, which the switch translates to the endpoint's `address`.
+    """
 
     ofport: int
     address: str
@@ -34,19 +39,21 @@ class EndpointPath(NamedTuple):
 
 
 def paths(lens: Lens, port: str) -> list[EndpointPath]:
-    """Return a path for each IP version of a port, IPv4 first; none unless it is plugged in and enabled."""
+    """Return the addresses by which the host's services reach a port: one set for each IP version, IPv4
+    first. The list is empty unless the port is enabled and plugged in on this host."""
     endpoint = lens.endpoint(port)
     if endpoint is None or endpoint.ofport is None or (network := lens.network(endpoint.network)) is None:
         return []
-    found: dict[bool, EndpointPath] = {}
+    by_version: dict[bool, EndpointPath] = {}
     for address, alias in aliases(endpoint):
         source = checked_from(address, network, lens.subnets(network.id), None)
-        found.setdefault(":" in address, EndpointPath(endpoint.ofport, address, alias, source))
-    return list(found.values())
+        by_version.setdefault(":" in address, EndpointPath(endpoint.ofport, address, alias, source))
+    return list(by_version.values())
 
 
 def reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that return the packets of a forwarded TCP port to the host's services."""
+    """Yield the flows that send an endpoint's replies from a forwarded TCP port to the host's services, with
+    the endpoint's alias as their source."""
     forwarded = lens.get(ForwardedPort, id)
     if forwarded is None or (services := lens.host_services()) is None or not services.ofport:
         return

@@ -1,11 +1,11 @@
-"""The path of guests to their metadata: HTTP from ports that have some, to their host's own services.
+"""The flows that carry guests' HTTP requests for instance metadata to the services of their own host.
 
-    question for the service's MAC   RESOLVE: answered, so that it needs no router
-    request                          RESOLVE: the sender's address --> its alias --> out to the services
-    answer                           HOST: back, as for names (`apps/host_services.py`)
+    ARP or ND for the metadata address   RESOLVE: answered, so that the guest needs no router
+    HTTP request                         RESOLVE: the sender's address --> its alias --> the host services
+    HTTP reply                           HOST: back to the guest, as for DNS (`apps/host_services.py`)
 
-Requests come before groups and routers, so neither can cut a guest off. Ports without metadata have none of
-these flows.
+Requests are diverted before security groups and routers, so neither can cut a guest off. Ports without
+metadata have none of these flows.
 """
 
 from collections.abc import Iterator
@@ -31,40 +31,50 @@ from plait.wire.openflow.oxm import match
 HTTP_PORT = 80
 _TO_DELIVER = goto(Table.DELIVER)
 _REQUEST: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_dst": HTTP_PORT}
-_REFUSAL: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_src": HTTP_PORT, "tcp_flags": (TCP_RST, TCP_RST)}
-"""By which the kernel refuses connections while no agent listens. A guest that gets none tries again, and so
-finds the next agent."""
+_RESET: dict[str, Any] = {"ip_proto": PROTO_TCP, "tcp_src": HTTP_PORT, "tcp_flags": (TCP_RST, TCP_RST)}
+"""The match for TCP resets from the metadata port, which the kernel sends while no agent listens. They are
+dropped, so that the guest retries and reaches the next agent that starts."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of one guest, in both directions."""
+    """Yield the flows that connect a local guest to the host's metadata service.
+
+    ARP and ND for the metadata addresses are answered. HTTP packets to them are rate-limited, and go to the
+    host's services with the guest's alias, a host-unique address, as their source. TCP resets from the
+    service are dropped.
+    """
     endpoint = lens.endpoint(id)
     port = lens.port(id) if endpoint is not None and endpoint.ofport is not None else None
     services = lens.host_services() if port is not None and port.has_metadata else None
     if endpoint is None or endpoint.ofport is None or services is None:
         return
     ofport, mac = endpoint.ofport, mac_number(services.mac)
-    answer = responder_instructions(mac)
+    reply = responder_instructions(mac)
     for address in addresses(lens):
-        yield InResolve.ADDRESS.flow(match(in_port=ofport, **request_for(address)), answer)
-    beside = tuple(_link_local(endpoint, ofport))
-    for own, alias in (*aliases(endpoint), *beside):
+        yield InResolve.ADDRESS.flow(match(in_port=ofport, **request_for(address)), reply)
+    link_local = tuple(_link_local_alias(endpoint, ofport))
+    for guest_address, alias in (*aliases(endpoint), *link_local):
         onward = apply(to_services(services, alias))
-        way = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
+        to_metadata = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
         for address in addresses(lens):
-            if (":" in address) == (":" in own):
-                sent = {"in_port": ofport, **prefix_match(own, "src"), **prefix_match(address, "dst")}
-                yield InResolve.REQUEST.flow(match(**sent, **_REQUEST), way)
-        yield InHost.RESET.flow(match(**prefix_match(alias, "dst"), **_REFUSAL), b"")
-    for own, alias in beside:
-        yield from_services(endpoint, ofport, own, alias)
+            if (":" in address) == (":" in guest_address):
+                sent = {
+                    "in_port": ofport,
+                    **prefix_match(guest_address, "src"),
+                    **prefix_match(address, "dst"),
+                }
+                yield InResolve.REQUEST.flow(match(**sent, **_REQUEST), to_metadata)
+        yield InHost.RESET.flow(match(**prefix_match(alias, "dst"), **_RESET), b"")
+    for guest_address, alias in link_local:
+        yield from_services(endpoint, ofport, guest_address, alias)
 
 
-def _link_local(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple[str, str]]:
-    """(address, alias) of the link-local address that follows from the port's MAC, unless `aliases` has it.
+def _link_local_alias(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple[str, str]]:
+    """Yield (address, alias) for the IPv6 link-local address that is derived from an endpoint's MAC.
 
-    A guest asks from there at another link-local one (RFC 6724, 5).
+    A guest uses that source address for requests to a link-local metadata address (RFC 6724, 5). Nothing is
+    yielded if the endpoint has no IPv6 address, or if the link-local address is already among its addresses.
     """
-    own = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
-    if own not in endpoint.ips and any(":" in each for each in endpoint.ips):
-        yield own, str(alias_v6(ofport, LINK_LOCAL))
+    link_local = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
+    if link_local not in endpoint.ips and any(":" in address for address in endpoint.ips):
+        yield link_local, str(alias_v6(ofport, LINK_LOCAL))

@@ -1,13 +1,13 @@
-"""Flows for a port that exceeds a limit. Other ports have none.
+"""The flows that throttle a port that exceeds a per-port limit. Other ports have no such flows.
 
-tables behind a tracker  a new connection in the zones of a crowded port --> drop
-SHARE                    a packet of a flooding port, on its way to the agent --> a meter of the port's own
-ASK                      the same, in place of the meter that the port shares with others
+tables after conntrack   a new connection in a zone of a port at its connection limit --> drop
+SHARE                    a packet to the agent from a port that floods the agent --> the port's own meter
+ASK                      such a port's packet for an on-demand lookup --> its own meter, not the shared meter
 
-Queries for the resolver pass no SHARE: the port's own flows name its meter (`host_services.py`).
+DNS queries to the resolver don't pass SHARE: the port's own flows apply its meter (`host_services.py`).
 
-Only a port that floods gets its own meter, because a meter for each port and packet type would slow every new
-port.
+Only a port that floods gets its own meter, because a meter for each port and packet type would slow down the
+setup of every new port.
 """
 
 from collections.abc import Iterator
@@ -31,28 +31,34 @@ from plait.wire.openflow.actions import instructions, meter
 from plait.wire.openflow.oxm import match
 
 _NEW = State.TRACKED | State.NEW, State.TRACKED | State.NEW | State.RELATED
+"""The value and mask of `ct_state` for the first packet of a connection that is not related to another."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that throttle a port that is plugged in here."""
+    """Yield the flows and meters that throttle a local port that exceeds its per-port limits.
+
+    A port at its connection limit gets no new connections. A port that floods the agent gets its own meter
+    for each type of packet that it floods with.
+    """
     endpoint = lens.endpoint(id)
-    if endpoint is None or endpoint.ofport is None or (restraint := lens.restraint(id)) is None:
+    if endpoint is None or endpoint.ofport is None or (throttle := lens.restraint(id)) is None:
         return
-    if restraint.is_crowded:
+    if throttle.is_crowded:
         yield from no_new_connections(endpoint.ofport)
-    for each in restraint.meters:
-        yield packets_per_s(each.id, each.packets_per_s, burst=each.burst)
-        if each.reason == Punt.ASK:
+    for port_meter in throttle.meters:
+        yield packets_per_s(port_meter.id, port_meter.packets_per_s, burst=port_meter.burst)
+        if port_meter.reason == Punt.ASK:
             yield InAsk.THROTTLED_PORT.flow(
-                match(in_port=endpoint.ofport), instructions(meter(each.id), WAIT)
+                match(in_port=endpoint.ofport), instructions(meter(port_meter.id), WAIT)
             )
         else:
-            sent = match(in_port=endpoint.ofport, **PUNTED_FOR.is_(each.reason))
-            yield InShare.THROTTLED_PORT.flow(sent, meter(each.id))
+            sent = match(in_port=endpoint.ofport, **PUNTED_FOR.is_(port_meter.reason))
+            yield InShare.THROTTLED_PORT.flow(sent, meter(port_meter.id))
 
 
 def no_new_connections(ofport: int) -> Iterator[Flow]:
-    """Drop first packets from and to a port, before any flow commits or translates them."""
+    """Yield the flows that drop new connections from and to a port, before conntrack commits or translates
+    them."""
     for priority, zone in (
         (InEgressRules.CONNECTION_LIMIT, ofport),
         (InIngressRules.CONNECTION_LIMIT, ofport),
