@@ -26,47 +26,50 @@ SWAP_MACS = (
     + move("eth_dst", "eth_src", 48)
     + move(SCRATCH_MAC.field, "eth_dst", 48)
 )
+"""The actions that swap a frame's source and destination MAC."""
 TO_DESTINATION = {4: move("ipv4_dst", NEXT_HOP.field, 32), 6: move("ipv6_dst", NEXT_HOP_V6.field, 128)}
-"""By IP version, the action that makes a packet's destination its next hop."""
+"""By IP version, the action that copies a packet's destination address to the next hop's register."""
 
 
 @lru_cache(maxsize=4096)
 def tunnel_to(vtep: str) -> bytes:
-    """Send to this underlay address, IPv4 or IPv6; the tunnel ports have `remote_ip=flow`."""
+    """Return the action that sets the tunnel destination to a VTEP's IPv4 or IPv6 address. The tunnel ports
+    have `remote_ip=flow`."""
     if ":" in vtep:
         return set_field("tun_ipv6_dst", ipv6_number(vtep))
     return set_field("tun_dst", ipv4_number(vtep))
 
 
 def set_address(end: str, address: str) -> bytes:
-    """Write the IP address at an end (src, dst) of a packet."""
+    """Return the action that sets a packet's source or destination IP address; `end` is src or dst."""
     if ":" in address:
         return set_field(f"ipv6_{end}", ipv6_number(address))
     return set_field(f"ipv4_{end}", ipv4_number(address))
 
 
 def set_next_hop(address: str) -> bytes:
-    """Route to this next hop."""
+    """Return the action that stores an IPv4 or IPv6 address in the next hop's register."""
     return NEXT_HOP_V6.set(ipv6_number(address)) if ":" in address else NEXT_HOP.set(ipv4_number(address))
 
 
 def check_mtu(mtu_bytes: int) -> bytes:
-    """Set OVERSIZE to whether the packet is larger than this MTU."""
+    """Return the action that sets the register bit OVERSIZE to whether the packet exceeds this MTU."""
     return check_pkt_larger(mtu_bytes + ETHERNET_HEADER_BYTES, OVERSIZE.field, OVERSIZE.offset)
 
 
 def responder_instructions(mac: int, *actions: bytes) -> bytes:
-    """Return the instructions that answer an ARP request or a solicitation with this MAC."""
+    """Return the instructions that apply `actions` and send an ARP request or a neighbour solicitation to the
+    table ANSWER, which replies with `mac`."""
     return instructions(apply(set_field("eth_dst", mac), *actions), goto(Table.ANSWER))
 
 
 def to_agent(reason: Punt, size_bytes: int = WHOLE_PACKET) -> bytes:
-    """Return the instructions that only hand the packet, or its beginning, to the agent."""
+    """Return the instructions that send a packet's first `size_bytes` to the agent, and don't forward it."""
     return apply(punt(reason, size_bytes))
 
 
 def swap_ends(version: int, protocol: Protocol) -> bytes:
-    """Return the actions that swap a packet's addresses and ports."""
+    """Return the actions that swap a packet's source and destination IP addresses and L4 ports."""
     ip = f"ipv{version}"
     words = ((ip, 32, offset) for offset in range(0, 32 if version == 4 else 128, 32))
     return b"".join(

@@ -1,7 +1,8 @@
-"""Flows that are clauses of conjunctions: `conjunction` is their only action. See `lookup.py`.
+"""Splitting and merging of the flows of conjunctive matches, whose only actions are `conjunction` clauses.
 
-One flow holds 4,080 clauses. More than CLAUSES_MAX are spread over several flows that match the same
-packets: their matches differ in a bit of a register that is always zero.
+One flow holds at most 4,080 clauses. More than CLAUSES_MAX clauses are spread over several flows that match
+the same packets: their matches differ in a bit of a register that is always zero. `lookup.py` evaluates
+conjunctions.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,20 +15,21 @@ from plait.wire.openflow.parsed import ApplyActions, Conjunction
 
 CLAUSES_MAX = 2000
 SPARE_BITS = 8
-_ROOM = 4080
+_FLOW_CAPACITY = 4080
 
 
 def in_parts(conjunctions: Sequence[bytes]) -> tuple[bytes, ...]:
-    """Return the instructions of as many flows as these clauses take."""
+    """Return the instructions of one flow for each batch of at most CLAUSES_MAX `conjunction` actions."""
     starts = range(0, len(conjunctions), CLAUSES_MAX)
     return tuple(apply(*conjunctions[start : start + CLAUSES_MAX]) for start in starts)
 
 
 def apart(parts: Iterable[bytes], spare: Register) -> Iterator[tuple[dict[str, tuple[int, int]], bytes]]:
-    """Yield each part with the match that sets it apart from the others.
+    """Yield each batch of conjunction clauses with extra match fields that make its flow distinct.
 
-    The flow must not match on `spare` otherwise, a register whose highest SPARE_BITS are zero. Raises
-    ValueError for more parts than these bits tell apart.
+    Each batch after the first matches a different high bit of `spare` as zero, so all flows match the same
+    packets. The highest SPARE_BITS of that register must always be zero, and the flow must not otherwise
+    match on it. Raises ValueError for more batches than these bits can distinguish.
     """
     for part, instructions in enumerate(parts):
         if part > SPARE_BITS:
@@ -37,7 +39,7 @@ def apart(parts: Iterable[bytes], spare: Register) -> Iterator[tuple[dict[str, t
 
 @lru_cache(maxsize=100_000)
 def clauses(instructions: bytes) -> tuple[Conjunction, ...]:
-    """Return the clauses of a flow; most flows have none."""
+    """Return the `conjunction` actions in a flow's encoded instructions; most flows have none."""
     actions = [
         action
         for part in decode_instructions(instructions)
@@ -47,15 +49,17 @@ def clauses(instructions: bytes) -> tuple[Conjunction, ...]:
     return tuple(action for action in actions if isinstance(action, Conjunction))
 
 
-def together(several: Iterable[bytes]) -> bytes | None:
-    """Return the instructions of one flow with all these clauses; None if one of the flows has no clause, or
-    if all clauses are too many for one flow."""
-    all_of_them: set[tuple[int, int, int]] = set()
-    for instructions in several:
-        found = clauses(instructions)
-        if not found:
+def together(flow_instructions: Iterable[bytes]) -> bytes | None:
+    """Return the instructions of one flow that has the `conjunction` actions of several flows.
+
+    Return None if one of the flows has no such action, or if the actions are too many for one flow.
+    """
+    merged: set[tuple[int, int, int]] = set()
+    for instructions in flow_instructions:
+        flow_clauses = clauses(instructions)
+        if not flow_clauses:
             return None
-        all_of_them.update((each.number, each.clause, each.n_clauses) for each in found)
-    if len(all_of_them) > _ROOM:
+        merged.update((clause.number, clause.clause, clause.n_clauses) for clause in flow_clauses)
+    if len(merged) > _FLOW_CAPACITY:
         return None
-    return apply(*(conjunction(*each) for each in sorted(all_of_them)))
+    return apply(*(conjunction(*clause) for clause in sorted(merged)))
