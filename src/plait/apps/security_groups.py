@@ -1,37 +1,44 @@
-"""Security groups: the flows that decide on packets of filtered ports, and count them by rule.
+"""Security groups: the flows that allow or drop the packets of filtered ports, and count them by rule.
 
-A rule about a security group or an address group is a conjunction of addresses and traffic:
+A policy is the set of security groups that a port is in; its number is in the register POLICY. A slot is a
+piece of a rule's traffic that one flow can match: an IP version, a protocol, and a port prefix or ICMP type.
+A rank is a rule's precedence (`Rule.rank`). An address set is a security group or an address group.
 
-    member, address_group_prefix   the first half: this address is in these sets
-    rule_slot                      the second half: for this traffic there are rules about these sets
-    rule                           decides where both halves match
-    defaults                       decides where no rule does
+A rule whose remote side is an address set is a conjunctive match of addresses and traffic:
 
-So a member's change changes only its own flows, however many rules name the set and however large it is.
-The flow of a rule matches the traffic once more, so that each rule has its own counters. Rules with exactly
-the same effect share one flow: the first of them has it, one that logs before all others.
+    member_flows, address_group_prefix_flows   clause 1: the remote address is in the set
+    rule_slot_flows                            clause 2: the traffic is that of a rule about the set
+    rule_flows                                 the verdict where both clauses match
+    default_flows                              the verdict where no rule matches
 
-An address of a group's member counts within the domains of the ports that are filtered here, so that tenants
-with the same addresses never meet; a prefix of an address group counts everywhere. On a physical network it
-also counts for the other networks of its VRF (`model/vrfs.py`).
+So a change of one member changes only that member's flows, however many rules name the set and however large
+the set is. The flow of a rule matches the traffic once more, so that each rule has its own counters. Rules
+with exactly the same effect share one flow. It belongs to the first of them by id, and rules that log come
+before all others.
 
-VRRP, OSPF and RIP use link-local addresses over IPv6. So the link-local addresses of a member that joined
-such a protocol's group count, too, in its network: any of its own MAC, because systems choose them freely.
+A member's address matches only within the routing domains of this host's filtered ports, so that tenants with
+equal addresses stay apart. A prefix of an address group matches in all networks. The address of a member on a
+physical network also matches in the other networks of its VRF (`model/vrfs.py`).
 
-An allowed connection has its first packet logged; a stateless group knows no first packet, so each
-one is. What is denied is always logged. Each project that logs has a meter, so none silences another.
+VRRP, OSPF and RIP use link-local addresses over IPv6. So if a member has joined such a protocol's multicast
+group, its link-local addresses match, too, in its own network. Operating systems choose these addresses
+freely, so the flows match any link-local address with the member's MAC.
 
-A rule has matches in the table of its direction and, reversed, in the other one.
+Where logging is on, an allowed connection has its first packet logged. A stateless group can't recognize a
+first packet, so all its allowed packets are logged, and so are all denied packets. Each project that logs has
+a meter, so that no project can crowd out the log of another.
 
-A packet in its connection's original direction meets the rules of its own direction. One that comes back
-meets, reversed, those that the connection came in by: so each packet is judged by the rules as they stand
-now.
+A rule has flows in the table of its direction and, with source and destination reversed, in the other table.
+A packet in its connection's original direction matches the rules of its own direction. A reply matches the
+reversed rules of the direction in which its connection was opened. So the current rules apply to each packet,
+also in open connections.
 
-    egress rule    EGRESS_RULES, ct -rpl: to the other side, to its port     --> EGRESS_ADMIT
-                   INGRESS_RULES, ct +rpl: from the other side, from its port --> INGRESS_ADMIT
-    ingress rule   the same with the tables exchanged
+    egress rule    EGRESS_RULES, ct -rpl: to the remote address and port    --> EGRESS_ADMIT
+                   INGRESS_RULES, ct +rpl: from the remote address and port --> INGRESS_ADMIT
+    ingress rule   INGRESS_RULES, ct -rpl: from the remote address, to the rule's port --> INGRESS_ADMIT
+                   EGRESS_RULES, ct +rpl: to the remote address, from the rule's port  --> EGRESS_ADMIT
 
-A packet without a connection (`Group.stateful`) meets the rules of its own direction alone.
+A packet without conntrack state (`Group.stateful` is false) matches only the rules of its own direction.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -59,14 +66,15 @@ from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
 from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
 from plait.wire.openflow.oxm import match, match_by
 
-_ANSWERS = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
-"""The ICMP type that answers each type of request (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
+_ICMP_REPLY_TYPES = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
+"""The ICMP reply type for each request type, by IP version (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
 
 ONWARD: Fields = {"ct_state": (0, State.REPLY)}
-"""Matches packets in their connection's original direction, and those that have none."""
+"""The match for packets in their connection's original direction, and for packets without conntrack state."""
 FIRST: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.REPLY | State.NEW)}
+"""The match for the first packet of a connection: conntrack reports it as new, and not as a reply."""
 NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
-"""Match the first packet of a connection, and the later ones in the same direction."""
+"""The match for the later packets of a connection in its original direction."""
 
 RulesTable = type[EgressRulesTable] | type[IngressRulesTable]
 _TABLES: dict[Table, RulesTable] = {
@@ -74,280 +82,374 @@ _TABLES: dict[Table, RulesTable] = {
     Table.INGRESS_RULES: IngressRulesTable,
 }
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
-"""The instructions that admit a packet, by the table that decides."""
-_Sets = tuple[tuple[int, tuple[bytes, ...]], ...]
-_CACHED = 1024
-"""Thousands of members have the same groups and domain, and differ only in their address."""
+"""The instruction that sends an allowed packet from EGRESS_RULES or INGRESS_RULES to its ADMIT table."""
+_ClausesByRank = tuple[tuple[int, tuple[bytes, ...]], ...]
+"""Pairs of a rule rank and the `conjunction` instructions of an address at that rank, one for each flow."""
+_CACHE_SIZE = 1024
+"""The size of the clause caches. Thousands of members share their security groups and routing domain, and
+differ only in their address."""
 _LINK_LOCAL = "fe80::/64"
-_GROUPS_OF_THE_LINK = "ff02:"
+_LINK_LOCAL_MULTICAST = "ff02:"
 LOGGED_BYTES = 128
-"""Bytes of a logged packet that the agent gets: all headers that a log line shows."""
+"""The number of bytes of a logged packet that the agent receives: enough for all headers in a log line."""
 
 
 class RuleSide(msgspec.Struct, frozen=True):
-    """Where a rule is looked up: a table, and a direction of a connection."""
+    """One of the two lookups of a security group rule: for a connection's original packets, or its replies.
+
+    `table` is EGRESS_RULES or INGRESS_RULES. `is_original` is false for replies.
+    """
 
     table: Table
-    is_onward: bool
+    is_original: bool
 
     @property
-    def way(self) -> Fields:
-        return ONWARD if self.is_onward else CT_REPLY
+    def ct_match(self) -> Fields:
+        """Return the `ct_state` match that selects either original packets or replies."""
+        return ONWARD if self.is_original else CT_REPLY
 
 
 _SIDES = {
     Direction.EGRESS: (RuleSide(Table.EGRESS_RULES, True), RuleSide(Table.INGRESS_RULES, False)),
     Direction.INGRESS: (RuleSide(Table.INGRESS_RULES, True), RuleSide(Table.EGRESS_RULES, False)),
 }
-"""The two places where the rules of a direction are looked up: onward and back."""
+"""For egress and ingress rules: the table that matches a connection's original packets, and the table that
+matches its replies."""
 
 
 def traffic(slot: Slot, side: RuleSide) -> Fields | None:
-    """Return a piece of traffic as `side` sees it; None for the reply to ICMP that has none."""
+    """Return the match for the protocol and the ports or ICMP type of a security group rule's slot.
+
+    For replies, the rule's port is matched as the source port. Return None for replies to an ICMP message
+    that has no reply.
+    """
     fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
     match slot.protocol:
         case Protocol.ANY:
             return fields
         case Protocol.ICMP:
-            return _icmp(slot, side, fields)
+            return _icmp_match(slot, side, fields)
     fields["ip_proto"] = slot.protocol.number
     if slot.ports is not None:
-        fields[f"{slot.protocol}_{'dst' if side.is_onward else 'src'}"] = slot.ports
+        fields[f"{slot.protocol}_{'dst' if side.is_original else 'src'}"] = slot.ports
     return fields
 
 
-def _icmp(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
-    name = "icmpv4" if slot.family == 4 else "icmpv6"
+def _icmp_match(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
+    """Add the ICMP protocol, type and code of a rule's slot to `fields`, and return them.
+
+    Replies are matched by the reply type of the rule's request type. Return None if no such reply exists.
+    """
+    field_prefix = "icmpv4" if slot.family == 4 else "icmpv6"
     fields["ip_proto"] = PROTO_ICMP if slot.family == 4 else PROTO_ICMPV6
     if slot.icmp_type is None:
         return fields
-    if not side.is_onward:
-        answer = _ANSWERS[slot.family].get(slot.icmp_type)
-        if answer is None or slot.icmp_code not in (None, 0):
+    if not side.is_original:
+        reply_type = _ICMP_REPLY_TYPES[slot.family].get(slot.icmp_type)
+        if reply_type is None or slot.icmp_code not in (None, 0):
             return None
-        fields[f"{name}_type"] = answer
+        fields[f"{field_prefix}_type"] = reply_type
     else:
-        fields[f"{name}_type"] = slot.icmp_type
+        fields[f"{field_prefix}_type"] = slot.icmp_type
     if slot.icmp_code is not None:
-        fields[f"{name}_code"] = slot.icmp_code
+        fields[f"{field_prefix}_code"] = slot.icmp_code
     return fields
 
 
 def from_or_to(table: Table, prefix: str) -> Fields:
-    """Packets whose other side, seen from the port that `table` judges for, is in a prefix or an address."""
+    """Return the match for packets whose remote address is in `prefix`, which may be a single address.
+
+    The remote address is the destination in EGRESS_RULES, and the source in INGRESS_RULES.
+    """
     return {**prefix_match(prefix, "dst" if table is Table.EGRESS_RULES else "src")}
 
 
 def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of one rule, for every policy of this host that includes its group."""
+    """Yield the flows that allow or drop the packets that the security group rule `id` matches.
+
+    The rule gets flows for each combination of security groups (policy) on this host that includes its group.
+    Of several rules with the same effect in a policy, only the first yields the flows, and rules that log
+    come first.
+    """
     rule = lens.rule(id)
     if rule is None:
         return
     policies = lens.policies_of(rule.group)
     for slot in slots_of(rule) if policies else ():
-        twins = sorted(lens.twins(slot.id, rule), key=lambda twin: (not twin.log, twin.id))
+        equal_rules = sorted(
+            lens.twins(slot.id, rule), key=lambda equal_rule: (not equal_rule.log, equal_rule.id)
+        )
         for policy in policies:
-            if next(twin for twin in twins if twin.group in policy.groups) == rule:
+            if next(equal_rule for equal_rule in equal_rules if equal_rule.group in policy.groups) == rule:
                 for side in _SIDES[rule.direction]:
-                    yield from _decide(lens, rule, slot, side, policy)
+                    yield from _verdict_flows(lens, rule, slot, side, policy)
 
 
-def _decide(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) -> Iterator[Flow]:
-    what = traffic(slot, side)
-    if what is None:
+def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) -> Iterator[Flow]:
+    """Yield the flows that apply a rule's verdict to one slot of its traffic, in one table and one policy.
+
+    The remote side is matched by a prefix, or by the `conj_id` of the rule's security group or address group.
+    """
+    traffic_fields = traffic(slot, side)
+    if traffic_fields is None:
         return
-    who: Fields = {}
+    remote_fields: Fields = {}
     if rule.address_set is not None:
-        number = lens.conjunction(rule.address_set, rule.rank)
-        if number is None:
+        conj_id = lens.conjunction(rule.address_set, rule.rank)
+        if conj_id is None:
             return
-        who = {"conj_id": number}
+        remote_fields = {"conj_id": conj_id}
     elif (prefix := other_side(rule)) is not None:
-        who = from_or_to(side.table, prefix)
+        remote_fields = from_or_to(side.table, prefix)
     is_logged = rule.log or logs(lens, policy.groups, rule.action)
-    to_agent = to_log(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
-    knows_first = is_stateful(lens, policy.groups)
-    for way, verdict in verdicts(side, rule.action, to_agent=to_agent, knows_first=knows_first):
-        fields = {**POLICY.is_(policy.number), **way, **what, **who}
+    log_actions = to_log(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
+    is_tracked = is_stateful(lens, policy.groups)
+    for ct_match, verdict in verdicts(side, rule.action, punt_actions=log_actions, is_tracked=is_tracked):
+        fields = {**POLICY.is_(policy.number), **ct_match, **traffic_fields, **remote_fields}
         yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields), verdict)
 
 
 def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Send one kind of traffic to the address sets that its rules name.
+    """Yield the protocol-and-port clauses of the conjunctive matches for rules about remote groups.
 
-    Rules of equal rank about the same traffic share one flow for each policy. Where one of them has no other
-    side, this flow is not needed: that rule decides for all.
+    `id` names a slot: a direction, rank, IP version, protocol and port prefix. All rules with that slot share
+    one flow for each policy (a port's set of security groups). A policy needs no such flow if one of these
+    rules matches any remote address, because that rule decides for all of them.
     """
     rules = lens.slot(id)
     if not any(rule.address_set for rule in rules):
         return
     slot = next(slot for slot in slots_of(rules[0]) if slot.id == id)
-    about: dict[int, set[int]] = {}
-    decided: set[int] = set()
+    conj_ids_by_policy: dict[int, set[int]] = {}
+    wildcard_policies: set[int] = set()
     for rule in rules:
         for policy in lens.policies_of(rule.group):
             if other_side(rule) is None:
-                decided.add(policy.number)
+                wildcard_policies.add(policy.number)
             elif rule.address_set is not None:
-                number = lens.conjunction(rule.address_set, rule.rank)
-                if number is not None:
-                    about.setdefault(policy.number, set()).add(number)
+                conj_id = lens.conjunction(rule.address_set, rule.rank)
+                if conj_id is not None:
+                    conj_ids_by_policy.setdefault(policy.number, set()).add(conj_id)
     for side in _SIDES[slot.direction]:
-        what = traffic(slot, side)
-        if what is None:
+        traffic_fields = traffic(slot, side)
+        if traffic_fields is None:
             continue
-        for policy_number in sorted(about.keys() - decided):
-            fields = {**POLICY.is_(policy_number), **side.way, **what}
-            clauses = [conjunction(number, 2, 2) for number in sorted(about[policy_number])]
-            for more, part in apart(in_parts(clauses), DOMAIN):
-                yield _TABLES[side.table].RULE.at(slot.rank).flow(match(**fields, **more), part)
+        for policy_number in sorted(conj_ids_by_policy.keys() - wildcard_policies):
+            fields = {**POLICY.is_(policy_number), **side.ct_match, **traffic_fields}
+            clauses = [conjunction(conj_id, 2, 2) for conj_id in sorted(conj_ids_by_policy[policy_number])]
+            for spare_match, part_instructions in apart(in_parts(clauses), DOMAIN):
+                yield (
+                    _TABLES[side.table]
+                    .RULE.at(slot.rank)
+                    .flow(match(**fields, **spare_match), part_instructions)
+                )
 
 
 def member_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The groups that an endpoint's addresses are in."""
+    """Yield the address clauses by which rules match the endpoint `id` as a member of its security groups.
+
+    The endpoint's addresses match within each routing domain of this host's filtered ports that can reach it,
+    and in the other networks of its VRF. If it has joined a link-local IPv6 multicast group, as for VRRP or
+    OSPF, any link-local address with its MAC matches, too.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.groups:
         return
-    sets = _sets(lens, endpoint.groups)
-    if not sets:
+    clauses_by_rank = _clauses_by_rank(lens, endpoint.groups)
+    if not clauses_by_rank:
         return
     for domain in lens.scopes(endpoint.network):
         for address in endpoint.ips:
             is_v6 = ":" in address
-            number = ipv6_number(address) if is_v6 else ipv4_number(address)
-            for place, match_of, clauses in _clauses_by_address(sets, domain, is_v6=is_v6):
-                yield Flow(place + match_of(number), clauses)
+            address_number = ipv6_number(address) if is_v6 else ipv4_number(address)
+            for key_prefix, address_match, clauses in _clause_templates(clauses_by_rank, domain, is_v6=is_v6):
+                yield Flow(key_prefix + address_match(address_number), clauses)
     network = lens.network(endpoint.network)
     if network is not None and network.vrf is not None:
-        for other, address in _seen_in_vrf(lens, lens.vrf(network.vrf), network.id, endpoint.ips):
-            yield from _clauses(sets, address, {**NETWORK.is_(other.vni)})
-    if network is not None and any(group.startswith(_GROUPS_OF_THE_LINK) for group in endpoint.multicast):
+        for vrf_network, address in _addresses_in_vrf(lens, lens.vrf(network.vrf), network.id, endpoint.ips):
+            yield from _address_clause_flows(clauses_by_rank, address, {**NETWORK.is_(vrf_network.vni)})
+    if network is not None and any(group.startswith(_LINK_LOCAL_MULTICAST) for group in endpoint.multicast):
         mac = mac_number(endpoint.mac)
-        yield from _clauses(sets, _LINK_LOCAL, {**NETWORK.is_(network.vni)}, mac=mac)
+        yield from _address_clause_flows(clauses_by_rank, _LINK_LOCAL, {**NETWORK.is_(network.vni)}, mac=mac)
 
 
-def _seen_in_vrf(
-    lens: Lens, vrf: Sequence[Network], home: str, addresses: Sequence[str]
+def _addresses_in_vrf(
+    lens: Lens, vrf: Sequence[Network], home_network: str, addresses: Sequence[str]
 ) -> Iterator[tuple[Network, str]]:
-    """Yield each network with filtered ports here, with each of the addresses that mean `home` there."""
-    for other in vrf:
-        if other.id != home and lens.is_filtered(other.id):
-            near = lens.joined(other.id)
-            subnets = [each for id in {*near, *(each.id for each in vrf)} for each in lens.subnets(id)]
-            yield from ((other, each) for each in addresses if home_in_vrf(each, subnets, near) == home)
+    """Yield pairs of another network of the VRF and an address that, seen from there, is in `home_network`.
+
+    Only networks with filtered ports on this host count. An address is skipped if it is ambiguous in the VRF.
+    """
+    for network in vrf:
+        if network.id != home_network and lens.is_filtered(network.id):
+            joined_networks = lens.joined(network.id)
+            subnets = [
+                subnet
+                for id in {*joined_networks, *(member.id for member in vrf)}
+                for subnet in lens.subnets(id)
+            ]
+            yield from (
+                (network, address)
+                for address in addresses
+                if home_in_vrf(address, subnets, joined_networks) == home_network
+            )
 
 
 def address_group_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The address groups that a prefix is in."""
+    """Yield the address clauses by which rules match the prefix `id` as a member of its address groups."""
     return prefix_clauses(lens, lens.address_groups_with(id), id)
 
 
 def prefix_clauses(
-    lens: Lens, sets: Iterable[str], prefix: str, *, tcp_port: int | None = None
+    lens: Lens, set_ids: Iterable[str], prefix: str, *, tcp_port: int | None = None
 ) -> Iterator[Flow]:
-    """Yield the flows that put a prefix or an address, or one port of it, into these sets in all networks."""
-    return _clauses(_sets(lens, sets), prefix, {}, tcp_port=tcp_port)
+    """Yield the conjunction clauses that make a prefix or an address a member of the address sets `set_ids`.
+
+    The clauses match in all networks. With `tcp_port`, they match only that TCP port of the remote address.
+    """
+    return _address_clause_flows(_clauses_by_rank(lens, set_ids), prefix, {}, tcp_port=tcp_port)
 
 
-def _sets(lens: Lens, sets: Iterable[str]) -> _Sets:
-    """(rank, instructions): the conjunctions that rules make of these sets, by the rank of the rules."""
-    return _conjunctions(tuple([use for one in sets for use in lens.uses(one)]))
+def _clauses_by_rank(lens: Lens, set_ids: Iterable[str]) -> _ClausesByRank:
+    """Return, by rule rank, the `conjunction` instructions for an address that is in the given groups.
+
+    `set_ids` are the ids of security groups or address groups. Only ranks with a rule about one of them
+    appear.
+    """
+    return _conjunctions(tuple([use for set_id in set_ids for use in lens.uses(set_id)]))
 
 
-@lru_cache(maxsize=_CACHED)
-def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _Sets:
+@lru_cache(maxsize=_CACHE_SIZE)
+def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _ClausesByRank:
+    """Return the address-clause instructions for each rule rank, given pairs of a rank and a `conj_id`."""
     by_rank: dict[int, list[int]] = {}
-    for rank, number in uses:
-        by_rank.setdefault(rank, []).append(number)
+    for rank, conj_id in uses:
+        by_rank.setdefault(rank, []).append(conj_id)
     return tuple(
-        (rank, in_parts([conjunction(number, 1, 2) for number in sorted(numbers)]))
-        for rank, numbers in sorted(by_rank.items())
+        (rank, in_parts([conjunction(conj_id, 1, 2) for conj_id in sorted(conj_ids)]))
+        for rank, conj_ids in sorted(by_rank.items())
     )
 
 
-@lru_cache(maxsize=_CACHED)
-def _clauses_by_address(
-    sets: _Sets, domain: int, *, is_v6: bool
+@lru_cache(maxsize=_CACHE_SIZE)
+def _clause_templates(
+    clauses_by_rank: _ClausesByRank, domain: int, *, is_v6: bool
 ) -> list[tuple[bytes, Callable[[int], bytes], bytes]]:
-    """As `_clauses`, for any one address: the beginning of each key, its match, and its instructions."""
+    """Return templates for the address clauses of any one group member in a routing domain.
+
+    A template is the start of the flow's key (table and priority), a function that encodes the match for an
+    address, and the flow's instructions.
+    """
     version = 6 if is_v6 else 4
     scope: Fields = {**DOMAIN.is_(domain), "eth_type": ETH_TYPES[version]}
     return [
-        (_TABLES[table].RULE.at(rank).key(b""), match_by(f"ipv{version}_{end}", **scope, **more), clauses)
+        (
+            _TABLES[table].RULE.at(rank).key(b""),
+            match_by(f"ipv{version}_{end}", **scope, **spare_match),
+            clauses,
+        )
         for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src"))
-        for rank, parts in sets
-        for more, clauses in apart(parts, POLICY)
+        for rank, parts in clauses_by_rank
+        for spare_match, clauses in apart(parts, POLICY)
     ]
 
 
-def _clauses(
-    sets: _Sets, prefix: str, scope: Fields, *, mac: int | None = None, tcp_port: int | None = None
+def _address_clause_flows(
+    clauses_by_rank: _ClausesByRank,
+    prefix: str,
+    scope: Fields,
+    *,
+    mac: int | None = None,
+    tcp_port: int | None = None,
 ) -> Iterator[Flow]:
+    """Yield the conjunction clauses that match `prefix` as the remote address, in both rule tables.
+
+    `scope` holds further match fields, such as the network. `mac` and `tcp_port` restrict the remote end.
+    """
     for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src")):
         fields = {**scope, **from_or_to(table, prefix), **({} if mac is None else {f"eth_{end}": mac})}
         if tcp_port is not None:
             fields |= {"ip_proto": Protocol.TCP.number, f"tcp_{end}": tcp_port}
-        matched = match(**fields)
-        for rank, parts in sets:
-            for more, clauses in apart(parts, POLICY):
-                yield _TABLES[table].RULE.at(rank).flow(match(**fields, **more) if more else matched, clauses)
+        encoded_match = match(**fields)
+        for rank, parts in clauses_by_rank:
+            for spare_match, clauses in apart(parts, POLICY):
+                yield (
+                    _TABLES[table]
+                    .RULE.at(rank)
+                    .flow(match(**fields, **spare_match) if spare_match else encoded_match, clauses)
+                )
 
 
 def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The defaults of one policy, in both directions; what is denied has flows too, to be counted.
+    """Yield the flows that allow or drop packets which no security group rule matches, in both directions.
 
-    One group that denies is enough. One group that is not stateful is enough, too, for packets to come from
-    EGRESS to their rules without a connection. The agent gets samples of the drops at Compose's containers.
+    `id` is a policy: the ids of a port's security groups, joined by commas. The default is to deny if any of
+    the groups denies. Such drops have flows, too, so that they are counted, and the agent receives samples of
+    the drops at Compose's containers. If any of the groups is stateless, further flows send IP packets from
+    EGRESS to EGRESS_RULES without conntrack state.
     """
-    number = lens.policy_number(id) if lens.is_policy(id) else None
-    ids = id.split(",")
-    groups = [lens.group(group) for group in ids]
-    if number is None:
+    policy_number = lens.policy_number(id) if lens.is_policy(id) else None
+    group_ids = id.split(",")
+    groups = [lens.group(group) for group in group_ids]
+    if policy_number is None:
         return
-    knows_first = is_stateful(lens, ids)
-    if not knows_first:
-        alone = instructions(apply(ct_clear()), goto(Table.EGRESS_RULES))
+    is_tracked = is_stateful(lens, group_ids)
+    if not is_tracked:
+        skip_conntrack = instructions(apply(ct_clear()), goto(Table.EGRESS_RULES))
         for eth_type in IP_TYPES:
-            yield EgressTable.STATELESS.flow(match(**POLICY.is_(number), eth_type=eth_type), alone)
+            yield EgressTable.STATELESS.flow(
+                match(**POLICY.is_(policy_number), eth_type=eth_type), skip_conntrack
+            )
     for direction in Direction:
-        action, decider = decision(groups, direction)
-        to_agent = to_log(lens, ids, f"{decider}/{action}") if logs(lens, ids, action) else b""
+        action, deciding_group = decision(groups, direction)
+        log_actions = (
+            to_log(lens, group_ids, f"{deciding_group}/{action}") if logs(lens, group_ids, action) else b""
+        )
         for side in _SIDES[direction]:
             is_reported = (
-                action is Action.DENY and side.is_onward and lens.members("ports of applications", id)
+                action is Action.DENY and side.is_original and lens.members("ports of applications", id)
             )
-            copies = to_agent + (punt(Punt.DROPPED, LOGGED_BYTES) if is_reported else b"")
-            for way, verdict in verdicts(side, action, to_agent=copies, knows_first=knows_first):
-                yield _TABLES[side.table].DEFAULT.flow(match(**POLICY.is_(number), **way), verdict)
+            punt_actions = log_actions + (punt(Punt.DROPPED, LOGGED_BYTES) if is_reported else b"")
+            for ct_match, verdict in verdicts(side, action, punt_actions=punt_actions, is_tracked=is_tracked):
+                yield _TABLES[side.table].DEFAULT.flow(
+                    match(**POLICY.is_(policy_number), **ct_match), verdict
+                )
 
 
 def decision(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:
-    """Return the default of a port in these groups (None: not known yet), and the id of one that has it."""
+    """Return the default action for a port in the given security groups, and the id of a group that sets it.
+
+    The default is to allow only if all groups allow. A group that is not known yet (None) denies. The id is
+    empty if no known group has the resulting default.
+    """
     defaults = {None if group is None else default_of(group, direction) for group in groups}
     action = Action.ALLOW if defaults == {Action.ALLOW} else Action.DENY
-    return action, next((each.id for each in groups if each and default_of(each, direction) is action), "")
+    return action, next(
+        (group.id for group in groups if group and default_of(group, direction) is action), ""
+    )
 
 
 def is_stateful(lens: Lens, groups: Iterable[str]) -> bool:
-    """Whether rules let answers pass to a port in all of these groups: none of them is stateless."""
+    """Return whether none of the security groups is stateless, so that their rules also allow replies."""
     return all(group is None or group.stateful for group in map(lens.group, groups))
 
 
 def logs(lens: Lens, groups: Iterable[str], action: Action) -> bool:
-    """Whether packets of ports in these groups are logged that meet this action, whichever rule decides."""
-    logged = (group.log for group in map(lens.group, groups) if group is not None)
-    return any(each is not None and each.covers(action) for each in logged)
+    """Return whether any of the security groups logs all packets with the verdict `action`, from any rule."""
+    log_settings = (group.log for group in map(lens.group, groups) if group is not None)
+    return any(setting is not None and setting.covers(action) for setting in log_settings)
 
 
 def log_meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """The meters of the projects that log."""
+    """Return the meters that rate-limit security group logging, one for each project that logs."""
     return map(meter_of_logs, lens.log_numbers())
 
 
 def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
-    """The action that logs a packet of a port in these security groups; `note` identifies what decided.
+    """Return the action that sends a copy of a packet to the agent, for the security group log.
 
-    It passes the meter of the first of their projects that has one, or else one that the host has for all.
+    `note` identifies the rule or default that decided. The copy passes the log meter of the first of the
+    groups' projects that has one, or else the host's shared log meter.
     """
     numbers = (lens.log_number(group.project) for group in map(lens.group, groups) if group is not None)
     meter = next((meter_of_logs(number) for number in numbers if number is not None), None)
@@ -355,19 +457,20 @@ def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
 
 
 def verdicts(
-    side: RuleSide, action: Action, *, to_agent: bytes, knows_first: bool
+    side: RuleSide, action: Action, *, punt_actions: bytes, is_tracked: bool
 ) -> Iterator[tuple[Fields, bytes]]:
-    """Yield matches and their instructions.
+    """Yield pairs of a `ct_state` match and the instructions that allow or drop a packet, and log it.
 
-    `to_agent`: see `to_log`; empty: nothing is logged. `knows_first`: whether packets have a
-    connection, of which the first one is logged.
+    `punt_actions` copy the packet to the agent (`log_action`), and are empty if nothing is logged. They apply
+    to every denied packet, and to no allowed reply. If `is_tracked`, packets have conntrack state, and only
+    the first packet of an allowed connection is copied; otherwise every allowed packet is.
     """
     if action is Action.DENY:
-        yield side.way, apply(to_agent) if to_agent else b""
-    elif not to_agent or not side.is_onward:
-        yield side.way, ADMIT[side.table]
-    elif knows_first:
-        yield FIRST, instructions(apply(to_agent), ADMIT[side.table])
+        yield side.ct_match, apply(punt_actions) if punt_actions else b""
+    elif not punt_actions or not side.is_original:
+        yield side.ct_match, ADMIT[side.table]
+    elif is_tracked:
+        yield FIRST, instructions(apply(punt_actions), ADMIT[side.table])
         yield NOT_FIRST, ADMIT[side.table]
     else:
-        yield side.way, instructions(apply(to_agent), ADMIT[side.table])
+        yield side.ct_match, instructions(apply(punt_actions), ADMIT[side.table])

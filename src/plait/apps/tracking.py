@@ -1,26 +1,28 @@
-"""Connection tracking for filtered ports: flows that all policies share.
+"""Conntrack for ports with security groups (filtered ports): the flows that all policies share.
 
-    EGRESS, from a filtered port --> its connection, in the port's own zone --> EGRESS_RULES
-    RULES: of no connection --> drop; an error about one --> on; a later fragment --> ADMIT, unjudged
-    ADMIT: a new connection --> remembered
+    EGRESS    a packet of a filtered port --> conntrack, in the port's policy zone --> EGRESS_RULES
+    *_RULES   invalid --> drop
+              an ICMP error about a known connection --> allowed
+              a later fragment --> *_ADMIT, without a rule lookup
+    *_ADMIT   a new connection --> committed
 
-    from or to a port whose policy judges each packet by itself --> RULES, without a connection
-    L2, RESTORE, TRANSPORT, LOCAL: an unjudged fragment --> a connection tracker, until all have come
+    a packet from or to a port with a stateless group --> *_RULES, without conntrack state
+    L2, RESTORE, TRANSPORT, LOCAL: a fragment with NEEDS_REASSEMBLY --> conntrack, until all have arrived
 
-Later fragments have no port numbers to judge. So each passes a connection tracker once more before it leaves
-the switch. The tracker holds fragments until all have arrived: if the first was denied, none leaves. First
-fragments take the same path, because a tracker reassembles only fragments that it receives itself. If a
-tracker follows anyway (services, SNAT, a filtered receiver), that one is enough.
+Later fragments have no port numbers for a rule to match. So each passes conntrack once more before it leaves
+the switch. Conntrack holds fragments until all have arrived: if the first was denied, none leaves. First
+fragments take the same path, because conntrack reassembles only fragments that it receives itself. If the
+packet passes conntrack later anyway (for a service, SNAT or a filtered receiver), that pass is enough.
 
-The tracker remembers a connection by a copy of its packet. The packet itself is not recirculated: Open
-vSwitch's own datapath does that 6 times at most (`flows/trace.py`, rule 6).
+A connection is committed with a clone of its packet. The packet itself is not recirculated, because Open
+vSwitch's userspace datapath recirculates a packet 6 times at most (`flows/trace.py`, rule 6).
 
 If the first fragment was denied, the others expire after a while. Open vSwitch's userspace datapath then
-appends them to the next packet that passes a tracker, from any sender. So every packet that leaves a tracker
+appends them to the next packet that passes conntrack, from any sender. So every packet that leaves conntrack
 enters a table, which drops expired fragments.
 
-A port's ingress and egress, as its security groups require. Unknown means drop: a filtered port whose
-policy is not whole yet, or has no number, passes no packet.
+`PortFilter` gives the other apps what they need to apply a port's security groups. Filtering fails closed: a
+filtered port passes no packet while one of its groups is unknown, or its policy has no number yet.
 """
 
 from collections.abc import Iterator
@@ -46,80 +48,90 @@ from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructio
 from plait.wire.openflow.oxm import Value, match
 
 ZONE_OF_SENDER = Bits("in_port", 0, 16)
+"""The conntrack zone for the sender's security groups: the OpenFlow number of the input port."""
 ZONE_OF_RECEIVER = Bits(OUT_PORT.field, 0, 16)
-"""A port's zone of the connection tracker is its OpenFlow port number."""
+"""The conntrack zone for the receiver's security groups: the OpenFlow port number in OUT_PORT."""
 ZONE_OF_TRANSLATED = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
-"""The zone of translated connections: before a policy the sender's, after a policy the receiver's."""
+"""The conntrack zone for NAT, read from NAT_ZONE: the sender's until a local receiver is chosen, and then the
+receiver's."""
 
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
 OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
-"""The state of expired fragments that leave a tracker; no other packet has it."""
+"""The match for expired fragments that conntrack releases: only they are invalid without being tracked."""
 _AdmitTable = type[EgressAdmitTable] | type[IngressAdmitTable]
-_JUDGED: tuple[tuple[RulesTable, _AdmitTable, Table, Bits], ...] = (
+_FILTER_STAGES: tuple[tuple[RulesTable, _AdmitTable, Table, Bits], ...] = (
     (EgressRulesTable, EgressAdmitTable, Table.GATEWAY, ZONE_OF_SENDER),
     (IngressRulesTable, IngressAdmitTable, Table.RESTORE, ZONE_OF_RECEIVER),
 )
+"""For egress and ingress: the rule table, the commit table, the next table and the conntrack zone."""
 
-_AFTER_TRACKERS = tuple(
+_EXPIRED_FRAGMENT_PRIORITIES = tuple(
     priority
     for table in DECLARATIONS.values()
     for priority in table.declared
     if isinstance(priority, Priority) and priority.number == EXPIRED_FRAGMENTS
 )
+"""The priorities at which the tables that follow a conntrack action drop expired fragments."""
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that are the same on every host."""
+    """Yield the conntrack flows around the security group rules, which are the same on every host.
+
+    They send a filtered port's IP packets through conntrack, drop invalid packets and expired fragments,
+    allow ICMP errors about known connections, commit allowed connections, and hold fragments for reassembly.
+    """
     yield EgressTable.UNFILTERED.flow(match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
     for eth_type in IP_TYPES:
         yield EgressTable.STATEFUL.flow(match(eth_type=eth_type), to_rules)
-    for priority in _AFTER_TRACKERS:
+    for priority in _EXPIRED_FRAGMENT_PRIORITIES:
         yield priority.flow(match(**OVERDUE), b"")
-    for rules, admit, onward, zone in _JUDGED:
-        remember = clone(ct(commit=True, zone=zone))
+    for rules, admit, next_table, zone in _FILTER_STAGES:
+        commit = clone(ct(commit=True, zone=zone))
         yield rules.INVALID.flow(match(**INVALID), b"")
-        # PMTU discovery and refusals belong to the connection that they are about.
-        yield rules.RELATED.flow(match(**RELATED), goto(onward))
+        # ICMP errors (PMTU discovery, a closed port) belong to the connection that they quote.
+        yield rules.RELATED.flow(match(**RELATED), goto(next_table))
         for eth_type in IP_TYPES:
             yield rules.LATER_FRAGMENT.flow(match(eth_type=eth_type, **LATER_FRAGMENT), ADMIT[rules.table])
-            unjudged = instructions(apply(NEEDS_REASSEMBLY.set(1), remember), goto(onward))
-            yield admit.FRAGMENT.flow(match(eth_type=eth_type, **FRAGMENT), unjudged)
-            alone = match(eth_type=eth_type, **FRAGMENT, **_UNTRACKED)
+            commit_fragment = instructions(apply(NEEDS_REASSEMBLY.set(1), commit), goto(next_table))
+            yield admit.FRAGMENT.flow(match(eth_type=eth_type, **FRAGMENT), commit_fragment)
+            stateless_fragment = match(eth_type=eth_type, **FRAGMENT, **_UNTRACKED)
             yield admit.STATELESS_FRAGMENT.flow(
-                alone, instructions(apply(NEEDS_REASSEMBLY.set(1)), goto(onward))
+                stateless_fragment, instructions(apply(NEEDS_REASSEMBLY.set(1)), goto(next_table))
             )
-            known = instructions(apply(remember), goto(onward))
-            yield admit.NEW.flow(match(eth_type=eth_type, **NEW), known)
-    yield from _holding()
+            commit_new = instructions(apply(commit), goto(next_table))
+            yield admit.NEW.flow(match(eth_type=eth_type, **NEW), commit_new)
+    yield from _reassembly_flows()
 
 
-def _holding() -> Iterator[Flow]:
-    """Fragments wait here for all of their datagram.
+def _reassembly_flows() -> Iterator[Flow]:
+    """Yield the flows that hold fragments with NEEDS_REASSEMBLY in conntrack until their datagram is whole.
 
-    They leave together with the last one, and have done to them what is done to that: so they wait before a
-    tunnel's size is checked, before they are copied, and before a ping is answered, which makes another type
-    of the first one only. The zone is not the one where their connection was remembered: in that they would
-    count as having come twice.
+    Conntrack releases all fragments with the last one, and they all get that fragment's actions. So they wait
+    before the tunnel's MTU check, before multicast replication, and before a ping is answered, which changes
+    the ICMP type only in the first fragment. They wait in the NAT zone, because the policy zone, where their
+    connection was committed, would count them as duplicates.
     """
     for eth_type in IP_TYPES:
-        unjudged: dict[str, Value] = {"eth_type": eth_type, **NEEDS_REASSEMBLY.is_(1)}
-        for priority, which in (
+        needs_reassembly: dict[str, Value] = {"eth_type": eth_type, **NEEDS_REASSEMBLY.is_(1)}
+        for priority, destination in (
             (L2Table.REASSEMBLE_MULTICAST, MULTICAST),
             (TransportTable.REASSEMBLE, {}),
             (LocalTable.REASSEMBLE, {}),
         ):
-            hold = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
-            yield priority.flow(match(**unjudged, **which), hold)
-        # Below the flow for answers of a service's backend: they go through a tracker.
-        hold = apply(ct(zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-        yield RestoreTable.REASSEMBLE.flow(match(**unjudged), hold)
+            reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
+            yield priority.flow(match(**needs_reassembly, **destination), reassemble)
+        # This priority is below those for a backend's replies, which pass conntrack anyway.
+        reassemble = apply(ct(zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+        yield RestoreTable.REASSEMBLE.flow(match(**needs_reassembly), reassemble)
 
 
 class PortFilter(NamedTuple):
-    """Numbers of the policy that a port's packets have to pass, and of the domain that it is in; 0: none.
+    """The register values with which a local port's security groups are applied to a packet.
 
-    `is_stateful` False: the policy judges each packet by itself, so none needs the connection tracker.
+    `policy` is the number of the port's set of security groups, and `domain` is the VNI of its routing
+    domain; 0 means none. `is_stateful` is false if one of the groups is stateless, so that packets skip
+    conntrack.
     """
 
     policy: int = 0
@@ -128,7 +140,7 @@ class PortFilter(NamedTuple):
 
     @property
     def marks(self) -> bytes:
-        """The actions that mark a packet with policy and domain."""
+        """Return the actions that set the registers POLICY and DOMAIN; empty without security groups."""
         return POLICY.set(self.policy) + DOMAIN.set(self.domain) if self.policy else b""
 
 
@@ -136,23 +148,34 @@ UNFILTERED = PortFilter()
 
 
 def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
-    """Return the filter of a port of this host; None while its policy is not known."""
+    """Return the `PortFilter` that applies a local endpoint's security groups; `UNFILTERED` if it has none.
+
+    Return None while one of the groups is unknown, or the policy or the routing domain has no number yet. The
+    port must then pass no packet.
+    """
     if not endpoint.policy:
         return UNFILTERED
-    number, domain = lens.policy_number(endpoint.policy), lens.domain(endpoint.network)
+    policy_number, domain = lens.policy_number(endpoint.policy), lens.domain(endpoint.network)
     are_known = all(lens.group(group) is not None for group in endpoint.groups)
-    if not number or not domain or not are_known:
+    if not policy_number or not domain or not are_known:
         return None
-    return PortFilter(number, domain, is_stateful(lens, endpoint.groups))
+    return PortFilter(policy_number, domain, is_stateful(lens, endpoint.groups))
 
 
 def receiver(ofport: int) -> bytes:
-    """Return the actions that name the port of this host that a packet goes to."""
+    """Return the actions that set OUT_PORT and NAT_ZONE for the local port that will receive a packet."""
     return OUT_PORT.set(ofport) + NAT_ZONE.set(nat_zone(ofport))
 
 
-def ingress_policy_actions(ofport: int, of: PortFilter) -> bytes:
-    """The actions that send an IP packet to a filtered port: by its connection, if that counts, to its
-    policy."""
-    tracked = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
-    return of.marks + receiver(ofport) + (tracked if of.is_stateful else resubmit(Table.UNTRACKED))
+def ingress_policy_actions(ofport: int, port_filter: PortFilter) -> bytes:
+    """Return the actions that send an IP packet to the ingress rules of the local port `ofport`.
+
+    The packet passes conntrack in the port's policy zone, or goes by UNTRACKED if a security group is
+    stateless.
+    """
+    to_conntrack = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
+    return (
+        port_filter.marks
+        + receiver(ofport)
+        + (to_conntrack if port_filter.is_stateful else resubmit(Table.UNTRACKED))
+    )
