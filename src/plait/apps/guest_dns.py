@@ -1,12 +1,15 @@
-"""A guest's queries to its subnet's DNS servers pass the host's resolver, which answers for its neighbours.
+"""DNS interception: a guest's queries to its network's DNS servers first pass the host's resolver.
 
-    RESOLVE   by UDP to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
-    HOST      an answer, from port 53 --> the guest, as any other (`host_services.py`)
-              the query itself, from `DETOUR_PORT` --> conntrack --> HOST: as the guest sent it --> CLASSIFY
+A guest is a tenant's port, other than a bare-metal machine. The resolver answers queries for the names of the
+guest's neighbours, and hands all other queries back to the switch.
+
+    RESOLVE   a UDP query to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
+    HOST      a response, from port 53 --> the guest, like any other response (`host_services.py`)
+              a query handed back, from `DETOUR_PORT` --> conntrack --> HOST: original headers --> CLASSIFY
 
 So all other queries reach the server from the guest's address, by its routes and security groups, and need no
-agent. A connection's label keeps the MAC of the next hop meanwhile. Both of its ports are `DETOUR_PORT`, so a
-guest causes only one connection for each server.
+agent. While the resolver has a query, the label of a conntrack entry stores the query's destination MAC. Both
+UDP ports of that entry are `DETOUR_PORT`, so a guest causes only one entry for each server.
 """
 
 from collections.abc import Iterator
@@ -41,51 +44,71 @@ from plait.wire.openflow.oxm import match
 
 _DNS_PORT = 53
 _IS_DETOURED = 1 << 16
+"""The bit of the register DETOURED that marks a DNS query which the resolver has handed back."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a tenant's port on this host."""
+    """Yield the flows that divert the DNS queries of the local guest port `id` to the host's resolver.
+
+    They match unfragmented UDP queries to the DNS servers of the network's subnets. Further flows restore the
+    queries that the resolver hands back, and send them on to their server.
+    """
     port = lens.port(id)
     if port is None or port.tenant is None or port.is_bare_metal:
         return
     guest, services = lens.endpoint(id), lens.host_services()
     if guest is None or guest.ofport is None or not (services and services.ofport and services.has_names):
         return
-    named = {server for subnet in lens.subnets(port.network) for server in subnet.dns}
-    servers = sorted(filter(_can_answer_as, named))
-    note_next_hop = ct(move("eth_dst", "ct_label", 48), commit=True, zone=nat_zone(guest.ofport))
+    configured_servers = {server for subnet in lens.subnets(port.network) for server in subnet.dns}
+    servers = sorted(filter(_can_answer_as, configured_servers))
+    save_next_hop = ct(move("eth_dst", "ct_label", 48), commit=True, zone=nat_zone(guest.ofport))
     for address, alias in aliases(guest):
-        if not (of_version := [server for server in servers if version_of(server) == version_of(address)]):
+        if not (
+            family_servers := [server for server in servers if version_of(server) == version_of(address)]
+        ):
             continue
         detour = apply(
             set_field("udp_dst", DETOUR_PORT),
-            clone(set_address("src", alias) + set_field("udp_src", DETOUR_PORT) + note_next_hop),
+            clone(set_address("src", alias) + set_field("udp_src", DETOUR_PORT) + save_next_hop),
             to_services(services, alias),
         )
-        onward = instructions(meter(meter_of_names(lens, id)), detour, goto(Table.DELIVER))
+        to_resolver = instructions(meter(meter_of_names(lens, id)), detour, goto(Table.DELIVER))
         query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **UNFRAGMENTED}
-        for server in of_version:
-            sent = match(in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst"))
-            yield ResolveTable.GUEST_DNS_QUERY.flow(sent, onward)
-        yield from _back(guest.ofport, guest.mac_of(address), address, alias)
+        for server in family_servers:
+            query_match = match(
+                in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst")
+            )
+            yield ResolveTable.GUEST_DNS_QUERY.flow(query_match, to_resolver)
+        yield from _returned_query_flows(guest.ofport, guest.mac_of(address), address, alias)
 
 
 def _can_answer_as(server: str) -> bool:
-    """Return whether the resolver's namespace takes packets for an address, and answers from it."""
+    """Return whether the host's resolver can receive queries for the address `server`, and reply from it.
+
+    The resolver's namespace can't do so for link-local, multicast and loopback addresses.
+    """
     address = checks.ip(server)
     return not (address.is_link_local or address.is_multicast or address.is_loopback)
 
 
-def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
-    """Yield the flows that restore a query which the resolver has returned."""
-    returned = {**prefix_match(alias, "dst"), **at_port(Protocol.UDP, "src", DETOUR_PORT), **UNFRAGMENTED}
+def _returned_query_flows(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
+    """Yield the flows that resend a guest's DNS query which the host's resolver has handed back unanswered.
+
+    The first flow looks up the original destination MAC in conntrack. The second restores the query's headers
+    and input port, and resubmits it to CLASSIFY.
+    """
+    returned_match = {
+        **prefix_match(alias, "dst"),
+        **at_port(Protocol.UDP, "src", DETOUR_PORT),
+        **UNFRAGMENTED,
+    }
     look_up = apply(
         DETOURED.set(_IS_DETOURED),
         move("udp_dst", DETOURED.field, 16),
         set_field("udp_dst", DETOUR_PORT),
         ct(zone=nat_zone(ofport), table=Table.HOST),
     )
-    yield HostTable.RETURNED_QUERY.flow(match(**returned, **DETOURED.is_(0)), look_up)
+    yield HostTable.RETURNED_QUERY.flow(match(**returned_match, **DETOURED.is_(0)), look_up)
     restore = apply(
         move("ct_label", "eth_dst", 48),
         ct_clear(),
@@ -97,4 +120,4 @@ def _back(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
         set_field("in_port", ofport),
         resubmit(Table.CLASSIFY),
     )
-    yield HostTable.RESTORED_QUERY.flow(match(**returned, **CT_REPLY), restore)
+    yield HostTable.RESTORED_QUERY.flow(match(**returned_match, **CT_REPLY), restore)

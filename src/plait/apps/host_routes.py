@@ -1,16 +1,20 @@
-"""Subnets that the host routes (`model/view/routed_subnets.py`): they cross the host uplink untranslated.
+"""Host-routed subnets: the host's kernel routes them, so their packets cross the host uplink without NAT.
 
-    RESOLVE    the host asks for an endpoint of its own --> ANSWER, with the switch's MAC on the link
-    ENTER      to that endpoint --> ENTER_FIT --> its security groups, as from any client outside
-    ROUTE      to the gateway's address --> EXIT: the host has it. Only pings and DNS end in the switch
+The host uplink is the link between the switch and its host's kernel. `model/view/routed_subnets.py` decides
+which subnets the host routes.
+
+    RESOLVE    the host's ARP or ND request for a local endpoint --> ANSWER, with the switch's MAC on the link
+    ENTER      to that endpoint --> ENTER_FIT --> its security groups, as from any external client
+    ROUTE      to the gateway address, which the host has --> EXIT. Only pings and DNS end in the switch
                to the cloud's metadata service, from a network that may reach it --> EXIT
                to a link-local address of the host itself, from any subnet with egress --> EXIT
-    EXIT_NEW   from an endpoint's own address --> LEAVE; from an internal network only answers
-    OUTSIDE    to a routed subnet --> drop, because the host would join the networks
+    EXIT_NEW   from an endpoint's own address --> LEAVE; from an internal network, only replies
+    OUTSIDE    to a host-routed subnet --> drop, because the host would route between separate networks
 
-The flows of `snat.py` and `published.py` stay below these. They serve the connections that began before the
-subnet was routed, the sources that an endpoint forwards, and the ports that other hosts publish.
-Connections are tracked in the port's zone, so that the uplink's guards and the port's limits see them.
+The flows of `snat.py` and `published.py` stay in place, at lower priorities. They serve the connections that
+began before the subnet was routed, the sources that an endpoint forwards, and the ports that other hosts
+publish. Connections are tracked in the port's NAT zone, so that the host uplink's guards and the port's
+connection limits apply to them.
 """
 
 from collections.abc import Iterator
@@ -43,95 +47,121 @@ from plait.wire.openflow.oxm import match
 
 
 def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the routes from the subnet of a router's interface to link-local addresses."""
+    """Yield the routes from the IPv4 subnet of the router interface `id` to the host's link-local addresses.
+
+    The cloud's metadata address gets a route, too, if the network may reach it. The routes exist only if the
+    router's external gateway is on the host uplink.
+    """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
     if interface is None or network is None or interface.version == 6:
         return
     router = lens.router(interface.router)
-    here = None if router is None or router.gateway is None else outside(lens, router.gateway.network)
-    if here is not None and is_host_uplink(here.network):
-        own = () if (host := lens.here()) is None else host.link_local
-        for address in (*own, METADATA_V4) if network.reaches_metadata else own:
-            yield _to_host(network.vni, interface.prefix, address, here)
+    external = None if router is None or router.gateway is None else outside(lens, router.gateway.network)
+    if external is not None and is_host_uplink(external.network):
+        host_addresses = () if (host := lens.here()) is None else host.link_local
+        for address in (*host_addresses, METADATA_V4) if network.reaches_metadata else host_addresses:
+            yield _route_to_host_flow(network.vni, interface.prefix, address, external)
 
 
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows from a network's routed subnets to the host."""
+    """Yield the flows that make the host's kernel the gateway of the host-routed subnets of network `id`.
+
+    Packets to a subnet's gateway address go to the host, but the switch answers unfragmented pings itself.
+    Other packets that would cross the host uplink towards such a subnet are dropped.
+    """
     if (network := lens.network(id)) is None:
         return
-    for subnet, here in _routed(lens, id):
-        to_gateway, on_link = prefix_match(subnet.gateway, "dst"), NETWORK.is_(here.network.vni)
+    for subnet, external in _host_routed_subnets(lens, id):
+        to_gateway, on_uplink = prefix_match(subnet.gateway, "dst"), NETWORK.is_(external.network.vni)
         mac = mac_number(subnet.router_mac or SERVICES_MAC)
-        asked = {**NETWORK.is_(network.vni), "eth_dst": mac, **to_gateway}
+        gateway_match = {**NETWORK.is_(network.vni), "eth_dst": mac, **to_gateway}
         if subnet.router_mac is None:
-            yield GatewayTable.HOST_GATEWAY.flow(match(**asked), goto(Table.ROUTE))
-        yield _to_host(network.vni, subnet.prefix, subnet.gateway, here)
-        to_subnet = match(**on_link, **prefix_match(subnet.prefix, "dst"))
+            yield GatewayTable.HOST_GATEWAY.flow(match(**gateway_match), goto(Table.ROUTE))
+        yield _route_to_host_flow(network.vni, subnet.prefix, subnet.gateway, external)
+        to_subnet = match(**on_uplink, **prefix_match(subnet.prefix, "dst"))
         yield OutsideTable.HOST_ROUTED_SUBNET.flow(to_subnet, b"")
-        yield OutsideTable.HOST_GATEWAY.flow(match(**on_link, **to_gateway), goto(Table.UPLINK))
-        # The switch's own gateway takes more than pings: also the replies and errors that the host needs.
+        yield OutsideTable.HOST_GATEWAY.flow(match(**on_uplink, **to_gateway), goto(Table.UPLINK))
+        # GATEWAY_PING matches more than pings: it would also take the replies and errors that the host needs.
         ping = ECHO_REQUESTS[version_of(subnet.prefix)]
-        for taken in (ping, {"ip_proto": PROTO_FRAGMENT}) if ":" in subnet.prefix else (ICMP[4],):
-            yield ResolveTable.HOST_GATEWAY_ICMP.flow(match(**asked | taken), goto(Table.SERVICE))
-        yield ResolveTable.HOST_GATEWAY_PING.flow(match(**asked | ping | UNFRAGMENTED), goto(Table.LOCAL))
+        for icmp_match in (ping, {"ip_proto": PROTO_FRAGMENT}) if ":" in subnet.prefix else (ICMP[4],):
+            yield ResolveTable.HOST_GATEWAY_ICMP.flow(
+                match(**gateway_match | icmp_match), goto(Table.SERVICE)
+            )
+        yield ResolveTable.HOST_GATEWAY_PING.flow(
+            match(**gateway_match | ping | UNFRAGMENTED), goto(Table.LOCAL)
+        )
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between an endpoint of this host and the host."""
+    """Yield the flows that carry packets without NAT between the local endpoint `id` and the host's kernel.
+
+    For each of the endpoint's host-routed addresses, the switch answers the host's ARP or ND requests, sends
+    the host's packets to the endpoint's ingress rules, and lets the endpoint's packets leave. On an internal
+    network, only the host's gateway address may reach the endpoint, and only replies may leave.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    for address, subnet, here in routed_addresses(lens, endpoint):
-        if (to := behind(lens, endpoint, address, _as_interface(subnet))) is None:
+    for address, subnet, external in routed_addresses(lens, endpoint):
+        if (target := behind(lens, endpoint, address, _host_as_interface(subnet))) is None:
             continue
-        on_link, mac = NETWORK.is_(here.network.vni), mac_number(here.exit.mac)
-        yield responder_flow(here.network.vni, address, responder_instructions(mac))
-        receiver = {"in_port": here.uplink, **prefix_match(address, "dst")}
-        sender = {**on_link, "in_port": to.ofport, **prefix_match(address, "src")}
+        on_uplink, mac = NETWORK.is_(external.network.vni), mac_number(external.exit.mac)
+        yield responder_flow(external.network.vni, address, responder_instructions(mac))
+        ingress_match = {"in_port": external.uplink, **prefix_match(address, "dst")}
+        egress_match = {**on_uplink, "in_port": target.ofport, **prefix_match(address, "src")}
         if subnet.router_mac is None:
-            receiver |= prefix_match(subnet.gateway, "src")
-            yield ExitNewTable.HOST_ROUTED.flow(match(**sender, **CT_REPLY), goto(Table.LEAVE))
+            ingress_match |= prefix_match(subnet.gateway, "src")
+            yield ExitNewTable.HOST_ROUTED.flow(match(**egress_match, **CT_REPLY), goto(Table.LEAVE))
         else:
-            tracked = apply(ct(commit=True, zone=nat_zone(to.ofport), table=Table.LEAVE))
-            # A service's connection is tracked already, and a second one with its replies would clash.
-            yield ExitNewTable.HOST_ROUTED_NEW.flow(match(**sender, **NEW, **SERVICE.is_(0)), tracked)
-            yield ExitNewTable.HOST_ROUTED.flow(match(**sender), goto(Table.LEAVE))
-        yield leaving(sender, mac)
-        yield EnterTable.ROUTED_ADDRESS.flow(match(**on_link, **receiver), entered(lens, to.network))
-        # The host has counted the hop.
-        arriving = match(**NETWORK.is_(to.network.vni), **receiver)
-        yield EnterFitTable.HOST_ROUTED.flow(arriving, delivered(to, b"", dec=False))
+            commit = apply(ct(commit=True, zone=nat_zone(target.ofport), table=Table.LEAVE))
+            # A connection to a service is committed already; a second entry would clash with its replies.
+            yield ExitNewTable.HOST_ROUTED_NEW.flow(match(**egress_match, **NEW, **SERVICE.is_(0)), commit)
+            yield ExitNewTable.HOST_ROUTED.flow(match(**egress_match), goto(Table.LEAVE))
+        yield leaving(egress_match, mac)
+        yield EnterTable.ROUTED_ADDRESS.flow(
+            match(**on_uplink, **ingress_match), entered(lens, target.network)
+        )
+        # The host's kernel has already decremented the TTL.
+        entered_match = match(**NETWORK.is_(target.network.vni), **ingress_match)
+        yield EnterFitTable.HOST_ROUTED.flow(entered_match, delivered(target, b"", dec=False))
 
 
 def routed_addresses(
     lens: Lens, endpoint: ResolvedEndpoint
 ) -> Iterator[tuple[str, RoutedSubnet, ExternalHere]]:
-    """Yield the addresses of a local endpoint that the host routes, with their subnets and the uplink."""
-    for subnet, here in _routed(lens, endpoint.network):
-        own = (each for each in endpoint.ips if span(subnet.prefix).covers(span(each)))
-        yield from ((each, subnet, here) for each in dict.fromkeys(own))
+    """Yield each host-routed address of a local endpoint, with its subnet and the host uplink."""
+    for subnet, external in _host_routed_subnets(lens, endpoint.network):
+        addresses = (address for address in endpoint.ips if span(subnet.prefix).covers(span(address)))
+        yield from ((address, subnet, external) for address in dict.fromkeys(addresses))
 
 
-def _routed(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, ExternalHere]]:
-    """Yield a network's routed subnets. A router that has gone closes them before the agent follows."""
+def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, ExternalHere]]:
+    """Yield the host-routed subnets of the network `id`, each with the host uplink.
+
+    A subnet whose router is gone is left out at once, before the agent has removed its `RoutedSubnet`.
+    """
     network = lens.network(id)
-    for each in lens.subnets(id) if network is not None and network.is_host_routed else ():
-        subnet = lens.get(RoutedSubnet, each.id)
-        if subnet is None or (here := outside(lens, subnet.uplink)) is None:
+    for network_subnet in lens.subnets(id) if network is not None and network.is_host_routed else ():
+        subnet = lens.get(RoutedSubnet, network_subnet.id)
+        if subnet is None or (external := outside(lens, subnet.uplink)) is None:
             continue
-        if subnet.router_mac is None or gateway_of(lens, id, subnet.gateway, here.network) is not None:
-            yield subnet, here
+        if subnet.router_mac is None or gateway_of(lens, id, subnet.gateway, external.network) is not None:
+            yield subnet, external
 
 
-def _to_host(vni: int, source: str, target: str, here: ExternalHere) -> Flow:
-    sent = match(**NETWORK.is_(vni), **prefix_match(source, "src") | prefix_match(target, "dst"))
-    to_host = instructions(apply(NETWORK.set(here.network.vni)), goto(Table.EXIT))
-    return RouteTable.TO_HOST.flow(sent, to_host)
+def _route_to_host_flow(vni: int, source: str, destination: str, external: ExternalHere) -> Flow:
+    """Return the ROUTE flow that sends packets from the prefix `source` to `destination` to the host uplink.
+
+    The flow matches in the network `vni`, and continues in EXIT.
+    """
+    route_match = match(**NETWORK.is_(vni), **prefix_match(source, "src") | prefix_match(destination, "dst"))
+    to_host = instructions(apply(NETWORK.set(external.network.vni)), goto(Table.EXIT))
+    return RouteTable.TO_HOST.flow(route_match, to_host)
 
 
-def _as_interface(subnet: RoutedSubnet) -> RouterInterface:
-    """Return the host as the router that it is for the subnet."""
+def _host_as_interface(subnet: RoutedSubnet) -> RouterInterface:
+    """Return a `RouterInterface` that represents the host as the gateway of a host-routed subnet."""
     mac = subnet.router_mac or SERVICES_MAC
     return RouterInterface(
         router=subnet.uplink,

@@ -1,13 +1,16 @@
-"""Between endpoints and their host's own services, which know them by aliases (flows/alias.py).
+"""Flows between local endpoints and the host services: the host's DNS resolver and its health checks.
 
-    question for a name          RESOLVE: the sender's address --> its alias --> out to the services
-                                 on a host without an agent: to its controller
-    answer to a check of health  RESOLVE: the same
-    from the services            HOST: an alias --> the address --> out to the endpoint
+Tenants may use equal addresses, so the host services know each endpoint address by an alias that is unique on
+the host (`flows/alias.py`).
 
-Nothing is remembered: each packet has all that is needed, so restarts lose nothing. The services answer from
-the address that was asked, and check from one that the endpoint knows (model/host_address.py); security
-groups judge only the checks of backends by address.
+    a DNS query                  RESOLVE: the source address becomes its alias --> the host services
+                                 on a host without an agent: unchanged --> the host's controller
+    a reply to a health check    RESOLVE: the source address becomes its alias --> the host services
+    a packet of the services     HOST: the destination alias becomes the address --> the endpoint
+
+The translation is stateless, so a restart loses nothing. The resolver replies from the address that was
+queried, and health checks come from an address that the endpoint can reach (`model/host_address.py`).
+Security groups apply only to the health checks of backends that were given by address.
 """
 
 from collections.abc import Iterable, Iterator
@@ -51,55 +54,66 @@ from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6, PROTO_TCP, PROTO_UDP, 
 from plait.wire.openflow.actions import apply, clone, ct, goto, instructions, meter, output, set_field
 from plait.wire.openflow.oxm import match
 
-_BY_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
-_BY_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
+_DNS_OVER_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
+_DNS_OVER_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
 _QUERY_BYTES = 2048
-_PACKETS_OF_CHECK = 200
-"""Twice what a backend can send in both families before a check closes: a TCP window of 64 KB in each."""
+_PACKETS_PER_CHECK = 200
+"""The reply packets that the meter allows for each health check: twice what a backend can send before the
+check closes, which is one TCP window of 64 KB in each IP version."""
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Send packets from the host's services to HOST."""
+    """Yield the flow that sends packets from the host services' port (DNS, health checks) to the table HOST.
+
+    If the host serves DNS and has a host uplink, also yield the DNS flows for containers on Docker's bridges.
+    """
     services = lens.host_services()
     if services is not None and services.ofport:
         yield ClassifyTable.HOST_SERVICES.flow(match(in_port=services.ofport), goto(Table.HOST))
         if services.has_names and (uplink := lens.uplink_to(PHYSICAL)) is not None:
-            yield from _names_for_outsiders(services, uplink)
+            yield from _docker_bridge_dns_flows(services, uplink)
 
 
-def _names_for_outsiders(services: HostServices, uplink: int) -> Iterator[Flow | Meter]:
-    """Join the resolver to the containers outside Plait's networks (`net/host_uplink/docker_dns.py`)."""
+def _docker_bridge_dns_flows(services: HostServices, uplink: int) -> Iterator[Flow | Meter]:
+    """Yield the flows and the meter by which containers on Docker's own bridges query the host's resolver.
+
+    Their queries arrive by the host uplink, all from the address `DNS_CLIENT`
+    (`net/host_uplink/docker_dns.py`).
+    """
     yield OUTSIDERS_NAMES_METER
-    sent, onward = _sent(uplink, DNS_CLIENT), apply(to_services(services, OUTSIDERS_ALIAS))
-    yield PortSecurityTable.BRIDGE_CONTAINER.flow(match(**sent), goto(Table.RESOLVE))
-    asked = instructions(meter(OUTSIDERS_NAMES_METER.id), onward, goto(Table.DELIVER))
-    for protocol in (_BY_UDP, _BY_TCP):
-        yield ResolveTable.BRIDGE_DNS_QUERY.flow(match(**sent, **protocol), asked)
-    back = set_address("dst", DNS_CLIENT), set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink)
-    yield HostTable.TO_BRIDGE_CONTAINER.flow(match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*back))
+    client_match, rewrite = _source_match(uplink, DNS_CLIENT), apply(to_services(services, OUTSIDERS_ALIAS))
+    yield PortSecurityTable.BRIDGE_CONTAINER.flow(match(**client_match), goto(Table.RESOLVE))
+    to_resolver = instructions(meter(OUTSIDERS_NAMES_METER.id), rewrite, goto(Table.DELIVER))
+    for protocol in (_DNS_OVER_UDP, _DNS_OVER_TCP):
+        yield ResolveTable.BRIDGE_DNS_QUERY.flow(match(**client_match, **protocol), to_resolver)
+    to_client = set_address("dst", DNS_CLIENT), set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink)
+    yield HostTable.TO_BRIDGE_CONTAINER.flow(match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*to_client))
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The addresses at which endpoints of a network meet their host: they have a MAC, and answer pings.
+    """Yield the flows that answer ARP, ND and pings for the host services' addresses in the network `id`.
 
-    Also where no router has them.
+    Each subnet has one such address: its resolver address, or else a link-local one. The flows answer even if
+    no router has the address.
     """
     network = lens.network(id) if lens.takes_part(id) else None
     services = lens.host_services() if network is not None else None
     if services is None or network is None:
         return
     subnets = lens.subnets(id)
-    addresses = {found for subnet in subnets if (found := resolver_of(network, subnet)) is not None}
-    addresses |= {link_local(version=each.version) for each in subnets if resolver_of(network, each) is None}
+    addresses = {resolver for subnet in subnets if (resolver := resolver_of(network, subnet)) is not None}
+    addresses |= {
+        link_local(version=subnet.version) for subnet in subnets if resolver_of(network, subnet) is None
+    }
     mac = mac_number(services.mac)
     for address in sorted(addresses):
         yield responder_flow(
             network.vni, address, responder_instructions(mac), ResolveTable.HOST_SERVICES_ADDRESS
         )
         if network.physical is not None and (uplink := lens.uplink(network)) is not None:
-            # Every host would answer with the same MAC.
-            from_wire = match(**NETWORK.is_(network.vni), in_port=uplink, **request_for(address))
-            yield ResolveTable.UPLINK_FOR_HOST_SERVICES.flow(from_wire, b"")
+            # Drop requests from the uplink, because every host would reply with the same MAC.
+            from_uplink = match(**NETWORK.is_(network.vni), in_port=uplink, **request_for(address))
+            yield ResolveTable.UPLINK_FOR_HOST_SERVICES.flow(from_uplink, b"")
         ping = prefix_match(address, "dst") | (ECHO_REQUESTS[6] if ":" in address else ICMPV4)
         yield ResolveTable.HOST_SERVICES_PING.flow(
             match(**NETWORK.is_(network.vni), eth_dst=mac, **ping), goto(Table.LOCAL)
@@ -107,89 +121,121 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between an endpoint of this host and the host's services."""
+    """Yield the flows between the local endpoint `id` and the host services (DNS, health checks).
+
+    The endpoint's DNS queries pass a meter and go to the resolver, from the endpoint's alias. Packets of the
+    services to that alias go to the endpoint. On a host without an agent, UDP queries go to the controller
+    instead.
+    """
     endpoint = lens.endpoint(id)
     services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
     if services is None or endpoint is None or endpoint.ofport is None:
         return
     for address, alias in aliases(endpoint):
         if not services.ofport:
-            handed = apply(punt(Punt.NAME, _QUERY_BYTES, meter=meter_of_reader(endpoint.ofport)))
-            yield from _names(lens, endpoint, address, handed, (_BY_UDP,))
+            to_controller = apply(punt(Punt.NAME, _QUERY_BYTES, meter=meter_of_reader(endpoint.ofport)))
+            yield from _dns_query_flows(lens, endpoint, address, to_controller, (_DNS_OVER_UDP,))
             continue
         yield from_services(endpoint, endpoint.ofport, address, alias)
         if services.has_names:
-            onward = apply(to_services(services, alias))
-            asked = instructions(meter(meter_of_names(lens, id)), onward, goto(Table.DELIVER))
-            yield from _names(lens, endpoint, address, asked, (_BY_UDP, _BY_TCP))
+            rewrite = apply(to_services(services, alias))
+            to_resolver = instructions(meter(meter_of_names(lens, id)), rewrite, goto(Table.DELIVER))
+            yield from _dns_query_flows(lens, endpoint, address, to_resolver, (_DNS_OVER_UDP, _DNS_OVER_TCP))
 
 
 def meter_of_names(lens: Lens, port: str) -> int:
-    """Return the meter of all ports' queries, or a flooding port's own."""
-    restraint = lens.restraint(port)
-    own = () if restraint is None else restraint.meters
-    return next((each.id for each in own if each.reason == Punt.NAME), NAMES_METER.id)
+    """Return the meter id for a port's DNS queries: its own while it is throttled, or else the shared one."""
+    throttle = lens.restraint(port)
+    port_meters = () if throttle is None else throttle.meters
+    return next(
+        (port_meter.id for port_meter in port_meters if port_meter.reason == Punt.NAME), NAMES_METER.id
+    )
 
 
 def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Send an endpoint's answers to health checks back to this host, by a meter of its own.
+    """Yield the flows that send a local backend's health check replies to the host services, and their meter.
 
-    Separate from the endpoint's other flows, which stay as they are when it becomes a backend or is removed.
-    `id` is its port, or addresses of it; each of them yields all its flows, because they share the meter.
+    `id` is the backend's port, or the addresses of a backend that was given by address. Each such id yields
+    all health check flows of its endpoint, because they share one meter. The flows are separate from
+    `endpoint_flows`, so that those stay unchanged when the endpoint becomes a backend or stops being one.
     """
     endpoints = {lens.endpoint(id)}
-    for backend in (each for each in lens.backends_at(id) if each.port is None):
+    for backend in (backend for backend in lens.backends_at(id) if backend.port is None):
         if (service := lens.service(backend.service)) is not None and backend.check_in(service) is not None:
-            endpoints.update(address_backends.checked_holder(lens, service, each) for each in backend.ips)
-    for endpoint in sorted(filter(None, endpoints), key=lambda each: each.id):
-        yield from _checks_of(lens, endpoint)
+            endpoints.update(address_backends.checked_holder(lens, service, ip) for ip in backend.ips)
+    for endpoint in sorted(filter(None, endpoints), key=lambda endpoint: endpoint.id):
+        yield from _health_check_flows(lens, endpoint)
 
 
-def _checks_of(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]:
-    if endpoint.ofport is None or not (behind := list(_checked(lens, endpoint))):
+def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]:
+    """Yield the meter and the flows for the health checks of all backends that one local endpoint serves.
+
+    The endpoint's replies pass the meter, and go to the host services from the endpoint's alias. If the
+    endpoint has security groups, checks of backends that were given by address pass its ingress rules.
+    """
+    if endpoint.ofport is None or not (checked_backends := list(_checked_backends(lens, endpoint))):
         return
     services, network = lens.host_services(), lens.network(endpoint.network)
     if services is None or not services.ofport or network is None:
         return
-    yield (own := meter_of_checks(CHECK_METERS[endpoint.ofport], (check for _, _, check in behind)))
+    yield (
+        reply_meter := meter_of_checks(
+            CHECK_METERS[endpoint.ofport], (check for _, _, check in checked_backends)
+        )
+    )
     for address, alias in aliases(endpoint):
-        here = [each for each in behind if address in each[0].ips]
-        checked = {
+        backends_at_address = [entry for entry in checked_backends if address in entry[0].ips]
+        check_sources = {
             (checked_from(address, network, lens.subnets(network.id), service), check.protocol)
-            for _, service, check in here
+            for _, service, check in backends_at_address
         }
-        filtered = _filtered_ports(here) if endpoint.policy else []
-        # The tracker has to see both directions, or the rules take the check's later packets for invalid.
-        seen = clone(ct(zone=endpoint.ofport)) if filtered else b""
-        way = instructions(meter(own.id), apply(seen, to_services(services, alias)), goto(Table.DELIVER))
-        for source, protocol in sorted(checked):
-            answer = {**_sent(endpoint.ofport, address), **prefix_match(source, "dst")}
-            for part in _answers(protocol, is_v6=":" in address):
-                yield ResolveTable.HEALTH_CHECK_REPLY.flow(match(**answer, **part), way)
-        for protocol, port in filtered:
-            sent = {
+        filtered_ports = _filtered_ports(backends_at_address) if endpoint.policy else []
+        # Conntrack must see both directions, or the rules drop the check's later packets as invalid.
+        track_reply = clone(ct(zone=endpoint.ofport)) if filtered_ports else b""
+        to_checker = instructions(
+            meter(reply_meter.id), apply(track_reply, to_services(services, alias)), goto(Table.DELIVER)
+        )
+        for source, protocol in sorted(check_sources):
+            reply_match = {**_source_match(endpoint.ofport, address), **prefix_match(source, "dst")}
+            for protocol_match in _check_reply_matches(protocol, is_v6=":" in address):
+                yield ResolveTable.HEALTH_CHECK_REPLY.flow(match(**reply_match, **protocol_match), to_checker)
+        for protocol, port in filtered_ports:
+            check_match = {
                 **at_port(protocol, "dst", port),
                 f"{protocol}_src": CHECK_PORTS,
                 **prefix_match(alias, "dst"),
             }
-            yield HostTable.FILTERED_CHECK.flow(match(**sent), _by_rules(lens, endpoint, address, network))
+            yield HostTable.FILTERED_CHECK.flow(
+                match(**check_match), _filtered_check_instructions(lens, endpoint, address, network)
+            )
 
 
-def _filtered_ports(behind: Iterable[tuple[Backend, Service, HealthCheck]]) -> list[tuple[Protocol, int]]:
-    """Return the ports whose checks the rules judge: those that only backends by address are checked at."""
+def _filtered_ports(
+    checked_backends: Iterable[tuple[Backend, Service, HealthCheck]],
+) -> list[tuple[Protocol, int]]:
+    """Return the protocols and port numbers at which health checks must pass the endpoint's security groups.
+
+    These are the ports that are checked only for backends given by address, and for no backend given by its
+    port.
+    """
     by_address: set[tuple[Protocol, int]] = set()
     by_port: set[tuple[Protocol, int]] = set()
-    for backend, service, check in behind:
+    for backend, service, check in checked_backends:
         if (port := backend.checked_port(service)) is not None:
             (by_address if backend.port is None else by_port).add((check.protocol, port))
     return sorted(by_address - by_port)
 
 
-def _checked(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[tuple[Backend, Service, HealthCheck]]:
-    """Yield the backends with a health check that are an endpoint of this host, or one of its addresses."""
-    found = [("", each) for each in lens.backends_at(endpoint.id)]
-    found += ((address, each) for address in endpoint.ips for each in lens.backends_with(address))
-    for address, backend in found:
+def _checked_backends(
+    lens: Lens, endpoint: ResolvedEndpoint
+) -> Iterator[tuple[Backend, Service, HealthCheck]]:
+    """Yield the health-checked backends that a local endpoint serves, each with its service and its check.
+
+    A backend names either the endpoint's port or one of its addresses.
+    """
+    candidates = [("", backend) for backend in lens.backends_at(endpoint.id)]
+    candidates += ((address, backend) for address in endpoint.ips for backend in lens.backends_with(address))
+    for address, backend in candidates:
         service = lens.service(backend.service)
         if service is None or (check := backend.check_in(service)) is None:
             continue
@@ -197,78 +243,106 @@ def _checked(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[tuple[Backend, 
             yield backend, service, check
 
 
-def _by_rules(lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network) -> bytes:
-    """Return the instructions that send a check through an endpoint's ingress rules, as from no group.
+def _filtered_check_instructions(
+    lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network
+) -> bytes:
+    """Return the instructions that send a health check through an endpoint's ingress rules.
 
-    OpenStack's tenants share a project and may name any address, so checks must not reveal closed ports.
+    The check's source counts as a member of no security group, and the check is dropped while the endpoint's
+    policy is unknown. The rules apply because OpenStack's tenants share a project and may name any address as
+    a backend, so checks must not reveal ports that the rules close.
     """
     assert endpoint.ofport is not None
-    if (of := filter_of(lens, endpoint)) is None:
+    if (port_filter := filter_of(lens, endpoint)) is None:
         return b""
-    to_endpoint_rules = ingress_policy_actions(endpoint.ofport, of._replace(domain=0))
+    to_endpoint_rules = ingress_policy_actions(endpoint.ofport, port_filter._replace(domain=0))
     return apply(to_endpoint(endpoint, endpoint.ofport, address), NETWORK.set(network.vni), to_endpoint_rules)
 
 
 def meter_of_checks(id: int, checks: Iterable[HealthCheck]) -> Meter:
-    """Return a meter with room for the answers to these checks."""
-    checks_per_s = sum(1000 / each.interval_ms for each in checks)
-    return packets_per_s(id, round(_PACKETS_OF_CHECK * max(checks_per_s, 1)))
+    """Return the meter `id`, with a packet rate that suffices for the replies to the given health checks."""
+    checks_per_s = sum(1000 / check.interval_ms for check in checks)
+    return packets_per_s(id, round(_PACKETS_PER_CHECK * max(checks_per_s, 1)))
 
 
 def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
-    """(address, alias) of an endpoint of this host; addresses too many to count have none."""
+    """Yield each address of a local endpoint with its alias, the host-unique address that stands for it.
+
+    Only the first 254 addresses of each IP version have an alias.
+    """
     assert endpoint.ofport is not None
     for version, alias in ((4, alias_v4), (6, alias_v6)):
-        addresses = [each for each in dict.fromkeys(endpoint.ips) if (":" in each) == (version == 6)]
+        addresses = [ip for ip in dict.fromkeys(endpoint.ips) if (":" in ip) == (version == 6)]
         for index, address in enumerate(addresses[:LINK_LOCAL]):
             yield address, str(alias(endpoint.ofport, index))
 
 
 def to_services(services: HostServices, alias: str) -> bytes:
-    """Send a packet to the services as coming from `alias`: the actions before DELIVER."""
-    to_services = set_field("eth_dst", mac_number(services.mac)) + set_address("src", alias)
-    return to_services + OUT_PORT.set(services.ofport)
+    """Return the actions that address a packet to the host services, with `alias` as its source address.
+
+    The actions set OUT_PORT; the caller sends the packet to DELIVER.
+    """
+    rewrite = set_field("eth_dst", mac_number(services.mac)) + set_address("src", alias)
+    return rewrite + OUT_PORT.set(services.ofport)
 
 
-def _sent(ofport: int, address: str) -> dict[str, Any]:
+def _source_match(ofport: int, address: str) -> dict[str, Any]:
+    """Return the match for packets from the OpenFlow port `ofport` with the source address `address`."""
     return {"in_port": ofport, **prefix_match(address, "src")}
 
 
 def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
-    """Send a packet of the services to an endpoint's own address: the actions before DELIVER."""
+    """Return the actions that readdress a packet of the host services to an endpoint's real address and MAC.
+
+    The actions set OUT_PORT; the caller sends the packet on.
+    """
     mac = mac_number(endpoint.mac_of(address))
     return set_address("dst", address) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
 
 
 def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
-    """The flow by which packets to `alias` reach an endpoint at its own address."""
-    way = apply(to_endpoint(endpoint, ofport, address))
+    """Return the flow that delivers the host services' packets for `alias` to the endpoint, at `address`."""
+    rewrite = apply(to_endpoint(endpoint, ofport, address))
     return HostTable.TO_ENDPOINT.flow(
-        match(**prefix_match(alias, "dst")), instructions(way, goto(Table.DELIVER))
+        match(**prefix_match(alias, "dst")), instructions(rewrite, goto(Table.DELIVER))
     )
 
 
-def _names(
-    lens: Lens, endpoint: ResolvedEndpoint, address: str, way: bytes, protocols: Iterable[dict[str, Any]]
+def _dns_query_flows(
+    lens: Lens,
+    endpoint: ResolvedEndpoint,
+    address: str,
+    query_instructions: bytes,
+    protocols: Iterable[dict[str, Any]],
 ) -> Iterator[Flow]:
-    """Questions at the resolver of any subnet of the network, or at an address that is the same in all:
-    which one an endpoint asks is up to it."""
+    """Yield the flows that apply `query_instructions` to an endpoint's DNS queries to the host.
+
+    The queries come from `address`. The endpoint may query the resolver address of any subnet of its network,
+    or one of the addresses that are the same in all networks.
+    """
     assert endpoint.ofport is not None
     network = lens.network(endpoint.network)
-    found = [] if network is None else [resolver_of(network, each) for each in lens.subnets(network.id)]
-    found += (link_local(version=6), *RESOLVERS)
-    for resolver in sorted({each for each in found if each and version_of(each) == version_of(address)}):
-        asked = {**_sent(endpoint.ofport, address), **prefix_match(resolver, "dst")}
+    resolvers = (
+        [] if network is None else [resolver_of(network, subnet) for subnet in lens.subnets(network.id)]
+    )
+    resolvers += (link_local(version=6), *RESOLVERS)
+    for resolver in sorted({ip for ip in resolvers if ip and version_of(ip) == version_of(address)}):
+        query_match = {**_source_match(endpoint.ofport, address), **prefix_match(resolver, "dst")}
         for protocol in protocols:
-            yield ResolveTable.DNS_QUERY.flow(match(**asked, **protocol), way)
+            yield ResolveTable.DNS_QUERY.flow(match(**query_match, **protocol), query_instructions)
 
 
-def _answers(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:
+def _check_reply_matches(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:
+    """Return the matches for a backend's replies to a TCP or UDP health check.
+
+    Replies go to one of `CHECK_PORTS`. An ICMP "destination unreachable" also counts as a reply to a UDP
+    check.
+    """
     if protocol is Protocol.TCP:
         return ({"ip_proto": PROTO_TCP, "tcp_dst": CHECK_PORTS},)
-    refused = (
+    unreachable = (
         {"ip_proto": PROTO_ICMPV6, "icmpv6_type": UNREACHABLE_V6}
         if is_v6
         else {"ip_proto": PROTO_ICMP, "icmpv4_type": UNREACHABLE}
     )
-    return {"ip_proto": PROTO_UDP, "udp_dst": CHECK_PORTS}, refused
+    return {"ip_proto": PROTO_UDP, "udp_dst": CHECK_PORTS}, unreachable

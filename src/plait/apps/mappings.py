@@ -1,16 +1,16 @@
-"""Translations that a switch's connection tracker may remember, and the connections to flush for each.
+"""NAT mappings: the conntrack entries to flush when a translation or a service's backend is removed.
 
-After a flow is removed, the tracker goes on translating the connections that it knows. So each object that
-translates has mappings that describe its connections. The agent keeps the mappings of removed objects until
-their connections are flushed. A port's own zones are flushed whole when the port is removed
-(`agent/switch/conntrack.py`).
+After a NAT flow is removed, conntrack goes on translating the connections that it knows. So each object that
+causes NAT (a floating IP, a published port, a SNAT address, a router or a port) has mappings that describe
+its connections. The agent keeps the mappings of removed objects until their connections are flushed. A port's
+own zones are flushed whole when the port is removed (`agent/switch/conntrack.py`).
 
-Connections to flush when a service's backend is dead or removed.
+When a service's backend is unhealthy or removed, the protocol decides which connections are flushed:
 
-UDP     All datagrams from one client port are one connection. A client that gets no answer may repeat its
-        question for ever, which keeps the connection, and with it the dead backend. So connections to dead
-        backends are flushed, and the next datagram begins a new connection.
-others  Connections to a dead backend stay, because it may come back. When the backend is removed from the
+UDP     All datagrams from one client port are one connection. A client that gets no reply may repeat its
+        request for ever, which keeps the connection, and with it the unhealthy backend. So connections to
+        unhealthy backends are flushed, and the next datagram begins a new connection.
+others  Connections to an unhealthy backend stay, because it may recover. When the backend is removed from the
         service, they are flushed: the client's next packet reaches another backend, which resets it.
 """
 
@@ -42,18 +42,21 @@ _ANY = OneWay()
 
 
 class Mapping(msgspec.Struct, frozen=True):
-    """Something that translates for `owner`, and the connections that come of it."""
+    """A NAT mapping on this host, with the conntrack entries to flush when the mapping is removed.
+
+    `owner` describes the translation in words, for the log. The agent stores mappings on disk, as JSON.
+    """
 
     owner: str
     connections: tuple[FlushConnections, ...]
 
 
 class Translations:
-    """All that translates on this host, worked out again only where the view has changed."""
+    """The set of this host's NAT mappings, recomputed only for the objects whose inputs have changed."""
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._of: dict[Key, frozenset[Mapping]] = {}
+        self._mappings: dict[Key, frozenset[Mapping]] = {}
         self._owners: dict[Mapping, set[Key]] = {}
         self._readers: Readers[Key] = Readers()
 
@@ -61,122 +64,157 @@ class Translations:
         return mapping in self._owners
 
     def touched_by(self, dirty: Iterable[Key]) -> set[Key]:
-        """The things whose mappings may differ once these keys do."""
+        """Return the keys of the objects whose NAT mappings may have changed with the view's keys `dirty`."""
         dirty = set(dirty)
         return self._readers.of(dirty).union(key for key in dirty if key.kind in _MAPPINGS_OF)
 
     def update(self, owners: Iterable[Key]) -> set[Mapping]:
-        """Work out again what these things translate; return what came or went with them."""
+        """Recompute the NAT mappings of the objects `owners`, and return those that they gained or lost."""
         changed: set[Mapping] = set()
         for owner in owners:
             lens = Lens(self._view)
-            before = self._of.pop(owner, frozenset())
+            before = self._mappings.pop(owner, frozenset())
             after = frozenset(_MAPPINGS_OF[owner.kind](lens, owner.id))
-            # A thing that returns is touched itself.
+            # The owner's own key needs no dependency: `touched_by` includes it whenever it changes.
             self._readers.remember(owner, lens.reads - {owner})
-            for each in before - after:
-                self._owners[each].remove(owner)
-                if not self._owners[each]:
-                    del self._owners[each]
-            for each in after - before:
-                self._owners.setdefault(each, set()).add(owner)
+            for mapping in before - after:
+                self._owners[mapping].remove(owner)
+                if not self._owners[mapping]:
+                    del self._owners[mapping]
+            for mapping in after - before:
+                self._owners.setdefault(mapping, set()).add(owner)
             if after:
-                self._of[owner] = after
+                self._mappings[owner] = after
             changed |= before ^ after
         return changed
 
 
 def owners(view: View) -> set[Key]:
-    """All things that may translate."""
-    found: set[Key] = {Key("floating", each.id) for each in view.all(FloatingAddress)}
-    found |= {Key("publication", each.id) for each in view.all(Publication)}
-    found |= {Key("exit", each.id) for each in view.all(HostSnatAddresses)}
-    found |= {Key("router", each.id) for each in view.all(Router)}
-    return found | {Key("port", each.id) for each in view.all(Port)}
+    """Return the keys of all objects that may have NAT mappings.
+
+    These are the floating IPs, published ports, hosts' SNAT addresses, routers and ports.
+    """
+    keys: set[Key] = {Key("floating", floating.id) for floating in view.all(FloatingAddress)}
+    keys |= {Key("publication", publication.id) for publication in view.all(Publication)}
+    keys |= {Key("exit", snat.id) for snat in view.all(HostSnatAddresses)}
+    keys |= {Key("router", router.id) for router in view.all(Router)}
+    return keys | {Key("port", port.id) for port in view.all(Port)}
 
 
 def text_of(mapping: Mapping) -> str:
-    """The mapping as text, to keep it by."""
+    """Return a NAT mapping as JSON text, under which the agent stores it."""
     return msgspec.json.encode(mapping).decode()
 
 
 def mapping_of(text: str) -> Mapping:
-    """Decode mappings. Raises msgspec.DecodeError."""
+    """Return the NAT mapping that a stored JSON text describes. Raises msgspec.DecodeError."""
     return msgspec.json.decode(text.encode(), type=Mapping)
 
 
-def _floating(lens: Lens, id: str) -> Iterator[Mapping]:
-    each = lens.floating(id)
-    if each is None:
+def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
+    """Yield the NAT mapping of the floating IP `id`, if its endpoint is on this host.
+
+    The mapping covers inbound and outbound connections in the endpoint's NAT zone.
+    """
+    floating = lens.floating(id)
+    if floating is None:
         return
-    holder = lens.holder(each.port_network or "", each.inside or "")
-    if holder is not None and holder.ofport is not None:
-        zone, address = nat_zone(holder.ofport), OneWay(dst=each.address)
-        connections = (*_all(zone, original=address), *_all(zone, reply=address))
-        yield Mapping(f"floating {each.address} of {holder.id} at {each.inside}", connections)
+    endpoint = lens.holder(floating.port_network or "", floating.inside or "")
+    if endpoint is not None and endpoint.ofport is not None:
+        zone, to_floating_ip = nat_zone(endpoint.ofport), OneWay(dst=floating.address)
+        connections = (
+            *_flush_requests(zone, original=to_floating_ip),
+            *_flush_requests(zone, reply=to_floating_ip),
+        )
+        yield Mapping(f"floating {floating.address} of {endpoint.id} at {floating.inside}", connections)
 
 
-def _publication(lens: Lens, id: str) -> Iterator[Mapping]:
-    """The source of their answers distinguishes them from connections that the endpoint itself began."""
-    each = lens.publication(id)
-    if each is None:
+def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
+    """Yield the NAT mappings of the published port `id`, for its local endpoint or its service.
+
+    The source of the replies distinguishes a published port's connections from those that the endpoint
+    opened.
+    """
+    publication = lens.publication(id)
+    if publication is None:
         return
-    name = f"{each.protocol} {each.number} of {each.network} at {each.holder}"
-    if each.service is not None:
-        yield from _published_service(lens, each, each.service, name)
+    name = f"{publication.protocol} {publication.number} of {publication.network} at {publication.holder}"
+    if publication.service is not None:
+        yield from _published_service_mappings(lens, publication, publication.service, name)
         return
-    for inside in each.inside:
-        port = lens.receiver(each, inside)
+    for inside_address in publication.inside:
+        port = lens.receiver(publication, inside_address)
         if port is not None and (ofport := lens.ofport(port)) is not None:
             connections = FlushConnections(
                 nat_zone(ofport),
-                protocol=each.protocol.number,
-                original=OneWay(dst_port=each.number),
-                reply=OneWay(src=inside, src_port=each.target_port),
+                protocol=publication.protocol.number,
+                original=OneWay(dst_port=publication.number),
+                reply=OneWay(src=inside_address, src_port=publication.target_port),
             )
             yield Mapping(name, (connections,))
 
 
-def _published_service(lens: Lens, of: Publication, service: str, name: str) -> Iterator[Mapping]:
-    """Where packets come in, and at backends of this host, at whatever port: a service may change that."""
-    protocol, asked = of.protocol.number, OneWay(dst_port=of.number)
-    if (zone := lens.shared_zone(f"published/{of.network}")) is not None:
-        came_in = FlushConnections(zone, protocol=protocol, original=asked)
-        yield Mapping(f"{name} to service {service}", (came_in,))
+def _published_service_mappings(
+    lens: Lens, publication: Publication, service: str, name: str
+) -> Iterator[Mapping]:
+    """Yield the NAT mappings of a service's published port: one for the port, and one for each backend.
+
+    The first covers the zone in which this host receives the requests. A backend's covers the zones in which
+    this host translates to that backend, at any backend port, because the service may change the port.
+    """
+    protocol, to_published_port = publication.protocol.number, OneWay(dst_port=publication.number)
+    if (zone := lens.shared_zone(f"published/{publication.network}")) is not None:
+        inbound = FlushConnections(zone, protocol=protocol, original=to_published_port)
+        yield Mapping(f"{name} to service {service}", (inbound,))
     for backend in lens.backends(service):
-        if backend.target(ServicePort(of.protocol, of.target_port, of.target_port)) is None:
+        if (
+            backend.target(
+                ServicePort(publication.protocol, publication.target_port, publication.target_port)
+            )
+            is None
+        ):
             continue
-        zones = ((_zone_of(lens, of, backend, address), address) for address in backend.ips)
-        led = tuple(
-            FlushConnections(zone, protocol=protocol, original=asked, reply=OneWay(src=address))
+        zones = ((_backend_zone(lens, publication, backend, address), address) for address in backend.ips)
+        to_backend = tuple(
+            FlushConnections(zone, protocol=protocol, original=to_published_port, reply=OneWay(src=address))
             for zone, address in zones
             if zone is not None
         )
-        if led:
-            yield Mapping(f"{name} to backend {backend.id}", led)
+        if to_backend:
+            yield Mapping(f"{name} to backend {backend.id}", to_backend)
 
 
-def _zone_of(lens: Lens, of: Publication, backend: Backend, address: str) -> int | None:
-    """Return the zone in which this host translates a published port to a backend's address."""
+def _backend_zone(lens: Lens, publication: Publication, backend: Backend, address: str) -> int | None:
+    """Return the conntrack zone in which this host translates a published port to a backend's address.
+
+    Return None if the backend is a port of another host, or the shared zone has no number yet.
+    """
     if backend.port is not None:
         return None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
     service = lens.service(backend.service)
-    holder = None if service is None else holder_of(lens, service, address)
-    if holder is None or holder.ofport is None:
-        return lens.shared_zone(f"translated/{of.network}")
-    return nat_zone(holder.ofport)
+    endpoint = None if service is None else holder_of(lens, service, address)
+    if endpoint is None or endpoint.ofport is None:
+        return lens.shared_zone(f"translated/{publication.network}")
+    return nat_zone(endpoint.ofport)
 
 
-def _exit(lens: Lens, id: str) -> Iterator[Mapping]:
+def _snat_address_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
+    """Yield a NAT mapping for each of this host's SNAT addresses on an external network.
+
+    `id` begins with the network's id. Removing an address flushes the network's whole SNAT zone.
+    """
     network = id.partition("/")[0]
-    exit = lens.exit(network)
-    if exit is not None and (zone := lens.shared_zone(f"exit/{network}")) is not None:
-        for fixed in exit.addresses:
+    snat = lens.exit(network)
+    if snat is not None and (zone := lens.shared_zone(f"exit/{network}")) is not None:
+        for fixed in snat.addresses:
             yield Mapping(f"exit {fixed.address} of {network}", (FlushConnections(zone),))
 
 
-def _router(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the mappings of a router if this host is one of its gateway hosts."""
+def _router_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
+    """Yield a NAT mapping for each external address of the router `id`, if this is one of its gateway hosts.
+
+    Removing an address flushes the router's whole conntrack zone.
+    """
     router = lens.router(id)
     if router is None or router.gateway is None or lens.here_is() not in router.gateway.hosts:
         return
@@ -185,8 +223,12 @@ def _router(lens: Lens, id: str) -> Iterator[Mapping]:
             yield Mapping(f"router {fixed.address} of {id}", (FlushConnections(zone),))
 
 
-def _port(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield a port's mappings in the shared zone and in its own: it may lose its egress and stay."""
+def _port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
+    """Yield the NAT mappings for the egress of the local port `id`: by SNAT, and from host-routed addresses.
+
+    A SNAT mapping covers the port's own NAT zone as well as the shared SNAT zone, because a port may lose its
+    egress without being removed.
+    """
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
         return
@@ -194,38 +236,50 @@ def _port(lens: Lens, id: str) -> Iterator[Mapping]:
         external, is_translated = gateway.network, gateway.snat or interface.version == 6
         if is_translated and (zone := lens.shared_zone(f"exit/{external}")) is not None:
             alias = str((alias_v6 if interface.version == 6 else alias_v4)(ofport, TRANSLATED))
-            shared = _all(zone, original=OneWay(src=alias))
-            own = _all(nat_zone(ofport), reply=OneWay(dst=alias))
-            yield Mapping(f"{id} to {external} as {alias}", (*own, *shared))
-    # A proxy outlasts the route, which ends with the host's last container, and must keep its connections.
+            in_snat_zone = _flush_requests(zone, original=OneWay(src=alias))
+            in_port_zone = _flush_requests(nat_zone(ofport), reply=OneWay(dst=alias))
+            yield Mapping(f"{id} to {external} as {alias}", (*in_port_zone, *in_snat_zone))
+    # An auxiliary port (a proxy) must keep its connections when the host route ends with the last container.
     if port.is_auxiliary or (endpoint := lens.endpoint(id)) is None:
         return
-    # A connection that began without SNAT would never get it. The flush also matches those to services.
+    # A connection that began without SNAT would never get it. The flush also matches connections to services.
     for address, _, _ in routed_addresses(lens, endpoint):
-        sent = _all(nat_zone(ofport), original=OneWay(src=address), reply=OneWay(dst=address))
-        received = _all(nat_zone(ofport), original=OneWay(dst=address))
+        sent = _flush_requests(nat_zone(ofport), original=OneWay(src=address), reply=OneWay(dst=address))
+        received = _flush_requests(nat_zone(ofport), original=OneWay(dst=address))
         yield Mapping(f"{id} to its host as {address}", (*sent, *received))
 
 
-def _all(zone: int, *, original: OneWay = _ANY, reply: OneWay = _ANY) -> tuple[FlushConnections, ...]:
-    """All connections of an address; those of ICMPv6 have to age (`FlushConnections`)."""
+def _flush_requests(
+    zone: int, *, original: OneWay = _ANY, reply: OneWay = _ANY
+) -> tuple[FlushConnections, ...]:
+    """Return the flush requests for a conntrack zone's connections that match `original` and `reply`.
+
+    IPv4 takes one request for all protocols, and IPv6 one each for TCP, UDP and SCTP. ICMPv6 entries can't be
+    flushed by address, and have to expire (`FlushConnections`).
+    """
     is_v6 = any(":" in address for address in (original.dst, original.src, reply.dst) if address is not None)
     protocols = (PROTO_TCP, PROTO_UDP, PROTO_SCTP) if is_v6 else (0,)
-    return tuple(FlushConnections(zone, protocol=each, original=original, reply=reply) for each in protocols)
+    return tuple(
+        FlushConnections(zone, protocol=protocol, original=original, reply=reply) for protocol in protocols
+    )
 
 
 _MAPPINGS_OF: dict[KeyKind, Callable[[Lens, str], Iterator[Mapping]]] = {
-    "floating": _floating,
-    "publication": _publication,
-    "exit": _exit,
-    "router": _router,
-    "port": _port,
+    "floating": _floating_ip_mappings,
+    "publication": _published_port_mappings,
+    "exit": _snat_address_mappings,
+    "router": _router_mappings,
+    "port": _port_mappings,
 }
-"""By the kind of key that something has which translates."""
+"""The function that yields an object's NAT mappings, for each kind of object that causes NAT."""
 
 
 def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConnections]:
-    """Return the UDP connections to a service's living or dead backends, in any client's zone."""
+    """Return the flush requests for UDP connections to the backends of the service `id`, in any zone.
+
+    If `living`, the requests cover the healthy backends. Otherwise they cover the unhealthy ones, and those
+    that are skipped because no host checks them.
+    """
     service = lens.service(id)
     if service is None:
         return frozenset()
@@ -233,60 +287,74 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
     backends = lens.backends(id) if has_udp else ()
     unchecked = unchecked_of(lens, service, backends)
     return frozenset(
-        each
+        flush
         for backend in backends
         if (is_healthy(lens, service, backend) and backend.key not in unchecked) == living
         for port in backend.served(service)
         if port.protocol is Protocol.UDP
-        for each in _to(service, port, backend)
+        for flush in _udp_flush_requests(service, port, backend)
     )
 
 
 class ServiceState(NamedTuple):
-    """A service, and its backends at one moment."""
+    """A snapshot of a load-balanced service and its backends."""
 
     service: Service
     backends: tuple[Backend, ...]
 
     @property
-    def ways(self) -> frozenset[tuple[str, str]]:
-        """Pairs of a service address and a backend address, of one family."""
-        pairs = product(self.service.ips, (own for backend in self.backends for own in backend.ips))
-        return frozenset((ip, own) for ip, own in pairs if (":" in ip) == (":" in own))
+    def address_pairs(self) -> frozenset[tuple[str, str]]:
+        """Return all pairs of a virtual IP of the service and a backend address of the same IP version."""
+        pairs = product(
+            self.service.ips, (backend_ip for backend in self.backends for backend_ip in backend.ips)
+        )
+        return frozenset(
+            (vip, backend_ip) for vip, backend_ip in pairs if (":" in vip) == (":" in backend_ip)
+        )
 
 
 def served(lens: Lens, id: str) -> ServiceState | None:
-    """A service as it is now."""
+    """Return a snapshot of the service `id` and its backends; None if the service is unknown."""
     service = lens.service(id)
     return None if service is None else ServiceState(service, lens.backends(id))
 
 
 def ended(
-    one: ServiceState, other: ServiceState | None, all_services: Iterable[ServiceState]
+    before: ServiceState, after: ServiceState | None, all_services: Iterable[ServiceState]
 ) -> Iterator[FlushConnections]:
-    """Yield the connections to backends that the service has in `one` but not in `other`, in any zone.
+    """Yield the flush requests for non-UDP connections to the backends that a service has lost.
 
-    Tenants may use the same addresses: skip pairs that another service in `all_services` has, too.
+    A lost backend is in `before` but not in `after`, which is None for a deleted service. The requests apply
+    to all conntrack zones, and tenants may use the same addresses. So a pair of virtual IP and backend
+    address is skipped if another service in `all_services` has it, too.
     """
-    protocols = {each.protocol for each in one.service.balanced_ports} - {Protocol.UDP}
-    ways = one.ways if other is None else one.ways - other.ways
-    if not ways or not protocols:
+    protocols = {port.protocol for port in before.service.balanced_ports} - {Protocol.UDP}
+    removed_pairs = before.address_pairs if after is None else before.address_pairs - after.address_pairs
+    if not removed_pairs or not protocols:
         return
-    ips = {ip for ip, _ in ways}
-    rivals = (each for each in all_services if each.service.id != one.service.id)
-    ways -= {way for each in rivals if not ips.isdisjoint(each.service.ips) for way in each.ways}
-    for ip, own in ways:
+    vips = {vip for vip, _ in removed_pairs}
+    other_services = (state for state in all_services if state.service.id != before.service.id)
+    removed_pairs -= {
+        pair
+        for state in other_services
+        if not vips.isdisjoint(state.service.ips)
+        for pair in state.address_pairs
+    }
+    for vip, backend_ip in removed_pairs:
         for protocol in protocols:
             number = protocol.number
-            yield FlushConnections(None, protocol=number, original=OneWay(dst=ip), reply=OneWay(src=own))
+            yield FlushConnections(
+                None, protocol=number, original=OneWay(dst=vip), reply=OneWay(src=backend_ip)
+            )
 
 
-def _to(service: Service, port: ServicePort, backend: Backend) -> Iterator[FlushConnections]:
-    for address in service.ips:
-        for own in (each for each in backend.ips if (":" in each) == (":" in address)):
+def _udp_flush_requests(service: Service, port: ServicePort, backend: Backend) -> Iterator[FlushConnections]:
+    """Yield the flush requests for the UDP connections through a service's port to one backend."""
+    for vip in service.ips:
+        for backend_ip in (ip for ip in backend.ips if (":" in ip) == (":" in vip)):
             yield FlushConnections(
                 None,
                 protocol=PROTO_UDP,
-                original=OneWay(dst=address, dst_port=port.number or None),
-                reply=OneWay(src=own, src_port=port.target or None),
+                original=OneWay(dst=vip, dst_port=port.number or None),
+                reply=OneWay(src=backend_ip, src_port=port.target or None),
             )
