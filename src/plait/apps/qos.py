@@ -1,8 +1,8 @@
-"""How fast endpoints send and receive, and how what they send is marked.
+"""QoS: the rate limits of ports and floating IPs, and the DSCP marking of a port's packets.
 
-    CLASSIFY              from the port              --> its meter, and the DSCP set
-    DELIVER               to the port                --> its meter, then out
-    LEAVE, ENTER_FIT      of a floating IP           --> its meter (`floating_ips.py`)
+    CLASSIFY          from a port              --> its egress meter, and its DSCP value is set
+    DELIVER           to a port                --> its ingress meter, then output
+    LEAVE, ENTER_FIT  from or to a floating IP --> its meter for that direction (`floating_ips.py`)
 
 Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 """
@@ -23,88 +23,102 @@ from plait.wire.openflow.actions import apply, instructions, output_reg
 from plait.wire.openflow.mods import MeterFlag, drop_band
 from plait.wire.openflow.oxm import match
 
-_USUAL_MTU_BYTES = 1500
+_DEFAULT_MTU_BYTES = 1500
 BURST_S = 0.8
-"""A burst that suits the rate. A TCP sender that lost its last packets waits 200 ms before it sends again
-(Linux' smallest RTO), and 400 ms more if what it sends then is lost, too; what it may send grows meanwhile,
-and is lost to it as far as the burst is smaller. Source: ovs-vswitchd.conf.db(5), ingress_policing_burst."""
-_FRAMES_MIN = 2
-"""A burst of less than a frame would let nothing pass."""
+"""The default burst size of a rate limit, in seconds of traffic at the limit's rate.
+
+A TCP sender that has lost its last packets waits 200 ms before it retransmits (Linux's smallest RTO), and 400
+ms more if the retransmission is lost, too. The meter's token bucket fills meanwhile, and the sender loses all
+credit beyond the burst size. Source: ovs-vswitchd.conf.db(5), ingress_policing_burst.
+"""
+_MIN_BURST_FRAMES = 2
+"""The smallest burst size of a meter, in frames of full size. A burst below one frame would pass nothing."""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """The meters of a port that is plugged in here, and its ingress; `port_security.py` has its egress."""
+    """Yield the rate limit meters of the local port `id`, and the flow that applies its ingress limit.
+
+    `port_security.py` applies the egress limit.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    for way in TrafficDirection:
-        if (meter := _of_port(lens, endpoint, way)) is not None:
+    for direction in TrafficDirection:
+        if (meter := _port_meter(lens, endpoint, direction)) is not None:
             yield meter
-            if way is TrafficDirection.INGRESS:
-                bounded = actions.meter(meter.id), apply(output_reg(OUT_PORT.field, 0, 16))
+            if direction is TrafficDirection.INGRESS:
+                limited_output = actions.meter(meter.id), apply(output_reg(OUT_PORT.field, 0, 16))
                 yield DeliverTable.RATE_LIMIT.flow(
-                    match(**OUT_PORT.is_(endpoint.ofport)), instructions(*bounded)
+                    match(**OUT_PORT.is_(endpoint.ofport)), instructions(*limited_output)
                 )
 
 
 def floating_ip_meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """The meters of a floating IP whose endpoint is here."""
-    for way in TrafficDirection:
-        if (meter := _of_floating(lens, id, way)) is not None:
+    """Yield the ingress and egress rate limit meters of the floating IP `id`, if its endpoint is local."""
+    for direction in TrafficDirection:
+        if (meter := _floating_ip_meter(lens, id, direction)) is not None:
             yield meter
 
 
-def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, way: TrafficDirection) -> bytes:
-    """Return the instruction that limits the packets of a port of this host; empty without a limit."""
-    meter = _of_port(lens, endpoint, way)
+def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirection) -> bytes:
+    """Return the meter instruction for a local port's rate limit in one direction; empty without a limit."""
+    meter = _port_meter(lens, endpoint, direction)
     return b"" if meter is None else actions.meter(meter.id)
 
 
-def through(lens: Lens, floating: str, way: TrafficDirection) -> bytes:
-    """The instruction by which packets pass a floating IP; nothing where they are not bounded."""
-    meter = _of_floating(lens, floating, way)
+def through(lens: Lens, floating: str, direction: TrafficDirection) -> bytes:
+    """Return the meter instruction for a floating IP's rate limit in one direction; empty without a limit."""
+    meter = _floating_ip_meter(lens, floating, direction)
     return b"" if meter is None else actions.meter(meter.id)
 
 
 def dscp(lens: Lens, endpoint: ResolvedEndpoint) -> int | None:
-    """Return the DSCP value for a port's IP packets; None leaves the endpoint's own."""
+    """Return the DSCP value to set in a port's outgoing IP packets; None if they keep their own."""
     qos = _qos(lens, endpoint)
     return None if qos is None else qos.dscp
 
 
 def _qos(lens: Lens, endpoint: ResolvedEndpoint) -> Qos | None:
-    """Return a port's own QoS, or else its network's."""
+    """Return the QoS settings that apply to a port: its own, or else its network's."""
     port, network = lens.port(endpoint.id), lens.network(endpoint.network)
     if port is not None and port.qos is not None:
         return port.qos
     return None if network is None else network.qos
 
 
-def _of_port(lens: Lens, endpoint: ResolvedEndpoint, way: TrafficDirection) -> Meter | None:
+def _port_meter(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirection) -> Meter | None:
+    """Return the meter for a port's rate limit in one direction; None without a limit or a meter number."""
     qos, network = _qos(lens, endpoint), lens.network(endpoint.network)
-    if qos is None or network is None or (limit := qos.limit(way)) is None:
+    if qos is None or network is None or (limit := qos.limit(direction)) is None:
         return None
-    return _meter(lens, of_port(endpoint.id, way), limit, lens.mtu_bytes(network))
+    return _meter(lens, of_port(endpoint.id, direction), limit, lens.mtu_bytes(network))
 
 
-def _of_floating(lens: Lens, id: str, way: TrafficDirection) -> Meter | None:
+def _floating_ip_meter(lens: Lens, id: str, direction: TrafficDirection) -> Meter | None:
+    """Return the meter for the rate limit of the floating IP `id` in one direction.
+
+    Return None without a limit or a meter number, or if the floating IP's endpoint is not on this host.
+    """
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None or floating.qos is None:
         return None
-    limit, endpoint = floating.qos.limit(way), lens.holder(floating.port_network, floating.inside)
+    limit, endpoint = floating.qos.limit(direction), lens.holder(floating.port_network, floating.inside)
     external = lens.network(floating.network)
     if limit is None or external is None or endpoint is None:
         return None
-    return _meter(lens, of_floating(id, way), limit, uplink_mtu_bytes(external))
+    return _meter(lens, of_floating(id, direction), limit, uplink_mtu_bytes(external))
 
 
 def _meter(lens: Lens, owner: str, limit: Limit, mtu_bytes: int | None) -> Meter | None:
-    """None until it has a number."""
+    """Return the OpenFlow meter that drops packets above `limit`; None until `owner` has a meter number.
+
+    The burst is the limit's own, or else `BURST_S` of its rate, and holds at least two frames of `mtu_bytes`.
+    """
     number = lens.meter_number(owner)
     if number is None:
         return None
-    frame_bits = ((mtu_bytes or _USUAL_MTU_BYTES) + ETHERNET_HEADER_BYTES) * 8
-    smallest_kbit = -(-_FRAMES_MIN * frame_bits // 1000)
+    frame_bits = ((mtu_bytes or _DEFAULT_MTU_BYTES) + ETHERNET_HEADER_BYTES) * 8
+    smallest_kbit = -(-_MIN_BURST_FRAMES * frame_bits // 1000)
     burst_kbit = limit.burst_kbit or round(limit.kbit_s * BURST_S)
     burst_kbit = min(max(burst_kbit, smallest_kbit), MAX_KBIT_S)
     return Meter(number, MeterFlag.KBPS | MeterFlag.BURST, drop_band(limit.kbit_s, burst=burst_kbit))

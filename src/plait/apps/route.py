@@ -1,38 +1,43 @@
-"""A router's routes: on the sender's host a packet is routed once, to the network where it ends.
+"""Distributed routing: the sender's host routes a packet once, to the network in which it ends.
 
-to an address of its own, or of another router on a subnet that it reaches --> LOCAL
-a subnet          --> its network, by the interface there; the next hop is the packet's destination
-a static route    --> its next hop, an endpoint of a subnet of the router's
-several next hops --> a LINK by a hash of the connection; NEXT_HOP sends it on by that link
-anything else     --> EXIT, if the router or the one that a route leads to has egress (`egress.py`)
+A router's routing table (`router_flows`), by destination:
 
-Only next hops that an endpoint has are used; when a route has none left, senders receive an ICMP error.
+    its own address, or another router's on a subnet that it reaches --> LOCAL
+    a subnet          --> that subnet's network, by the interface there; the next hop is the destination
+    a static route    --> its next hop, an endpoint in one of the router's subnets
+    several next hops --> ECMP: a hash of the connection selects a link in LINK, and NEXT_HOP applies it
+    anything else     --> EXIT, if the router has egress, or a route leads to one that has (`egress.py`)
 
-`multipath` chooses the link, because no tracker remembers it, and the hash of a select group can change
-during a connection. A next hop that fails leaves its links to the others, so no other connection moves.
+A next hop is used only while an endpoint has its address. If a route has no such next hop, senders receive an
+ICMP error.
 
-A router's interface on a network of this host: the gateway that endpoints see.
+A link is one bucket of the ECMP hash. The `multipath` action selects it, because conntrack does not store the
+choice, and the hash of a select group can change during a connection. The links of a failed next hop pass to
+the remaining next hops, so no other connection moves.
 
-ARP or ND for the gateway's address      --> ANSWER, with the interface's MAC
-a ping of it                             --> LOCAL: no policy stands between an endpoint and its gateway
-any other packet to the MAC              --> ROUTE, in the name of the router
-to the link-local address                --> LOCAL
-to the MAC of the host's services        --> ROUTE, too: they had the address before the router came
+A router's interface as the gateway of local endpoints (`gateway_flows`):
 
-The same on every host that has an endpoint of the network: wherever it is, its gateway is there too.
+    ARP or ND for the gateway's address     --> ANSWER, with the interface's MAC
+    a ping of that address                  --> LOCAL, before any security group
+    any other packet to the interface's MAC --> ROUTE, with the router's VNI in ROUTER
+    to the interface's link-local address   --> LOCAL
+    to the MAC of the host services         --> ROUTE, too, because they had the address before the router
 
-Between a router here and those elsewhere, by EVPN: both route, and between them is the router's own VNI.
+Every host with an endpoint of the network has these flows, so an endpoint's gateway is always on its host.
 
-ROUTE     a prefix learned by BGP --> to the far router's MAC, in the router's VNI --> TRANSPORT
-          behind several routers --> one of them by a hash of the connection, as with next hops
-CLASSIFY  from a tunnel, in the router's VNI --> ROUTE, and from there to an endpoint of this host
-LOCAL     a ping of a gateway's address --> back to the far router, which CLASSIFY has noted
+EVPN routing to remote routers (`remote_router_flows`, `remote_prefix_flows`): both ends route, and the tunnel
+between them carries the router's own VNI.
 
-All routers of a host share one MAC, because Linux bridges expect one MAC for each VTEP. Limits: a far router
-that dies silently keeps its part of the connections until BGP's hold time ends, and packets from far routers
-reach endpoints only, not external networks.
+    ROUTE     a prefix learned by BGP --> the remote router's MAC, in the router's VNI --> TRANSPORT
+              a prefix behind several remote routers --> ECMP, as with several next hops
+    CLASSIFY  from a tunnel, in the router's VNI --> ROUTE, and from there to a local endpoint
+    LOCAL     a ping of a gateway's address --> back to the remote router, whose VTEP CLASSIFY has saved
 
-Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (without an interface between).
+All routers of a host share one MAC, because Linux bridges expect one MAC for each VTEP. Limits: a remote
+router that fails silently keeps its share of the connections until BGP's hold time ends, and packets from
+remote routers reach only endpoints, not external networks.
+
+Source: RFC 9135, 5 (symmetric IRB), and RFC 9136, 4.4.1 (the interface-less model).
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -62,111 +67,140 @@ from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move
 from plait.wire.openflow.oxm import Value, match
 
 Mark = Callable[[Network], int]
-"""Returns a source MAC for a network."""
+"""A function that returns the source MAC for packets that are routed into a given network."""
 LINKS_PER_HOP = 4
-"""So that several next hops share what one that is gone had; the others keep what they have."""
+"""The number of ECMP hash buckets (links) for each next hop. With several, the traffic of a failed next hop
+is spread over the remaining ones, which keep their own buckets."""
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of one router's routes, of both families."""
+    """Yield the routing table of the router `id`, for IPv4 and IPv6, if it has a network on this host.
+
+    The table has the router's own addresses, its connected subnets, its static routes and its egress routes.
+    """
     router = lens.router(id)
     if router is None:
         return
     interfaces = lens.answers_for(id)
-    # The view also has joined routers, whose packets begin on other hosts.
-    if not any(lens.takes_part(each.network) for each in interfaces if each.router == id):
+    # The view also has connected routers without a local network, which route only on other hosts.
+    if not any(lens.takes_part(interface.network) for interface in interfaces if interface.router == id):
         return
-    of_router = ROUTER.is_(router.vni)
-    # Packets from routers elsewhere are at most as large as the MTU of their VNI.
+    router_match = ROUTER.is_(router.vni)
+    # Packets from remote EVPN routers are at most as large as the MTU of the router's VNI.
     largest_bytes = (lens.mtu_bytes(segment_between(router)) or 0) if router.speaks_bgp else 0
     for interface in interfaces:
-        # Include the other routers on the subnet: they, too, have no endpoint that a packet could go to.
-        others = lens.interfaces_on(interface.network)
-        for address in (each.address for each in others if each.subnet == interface.subnet):
-            own = match(**of_router, **prefix_match(address, "dst"))
-            yield RouteTable.OWN_ADDRESS.flow(own, goto(Table.LOCAL))
+        # Include the other routers on the subnet, because their addresses have no endpoint either.
+        network_interfaces = lens.interfaces_on(interface.network)
+        for address in (peer.address for peer in network_interfaces if peer.subnet == interface.subnet):
+            to_router_address = match(**router_match, **prefix_match(address, "dst"))
+            yield RouteTable.OWN_ADDRESS.flow(to_router_address, goto(Table.LOCAL))
         network = lens.network(interface.network) if interface.router == id else None
         if network is not None:
             largest_bytes = max(largest_bytes, lens.mtu_bytes(network) or 0)
     routes = lens.routes(id)
     for route in routes:
-        out = list(egress.by_other(lens, router, route, largest_bytes))
-        yield from out or _route(lens, of_router, route, largest_bytes)
+        egress_flows = list(egress.by_other(lens, router, route, largest_bytes))
+        yield from egress_flows or _route_flows(lens, router_match, route, largest_bytes)
     yield from egress.routes(lens, router, {route.prefix for route in routes}, largest_bytes)
 
 
-def _route(
-    lens: Lens, of_router: dict[str, int | tuple[int, int]], route: Route, largest_bytes: int
+def _route_flows(
+    lens: Lens, router_match: dict[str, int | tuple[int, int]], route: Route, largest_bytes: int
 ) -> Iterator[Flow]:
+    """Yield the flows of one connected or static route, which send its packets to a next hop by NEIGHBOUR.
+
+    Without a usable next hop, the sender gets an ICMP error. While no next hop's network is known, the
+    packets are dropped. `largest_bytes` is the size of the largest packet that can reach the router.
+    """
     priorities = route_priorities(route.bits)
     destination = prefix_match(route.prefix, "dst")
-    asked = match(**of_router, **destination)
+    route_match = match(**router_match, **destination)
     if links := links_of(lens, route, largest_bytes=largest_bytes):
-        yield from by_links(priorities, {**of_router, **destination}, links, goto(Table.NEIGHBOUR))
+        yield from by_links(priorities, {**router_match, **destination}, links, goto(Table.NEIGHBOUR))
     elif not route.hops:
-        yield priorities.prefix.flow(asked, NO_ROUTE)
+        yield priorities.prefix.flow(route_match, NO_ROUTE)
     elif any(lens.network(hop.interface.network) for hop in route.hops):
-        yield priorities.prefix.flow(asked, NO_HOST)
+        yield priorities.prefix.flow(route_match, NO_HOST)
     else:
-        # It is about to be known; meanwhile no wider route may take its packets elsewhere.
-        yield priorities.prefix.flow(asked, b"")
+        # The next hop's network is not known yet. Drop, so that no shorter prefix takes the packets.
+        yield priorities.prefix.flow(route_match, b"")
 
 
 def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | None = None) -> list[bytes]:
-    """Return the actions of each of a route's links; none while it has no usable next hop.
+    """Return the next-hop actions for each ECMP hash bucket (link) of a route.
 
-    `largest_bytes`: the largest packet that may come. `mark` replaces the interface's MAC as the source.
+    The list has one entry if only one next hop is usable, and none if none is. `largest_bytes` is the size of
+    the largest packet that can arrive; a network with a smaller MTU gets an MTU check. `mark` returns a
+    source MAC to use instead of the interface's.
     """
-    ways = [
-        _way(lens, hop, network, largest_bytes, mark) if _exists(lens, hop) else None
+    hop_actions = [
+        _next_hop_actions(lens, hop, network, largest_bytes, mark) if _is_usable(lens, hop) else None
         for hop in route.hops
         if (network := lens.network(hop.interface.network)) is not None
     ]
-    usable = [way for way in ways if way is not None]
-    return usable if len(usable) <= 1 else _dealt(ways, usable)
+    usable = [actions for actions in hop_actions if actions is not None]
+    return usable if len(usable) <= 1 else _actions_by_link(hop_actions, usable)
 
 
 def by_links(
-    priorities: RoutePriorities, asked: Mapping[str, Value], links: Sequence[bytes], onward: bytes
+    priorities: RoutePriorities, route_match: Mapping[str, Value], links: Sequence[bytes], goto_next: bytes
 ) -> Iterator[Flow]:
-    """Route by one of `links` (actions), and `onward`; a hash of the connection chooses from several."""
-    # Packets from outside have lost their hop in ENTER_FIT.
-    counted = dec_ttl() if priorities.prefix.table is Table.ROUTE else b""
+    """Yield the flows that forward a route's packets to its next hop, or by ECMP to one of several.
+
+    `links` has the next-hop actions of each hash bucket, and `goto_next` is the instruction that follows
+    them. With several links, one flow hashes the connection into LINK, and a second table has a flow for each
+    link.
+    """
+    # ENTER_FIT has already decremented the TTL of packets from an external network.
+    decrement_ttl = dec_ttl() if priorities.prefix.table is Table.ROUTE else b""
     if len(links) == 1:
-        yield priorities.prefix.flow(match(**asked), instructions(apply(counted, links[0]), onward))
+        yield priorities.prefix.flow(
+            match(**route_match), instructions(apply(decrement_ttl, links[0]), goto_next)
+        )
         return
-    chosen = multipath(len(links), LINK.field, LINK.offset, LINK.bits)
+    select_link = multipath(len(links), LINK.field, LINK.offset, LINK.bits)
     yield priorities.prefix.flow(
-        match(**asked), instructions(apply(counted, chosen), goto(priorities.link.table))
+        match(**route_match), instructions(apply(decrement_ttl, select_link), goto(priorities.link.table))
     )
-    for number, way in enumerate(links):
-        link = match(**asked, **LINK.is_(number))
-        yield priorities.link.flow(link, instructions(apply(way), onward))
+    for number, link_actions in enumerate(links):
+        link_match = match(**route_match, **LINK.is_(number))
+        yield priorities.link.flow(link_match, instructions(apply(link_actions), goto_next))
 
 
-def _exists(lens: Lens, hop: Hop) -> bool:
+def _is_usable(lens: Lens, hop: Hop) -> bool:
+    """Return whether a next hop is usable: its route is connected, or an endpoint has the hop's address."""
     return hop.address is None or lens.has_next_hop(hop.interface.network, hop.address)
 
 
-def _dealt(ways: list[bytes | None], usable: list[bytes]) -> list[bytes]:
-    """Yield every link's next hop: its own, or in place of one that is gone each of the others in turn."""
-    return [way or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for way in ways]
+def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> list[bytes]:
+    """Return the actions of each ECMP hash bucket, with `LINKS_PER_HOP` buckets for each next hop.
+
+    A failed next hop is None in `hop_actions`, and its buckets go to the `usable` next hops in turn.
+    """
+    return [actions or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for actions in hop_actions]
 
 
-def _way(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: Mark | None) -> bytes:
-    """The actions that take a packet into the hop's network."""
+def _next_hop_actions(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: Mark | None) -> bytes:
+    """Return the actions that route a packet into a next hop's network.
+
+    They set the next hop's address, NETWORK and the source MAC, and check the MTU if a packet can exceed it.
+    """
     next_hop = TO_DESTINATION[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
     source = mac_number(hop.interface.mac) if mark is None else mark(network)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", source)
     mtu_bytes = lens.mtu_bytes(network)
-    # Looking at the size costs the switch a second pass through the tables: only where it can matter.
+    # The MTU check costs the switch a second pass through the tables, so add it only where it can fail.
     if mtu_bytes is not None and mtu_bytes < largest_bytes:
         actions += check_mtu(mtu_bytes)
     return actions
 
 
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows into one router from one subnet, for packets of the subnet's family."""
+    """Yield the flows by which the router interface `id` acts as the gateway of its subnet on this host.
+
+    They answer ARP, ND and pings for the interface's addresses, and send other packets of the subnet's IP
+    version that are addressed to its MAC to ROUTE.
+    """
     interface = lens.interface(id)
     if interface is None or not lens.takes_part(interface.network):
         return
@@ -174,18 +208,18 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or router is None:
         return
     mac = mac_number(interface.mac)
-    here = NETWORK.is_(network.vni)
-    # ANSWER_ND recognises answers of a router by the register.
-    answer = responder_instructions(mac, ROUTER.set(router.vni))
-    to_mac = {**here, "eth_dst": mac, "eth_type": ETH_TYPES[interface.version]}
-    own, pings = [interface.address], [ICMPV4]
+    in_network = NETWORK.is_(network.vni)
+    # ANSWER_ND sets the router flag in an advertisement if the register ROUTER is set.
+    responder = responder_instructions(mac, ROUTER.set(router.vni))
+    to_mac = {**in_network, "eth_dst": mac, "eth_type": ETH_TYPES[interface.version]}
+    addresses, pings = [interface.address], [ICMPV4]
     if interface.version == 6:
-        own.append(link_local := str(IPv6Address(link_local_number(mac))))
+        addresses.append(link_local := str(IPv6Address(link_local_number(mac))))
         pings = [ECHO_REQUESTS[6], {"ip_proto": PROTO_FRAGMENT, **LATER_FRAGMENT}]
-        to_link_local = match(**here, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
+        to_link_local = match(**in_network, **ROUTER.is_(router.vni), **prefix_match(link_local, "dst"))
         yield RouteTable.OWN_ADDRESS.flow(to_link_local, goto(Table.LOCAL))
-    for address in own:
-        yield responder_flow(network.vni, address, answer)
+    for address in addresses:
+        yield responder_flow(network.vni, address, responder)
         for ping in pings:
             yield ResolveTable.GATEWAY_PING.flow(
                 match(**to_mac | prefix_match(address, "dst") | ping), goto(Table.LOCAL)
@@ -194,42 +228,56 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
         match(**to_mac), instructions(apply(ROUTER.set(router.vni)), goto(Table.ROUTE))
     )
     if any(resolver_of(network, subnet) == interface.address for subnet in lens.subnets(network.id)):
-        # An endpoint that asked for a name before the router came keeps that MAC for half a minute and more.
-        remembered = match(**here, eth_dst=mac_number(SERVICES_MAC), **prefix_match(interface.prefix, "src"))
+        # An endpoint that queried DNS before the router existed caches the services' MAC for 30 s or more.
+        to_cached_mac = match(
+            **in_network, eth_dst=mac_number(SERVICES_MAC), **prefix_match(interface.prefix, "src")
+        )
         as_router = apply(set_field("eth_dst", mac), ROUTER.set(router.vni))
-        yield GatewayTable.CACHED_HOST_MAC.flow(remembered, instructions(as_router, goto(Table.ROUTE)))
+        yield GatewayTable.CACHED_HOST_MAC.flow(to_cached_mac, instructions(as_router, goto(Table.ROUTE)))
 
 
 def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between one router and those elsewhere, in both directions."""
+    """Yield the tunnel flows between the router `id` and remote EVPN routers (symmetric IRB).
+
+    IP packets that arrive with the router's VNI and this host's router MAC go to ROUTE. Packets that are
+    routed into that VNI enter the tunnel.
+    """
     router = lens.router(id)
     if router is None or not router.speaks_bgp:
         return
     segment = segment_between(router)
-    tunnel, here = lens.tunnel(segment.transport), lens.here()
-    if tunnel is None or here is None:
+    tunnel, host = lens.tunnel(segment.transport), lens.here()
+    if tunnel is None or host is None:
         return
-    # To a gateway host other hosts send by the same VNI what is to leave, to other MACs.
-    came = {"tun_id": router.vni, "eth_dst": mac_number(router_mac(here.vtep))}
-    back = move("tun_ipv6_src", "tun_ipv6_dst", 128) if ":" in here.vtep else move("tun_src", "tun_dst", 32)
-    names = NETWORK.set(router.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
-    arrived = instructions(apply(names, back), goto(Table.ROUTE))
-    for each in lens.tunnels_in(segment.transport):
+    # Match the MAC, too: egress that is tunnelled to a gateway host has the same VNI, but other MACs.
+    tunnel_match = {"tun_id": router.vni, "eth_dst": mac_number(router_mac(host.vtep))}
+    save_remote_vtep = (
+        move("tun_ipv6_src", "tun_ipv6_dst", 128) if ":" in host.vtep else move("tun_src", "tun_dst", 32)
+    )
+    set_registers = NETWORK.set(router.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
+    to_route = instructions(apply(set_registers, save_remote_vtep), goto(Table.ROUTE))
+    for tunnel_port in lens.tunnels_in(segment.transport):
         for eth_type in IP_TYPES:
-            yield ClassifyTable.REMOTE_ROUTER.flow(match(in_port=each, **came, eth_type=eth_type), arrived)
+            yield ClassifyTable.REMOTE_ROUTER.flow(
+                match(in_port=tunnel_port, **tunnel_match, eth_type=eth_type), to_route
+            )
     yield from into_tunnel(lens, segment, tunnel)
 
 
 def remote_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the route to one prefix."""
+    """Yield the route that tunnels packets for the BGP-learned prefix `id` to a remote EVPN router.
+
+    If several remote routers announce the prefix, ECMP selects one of them.
+    """
     learned = lens.remote_prefix(id)
     router = None if learned is None else lens.router(learned.router)
-    here = lens.here()
-    if learned is None or router is None or here is None:
+    host = lens.here()
+    if learned is None or router is None or host is None:
         return
-    as_router = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(here.vtep)))
+    as_router = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(host.vtep)))
     links = [
-        as_router + set_field("eth_dst", mac_number(each.mac)) + tunnel_to(each.vtep) for each in learned.via
+        as_router + set_field("eth_dst", mac_number(remote.mac)) + tunnel_to(remote.vtep)
+        for remote in learned.via
     ]
     priorities = route_priorities(span(learned.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(learned.prefix, "dst")}

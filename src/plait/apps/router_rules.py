@@ -1,16 +1,16 @@
-"""Flows that all routers share: packets that are not routed, expired TTLs, and pings of a router.
+"""Flows that all routers share: unroutable addresses, expired TTLs, MTU errors, and pings of a router.
 
-ROUTE      link-local and multicast addresses --> drop        RFC 4291, 2.5.6; RFC 3927, 7
-           TTL of 0 or 1 --> ICMP error to the sender         RFC 792; RFC 8200, 3
-NEIGHBOUR  too large for the next network --> ICMP error to the sender
-ENTER_FIT  the same of what comes from outside, and of its TTL
-LOCAL      echo request --> turned around into its reply      RFC 1812, 4.3.3.6; RFC 4443, 4.2
-LARGE_ECHO larger than one packet --> the agent answers
+    ROUTE       from or to a link-local or multicast address --> drop   RFC 4291, 2.5.6; RFC 3927, 7
+                a TTL of 0 or 1 --> ICMP error to the sender            RFC 792; RFC 8200, 3
+    NEIGHBOUR   larger than the next network's MTU --> ICMP error to the sender
+    ENTER_FIT   from an external network, too large or with a TTL of 0 or 1 --> ICMP error to the sender
+    LOCAL       an echo request --> rewritten into its reply            RFC 1812, 4.3.3.6; RFC 4443, 4.2
+    LARGE_ECHO  an echo request that may not fit into one packet --> the agent replies
 
-A Linux kernel's connection tracker reassembles the fragments of a ping. Open vSwitch would send the answer in
-one piece, which is too large for any device.
+LARGE_ECHO exists because Linux's conntrack reassembles the fragments of a ping. Open vSwitch would send the
+reply in one piece, which is too large for any device.
 
-The agent decides whether an error may be sent, and sets its sender and receiver.
+The agent decides whether an ICMP error may be sent, and sets its source and destination.
 """
 
 from collections.abc import Iterator
@@ -40,13 +40,13 @@ from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move
 from plait.wire.openflow.oxm import match
 
 CAME_BACK_IN = 0
-"""The port of packets to an external address of this host from this host."""
+"""The `in_port` of hairpinned packets, which this host has sent to one of its own external addresses."""
 
 QUOTED_BYTES = {
     ETH_IPV4: ETHERNET_HEADER_BYTES + QUOTED_V4_BYTES,
     ETH_IPV6: ETHERNET_HEADER_BYTES + QUOTED_V6_BYTES,
 }
-"""How much of a frame an error about it can quote, by Ethernet type."""
+"""The number of bytes of a frame that the agent needs to quote it in an ICMP error, by Ethernet type."""
 
 _NOT_ROUTED = (
     "0.0.0.0/8",
@@ -59,22 +59,29 @@ _NOT_ROUTED = (
     "fe80::/10",
     "ff00::/8",
 )
-"""As source and as destination. Source: RFC 6890."""
+"""The prefixes that a router forwards neither from nor to. Source: RFC 6890."""
 
 _ECHO_TTL = 64
-_FITS_BYTES = 1280
-"""A packet that fits into every network with IPv6 (RFC 8200, section 5)."""
+_MAX_ECHO_BYTES = 1280
+"""The largest reassembled ping that the switch answers itself: IPv6's minimum MTU (RFC 8200, 5)."""
 
 
 class RoutePriorities(NamedTuple):
-    """The priorities of a route: in the table that matches its prefix, and in the one that picks its link."""
+    """The two flow priorities of a route.
+
+    `prefix` is in the table that matches the destination. `link` is in the table that applies the next hop
+    which the ECMP hash has selected.
+    """
 
     prefix: Priority
     link: Priority
 
 
 def route_priorities(bits: int, *, is_learned: bool = False) -> RoutePriorities:
-    """Return a route's priorities in ROUTE and NEXT_HOP: longer prefixes first, then static before BGP."""
+    """Return the priorities in ROUTE and NEXT_HOP of a route with the prefix length `bits`.
+
+    The longest prefix wins. At equal length, a static or connected route wins over one that BGP has learned.
+    """
     offset = 2 * bits + (not is_learned)
     return RoutePriorities(RouteTable.PREFIX.at(offset), NextHopTable.PREFIX.at(offset))
 
@@ -82,24 +89,26 @@ def route_priorities(bits: int, *, is_learned: bool = False) -> RoutePriorities:
 NO_ROUTE, NO_HOST, NO_PORT = (
     to_agent(reason, max(QUOTED_BYTES.values())) for reason in (Punt.NO_ROUTE, Punt.NO_HOST, Punt.NO_PORT)
 )
-"""The instructions by which the sender gets an ICMP error: for the route, its next hop, or a closed port."""
+"""The instructions that make the agent send an ICMP error: no route, host unreachable, or port closed."""
 
 
 def flows() -> Iterator[Flow]:
-    """All of it, for the switch to have once."""
-    yield from _not_routed()
-    yield from _errors_to_senders()
-    yield from _echo(4)
-    yield from _echo(6)
+    """Yield the flows that all routers share: drops of unroutable addresses, ICMP errors and echo replies."""
+    yield from _unroutable_flows()
+    yield from _icmp_error_flows()
+    yield from _echo_reply_flows(4)
+    yield from _echo_reply_flows(6)
 
 
-def _not_routed() -> Iterator[Flow]:
+def _unroutable_flows() -> Iterator[Flow]:
+    """Yield the flows that drop packets from or to loopback, link-local and other unroutable addresses."""
     for prefix in _NOT_ROUTED:
         for end in ("src", "dst"):
             yield RouteTable.NOT_ROUTED.flow(match(**prefix_match(prefix, end)), b"")
 
 
-def _errors_to_senders() -> Iterator[Flow]:
+def _icmp_error_flows() -> Iterator[Flow]:
+    """Yield the flows by which the agent sends an ICMP error for an expired TTL or an exceeded MTU."""
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
         expired = to_agent(Punt.TTL_EXPIRED, quoted_bytes)
         for ttl in (0, 1):
@@ -111,36 +120,40 @@ def _errors_to_senders() -> Iterator[Flow]:
         yield EnterFitTable.OVERSIZE.flow(oversize, too_big)
 
 
-def _echo(version: int) -> Iterator[Flow]:
-    """Answer a ping. Check its size only behind a tracker, and only if it is not a fragment."""
+def _echo_reply_flows(version: int) -> Iterator[Flow]:
+    """Yield the flows of LOCAL and LARGE_ECHO that turn a ping of one IP version into its reply.
+
+    The size is checked only for an unfragmented ping that has passed conntrack, which may have reassembled
+    it. If it is too large, the agent replies. Other ICMP packets are dropped.
+    """
     icmp, request = ICMP[version], ECHO_REQUESTS[version]
     source, destination = f"ipv{version}_src", f"ipv{version}_dst"
-    # The packet goes to no next hop, so that register is free.
-    spare, bits, reply = (SCRATCH, 32, ECHO_REPLY) if version == 4 else (NEXT_HOP_V6, 128, ECHO_REPLY_V6)
-    turn_around = (
+    # An echo reply needs no next hop, so NEXT_HOP_V6 is free for swapping the addresses.
+    spare, bits, reply_type = (SCRATCH, 32, ECHO_REPLY) if version == 4 else (NEXT_HOP_V6, 128, ECHO_REPLY_V6)
+    swap_addresses = (
         SWAP_MACS,
         move(source, spare.field, bits),
         move(destination, source, bits),
         move(spare.field, destination, bits),
         set_field("nw_ttl", _ECHO_TTL),
     )
-    answer = apply(*turn_around, set_field(f"icmpv{version}_type", reply), output(IN_PORT))
-    yield LocalTable.PING.flow(match(**request), answer)
+    send_reply = apply(*swap_addresses, set_field(f"icmpv{version}_type", reply_type), output(IN_PORT))
+    yield LocalTable.PING.flow(match(**request), send_reply)
     tracked = match(**request, **UNFRAGMENTED, **in_state(State.TRACKED))
     yield LocalTable.TRACKED_PING.flow(
-        tracked, instructions(apply(check_mtu(_FITS_BYTES)), goto(Table.LARGE_ECHO))
+        tracked, instructions(apply(check_mtu(_MAX_ECHO_BYTES)), goto(Table.LARGE_ECHO))
     )
-    yield LargeEchoTable.PING.flow(match(**icmp), answer)
+    yield LargeEchoTable.PING.flow(match(**icmp), send_reply)
     yield LargeEchoTable.OVERSIZE.flow(match(**icmp, **OVERSIZE.is_(1)), to_agent(Punt.LARGE_ECHO))
-    # A later fragment has no type to be changed: it follows its first one. In IPv6, Open vSwitch does not
-    # even see its protocol, because its next header is the fragment header.
-    later = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
-    yield LocalTable.LATER_FRAGMENT.flow(match(**later), apply(*turn_around, output(IN_PORT)))
+    # A later fragment has no ICMP type to change, so only its addresses are swapped. In IPv6, Open vSwitch
+    # does not even see its protocol, because its next header is the fragment header.
+    later_fragment = icmp | LATER_FRAGMENT | ({"ip_proto": PROTO_FRAGMENT} if version == 6 else {})
+    yield LocalTable.LATER_FRAGMENT.flow(match(**later_fragment), apply(*swap_addresses, output(IN_PORT)))
     yield LocalTable.OTHER_ICMP.flow(match(**icmp), b"")
-    # A request that came back in has no port to return by: its reply takes the way of any packet out.
-    out = resubmit(Table.OUTSIDE)
-    as_reply = apply(*turn_around, set_field(f"icmpv{version}_type", reply), out)
-    yield LocalTable.HAIRPIN_PING.flow(match(**request, in_port=CAME_BACK_IN), as_reply)
+    # A hairpinned request has no input port, so its reply goes to OUTSIDE, like any outgoing packet.
+    to_outside = resubmit(Table.OUTSIDE)
+    hairpin_reply = apply(*swap_addresses, set_field(f"icmpv{version}_type", reply_type), to_outside)
+    yield LocalTable.HAIRPIN_PING.flow(match(**request, in_port=CAME_BACK_IN), hairpin_reply)
     yield LocalTable.HAIRPIN_LATER_FRAGMENT.flow(
-        match(**later, in_port=CAME_BACK_IN), apply(*turn_around, out)
+        match(**later_fragment, in_port=CAME_BACK_IN), apply(*swap_addresses, to_outside)
     )
