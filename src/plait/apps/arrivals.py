@@ -1,4 +1,7 @@
-"""The tap of a machine whose port is still on another host: its frames go to the agent, and nowhere else."""
+"""Live migration: detect that a virtual machine runs on this host while its port is still bound to another.
+
+Frames from the machine's tap device go to the agent, and nowhere else.
+"""
 
 from collections.abc import Iterator
 
@@ -17,12 +20,15 @@ _METER = packets_per_s(Punt.ARRIVAL, 1000)
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that show the agent that an expected machine runs here."""
-    expected = lens.members("arrivals", "")
-    if expected:
+    """Yield the flows that send the frames of virtual machines that are migrating to this host to the agent.
+
+    The first frame shows the agent that the machine runs locally. One meter limits all these frames.
+    """
+    arrivals = lens.members("arrivals", "")
+    if arrivals:
         yield _METER
     to_agent = apply(NETWORK.set(UNDERLAY), punt(Punt.ARRIVAL, _HEADER_BYTES, meter=_METER))
-    for port, arrival in sorted(expected.items()):
+    for port, arrival in sorted(arrivals.items()):
         if isinstance(arrival, Arrival) and lens.port(port) is None and (ofport := lens.ofport(port)):
             yield ClassifyTable.MIGRATED_MACHINE.flow(
                 match(in_port=ofport, eth_src=mac_number(arrival.port.mac)), to_agent

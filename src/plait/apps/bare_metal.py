@@ -1,15 +1,17 @@
-"""A machine that is on a physical network itself, with bare metal or SR-IOV. Its port's host serves it.
+"""Bare-metal and SR-IOV machines, which are attached directly to a physical network.
 
-The port is a pair of patch ports, as a subport is (`flows/trunk.py`), so the host's services, routers and
-floating IPs treat the machine as an endpoint of that host.
+The host that the machine's port is bound to serves the machine. The port is a pair of patch ports, as a
+subport is (`flows/trunk.py`), so the host services, routers and floating IPs treat the machine as a local
+endpoint.
 
-    CLASSIFY   from the uplink, by the machine's MAC: to a router or to the host's services --> the port
-               its ARP, ND and DHCP requests --> the port, and on as others from the wire
-               out of the port, from a router or from the host's services --> the uplink
+    CLASSIFY   from the uplink and the machine's MAC: to a router or to the host services --> the port
+               its ARP, ND and DHCP requests --> the port, and on like other frames from the uplink
+               out of the port, from a router or from the host services --> the uplink
 
-All other frames stay on the wire, where the machine answers for itself. No frame leaves with the machine's
-MAC, because switches would learn it at this host. Routers and services have the same MAC on every host, so
-the machine sees an alias of each, which belongs to its port and moves with it.
+All other frames stay on the physical network, where the machine answers ARP and ND itself. No frame leaves
+the host with the machine's MAC as its source, because physical switches would learn the MAC at this host.
+Routers and services have the same MAC on every host, so the machine sees an alias MAC for each, which belongs
+to its port and moves with the port.
 
 Limits: security groups can't filter the machine, and the replies of a service's backends bypass its host.
 """
@@ -38,41 +40,53 @@ _REQUESTS = ARP, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between the uplink and the port of one machine."""
+    """Yield the flows that connect a bare-metal machine on the uplink to local routers and host services.
+
+    The machine's frames to their MACs, and copies of its ARP, ND and DHCP requests, enter its patch port.
+    Frames in the other direction leave by the uplink, from an alias MAC that belongs to the machine's port.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not endpoint.is_bare_metal:
         return
     network = lens.network(endpoint.network)
     if network is None or (uplink := lens.uplink(network)) is None:
         return
-    mac, end = mac_number(endpoint.mac), trunk_end(endpoint.ofport)
-    sent = {"in_port": uplink, "vlan_vid": 0, "eth_src": mac}
-    copied = instructions(apply(output(end), NETWORK.set(network.vni)), goto(Table.PORT_SECURITY))
+    mac, trunk_ofport = mac_number(endpoint.mac), trunk_end(endpoint.ofport)
+    from_machine = {"in_port": uplink, "vlan_vid": 0, "eth_src": mac}
+    copy_to_port = instructions(
+        apply(output(trunk_ofport), NETWORK.set(network.vni)), goto(Table.PORT_SECURITY)
+    )
     for request in _REQUESTS:
-        yield ClassifyTable.BARE_METAL_REQUEST.flow(match(**sent, **request), copied)
-    routers = (each.mac for each in lens.interfaces_on(network.id))
-    for served in sorted({SERVICES_MAC, dhcp_server_mac(network.id), *routers}):
-        real, alias = mac_number(served), mac_number(mac_of(f"{id}/{served}"))
+        yield ClassifyTable.BARE_METAL_REQUEST.flow(match(**from_machine, **request), copy_to_port)
+    router_macs = (interface.mac for interface in lens.interfaces_on(network.id))
+    for local_mac in sorted({SERVICES_MAC, dhcp_server_mac(network.id), *router_macs}):
+        real_mac, alias_mac = mac_number(local_mac), mac_number(mac_of(f"{id}/{local_mac}"))
         # Router advertisements name the real MAC, and so does a cache from before the machine had its port.
-        for known in (alias, real):
-            into_port = apply(set_field("eth_dst", real), output(end))
-            yield ClassifyTable.BARE_METAL_TO_ROUTER.flow(match(**sent, eth_dst=known), into_port)
-        answered = {"in_port": end, "eth_src": real}
-        out = set_field("eth_src", alias) + set_field("eth_dst", mac) + output(uplink)
-        yield ClassifyTable.TO_BARE_METAL.flow(match(**answered), apply(out))
-        for answer, field in ((ARP, "arp_sha"), (ADVERTISEMENT | {"icmpv6_code": 0}, "nd_tll")):
-            yield ClassifyTable.BARE_METAL_NEIGHBOUR_REPLY.flow(
-                match(**answered, **answer), apply(set_field(field, alias), out)
+        for destination_mac in (alias_mac, real_mac):
+            into_port = apply(set_field("eth_dst", real_mac), output(trunk_ofport))
+            yield ClassifyTable.BARE_METAL_TO_ROUTER.flow(
+                match(**from_machine, eth_dst=destination_mac), into_port
             )
-    yield from _not_repeated(endpoint.ofport, mac)
+        from_port = {"in_port": trunk_ofport, "eth_src": real_mac}
+        to_machine = set_field("eth_src", alias_mac) + set_field("eth_dst", mac) + output(uplink)
+        yield ClassifyTable.TO_BARE_METAL.flow(match(**from_port), apply(to_machine))
+        for reply, field in ((ARP, "arp_sha"), (ADVERTISEMENT | {"icmpv6_code": 0}, "nd_tll")):
+            yield ClassifyTable.BARE_METAL_NEIGHBOUR_REPLY.flow(
+                match(**from_port, **reply), apply(set_field(field, alias_mac), to_machine)
+            )
+    yield from _duplicate_guard_flows(endpoint.ofport, mac)
 
 
-def _not_repeated(ofport: int, mac: int) -> Iterator[Flow]:
-    """Drop the copies that this host does not answer, because the wire has carried them already."""
+def _duplicate_guard_flows(ofport: int, mac: int) -> Iterator[Flow]:
+    """Yield the flows that keep copies of a bare-metal machine's frames from returning to the uplink.
+
+    The physical network has carried the originals already. So copies that this host does not answer are
+    dropped, and router solicitations go only to the agent.
+    """
     for request in (ARP, ANY_SOLICITATION):
         yield ResolveTable.BARE_METAL_UNANSWERED.flow(match(in_port=ofport, **request), b"")
-    asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
+    solicitation_to_agent = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
     yield ResolveTable.BARE_METAL_ROUTER_SOLICITATION.flow(
-        match(in_port=ofport, **ROUTER_SOLICITATION), asked
+        match(in_port=ofport, **ROUTER_SOLICITATION), solicitation_to_agent
     )
     yield L2Table.BARE_METAL_COPY.flow(match(in_port=ofport, eth_src=mac), b"")

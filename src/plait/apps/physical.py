@@ -1,27 +1,28 @@
-"""Endpoints on a physical network: what Plait does not know there is on the wire, and not lost.
+"""Physical (provider) networks: frames for unknown destinations leave by the uplink instead of being dropped.
 
-    RESOLVE   a question that no endpoint here answers: an endpoint's --> out; from the wire --> all endpoints
-              an answer from the wire --> the endpoint that asked
-    ENTER     from the wire, for none of the host's own addresses there --> L2
-    L2        for no endpoint here --> out
+    RESOLVE   unanswered ARP or ND: from a local endpoint --> the uplink; from the uplink --> all local ports
+              a reply from the uplink --> the local endpoint that sent the request
+    ENTER     from the uplink, for none of this host's external addresses --> L2
+    L2        for no local endpoint --> the uplink
 
-Endpoints of other hosts are on the wire as well: no tunnel reaches them, and their own hosts answer for
-them. Queries for multicast groups come in from the wire, and router advertisements where an `ipv6_mode` asks
-for them. DHCP servers there are ignored where Plait answers itself.
+Endpoints of other hosts are reached by the uplink, too: no tunnel leads to them, and their own hosts answer
+ARP and ND for them. IGMP and MLD queries are admitted from the uplink, and so are router advertisements if a
+subnet has an `ipv6_mode`. Replies of external DHCP servers are dropped if Plait serves DHCP in the network.
 
-External neighbours: the flows to them, and their ARP and ND announcements.
+External neighbours are the next hops on a physical network. The agent learns their MACs from ARP and ND.
 
-RESOLVE   by an uplink: answers, announcements --> the agent
-UPLINK    the next hop's MAC is known --> out; unknown --> the agent asks (a miss, see switch.py)
+    RESOLVE   replies and announcements from an uplink --> the agent
+    UPLINK    the next hop's MAC is known --> the uplink; unknown --> the agent resolves it (`switch.py`)
 
 Source: RFC 826; RFC 4861, section 7.2.
 
-An address on a physical network that this host must not answer for (`agent/punts/address_conflicts.py`).
+A withheld address is an external address that this host must not answer for, because another machine has it
+or may have it (`agent/punts/address_conflicts.py`).
 
-    RESOLVE   a request for it from the wire --> drop
-    and while another machine has it:
-              an endpoint's request for it --> out, to that machine
-              a request from it --> drop, because receivers would learn our MAC
+    RESOLVE   a request for the address from the uplink --> drop
+    and while another machine has the address:
+              a local endpoint's request for the address --> the uplink, so that this machine replies
+              a request from the address --> drop, because its receivers would learn a local MAC
 
 Source: RFC 5227, section 2.4; RFC 4862, section 5.4.5.
 """
@@ -74,27 +75,35 @@ _TO_AGENT = to_agent(Punt.NEIGHBOUR)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """All of it that is the same for every endpoint; nothing while no endpoint of the network is here."""
+    """Yield the flows between a physical network's uplink and its local endpoints that all of them share.
+
+    A host without an endpoint in the network gets no flows.
+    """
     network = lens.network(id)
     uplink = None if network is None else lens.uplink(network)
     if network is None or uplink is None or not lens.takes_part(id):
         return
-    yield from _out(lens, network, uplink)
-    yield from _in(lens, network, uplink)
+    yield from _to_uplink_flows(lens, network, uplink)
+    yield from _from_uplink_flows(lens, network, uplink)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The path of replies to an endpoint here, and of packets of others here that leave their networks."""
+    """Yield the flows that deliver ARP and ND replies from a physical network's uplink to a local endpoint.
+
+    Another machine's ARP request from one of the endpoint's IPv4 addresses goes to the agent, as an address
+    conflict. If routers have their external gateway on the network, their egress to the endpoint is
+    hairpinned, because it would not come back from the uplink.
+    """
     endpoint = lens.endpoint(id)
     network = None if endpoint is None else lens.network(endpoint.network)
     uplink = None if network is None else lens.uplink(network)
     if endpoint is None or endpoint.ofport is None or network is None or uplink is None:
         return
     mac = mac_number(endpoint.mac)
-    answered = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
-    for answer in (ARP, ADVERTISEMENT):
+    from_uplink = {**NETWORK.is_(network.vni), "in_port": uplink, "eth_dst": mac}
+    for reply in (ARP, ADVERTISEMENT):
         yield ResolveTable.UPLINK_TO_ENDPOINT.flow(
-            match(**answered, **answer), apply(output(endpoint.ofport))
+            match(**from_uplink, **reply), apply(output(endpoint.ofport))
         )
     for address in endpoint.ips:
         if ":" not in address and not endpoint.is_bare_metal:
@@ -102,141 +111,182 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
             yield hairpin_flow(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
-        # The answer of a published port may have come by a tunnel.
-        for own in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
-            came_back = match(**NETWORK.is_(network.vni), eth_dst=mac_number(own))
-            yield EnterTable.PHYSICAL_ENDPOINT.flow(came_back, goto(Table.L2))
+        # The reply of a published port may have arrived in a tunnel.
+        for endpoint_mac in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
+            to_endpoint = match(**NETWORK.is_(network.vni), eth_dst=mac_number(endpoint_mac))
+            yield EnterTable.PHYSICAL_ENDPOINT.flow(to_endpoint, goto(Table.L2))
 
 
 def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """A router on a physical network: it is on every host, so nothing leaves with its own MAC, which switches
-    there would see in many places; nor does it answer questions from the wire."""
+    """Yield the flows that hide a distributed router's interface from the physical network that it is on.
+
+    The router exists on every host, so physical switches would see its MAC in many places. Routed frames
+    therefore leave by the uplink from a MAC that only this host uses, and ARP and ND requests from the uplink
+    for the router's addresses are dropped.
+    """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
     uplink = None if network is None else lens.uplink(network)
     if interface is None or network is None or uplink is None:
         return
-    of_network = NETWORK.is_(network.vni)
-    routed = match(**of_network, eth_src=mac_number(interface.mac))
-    own = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
-    yield L2Table.ROUTED_TO_UPLINK.flow(routed, apply(set_field("eth_src", own), output(uplink)))
-    routed_in = match(**of_network, eth_src=routed_in_mac(lens.here_is(), network))
+    in_network = NETWORK.is_(network.vni)
+    routed = match(**in_network, eth_src=mac_number(interface.mac))
+    host_mac = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
+    yield L2Table.ROUTED_TO_UPLINK.flow(routed, apply(set_field("eth_src", host_mac), output(uplink)))
+    routed_in = match(**in_network, eth_src=routed_in_mac(lens.here_is(), network))
     yield L2Table.ROUTED_TO_UPLINK.flow(routed_in, apply(output(uplink)))
     link_local = str(IPv6Address(link_local_number(mac_number(interface.mac))))
     for address in (interface.address, link_local) if interface.version == 6 else (interface.address,):
         yield ResolveTable.UPLINK_FOR_ROUTER.flow(
-            match(**of_network, in_port=uplink, **request_for(address)), b""
+            match(**in_network, in_port=uplink, **request_for(address)), b""
         )
 
 
 def to_all(lens: Lens, network: Network) -> bytes:
-    """Return the actions that show a packet from the wire to every endpoint of the network here."""
+    """Return the actions that copy a packet from the uplink to every local port of the network."""
     return b"".join(map(output, lens.ofports_on(network.id)))
 
 
-def _out(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
-    of_network, out = NETWORK.is_(network.vni), output(uplink)
-    for question in (ARP, ANY_SOLICITATION):
-        yield ResolveTable.PHYSICAL_UNANSWERED.flow(match(**of_network, **question), apply(out))
-    solicitation = match(**of_network, **ROUTER_SOLICITATION)
-    advertised = {each.id for each in lens.subnets(network.id) if each.ipv6_mode is not Ipv6Mode.OFF}
+def _to_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
+    """Yield the flows that send a physical network's frames to the uplink unless they are for a local port.
+
+    Unanswered ARP and ND requests, router solicitations, and IGMP and MLD reports leave by the uplink, too.
+    The agent gets a copy of the reports, and of router solicitations if a Plait router advertises a subnet
+    there.
+    """
+    in_network, to_uplink = NETWORK.is_(network.vni), output(uplink)
+    for request in (ARP, ANY_SOLICITATION):
+        yield ResolveTable.PHYSICAL_UNANSWERED.flow(match(**in_network, **request), apply(to_uplink))
+    solicitation = match(**in_network, **ROUTER_SOLICITATION)
+    advertised_subnets = {
+        subnet.id for subnet in lens.subnets(network.id) if subnet.ipv6_mode is not Ipv6Mode.OFF
+    }
     has_router = any(
-        each.version == 6 and each.subnet in advertised for each in lens.interfaces_on(network.id)
+        interface.version == 6 and interface.subnet in advertised_subnets
+        for interface in lens.interfaces_on(network.id)
     )
-    asked = punt(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES) if has_router else b""
-    yield ResolveTable.PHYSICAL_ROUTER_SOLICITATION.flow(solicitation, apply(asked, out))
+    agent_copy = punt(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES) if has_router else b""
+    yield ResolveTable.PHYSICAL_ROUTER_SOLICITATION.flow(solicitation, apply(agent_copy, to_uplink))
     for report in MEMBERSHIP_REPORTS:
-        noted = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET), out)
-        yield ResolveTable.PHYSICAL_MEMBERSHIP_REPORT.flow(match(**of_network, **report), noted)
-    yield L2Table.TO_UPLINK.flow(match(**of_network), apply(out))
+        report_instructions = apply(punt(Punt.MEMBERSHIP, WHOLE_PACKET), to_uplink)
+        yield ResolveTable.PHYSICAL_MEMBERSHIP_REPORT.flow(match(**in_network, **report), report_instructions)
+    yield L2Table.TO_UPLINK.flow(match(**in_network), apply(to_uplink))
     for eth_type in IP_TYPES:
-        # As before a tunnel: fragments that no filter could judge wait for the others (`tracking.py`).
-        hold = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
-        unjudged = match(**of_network, **NEEDS_REASSEMBLY.is_(1), eth_type=eth_type)
-        yield L2Table.REASSEMBLE_FOR_UPLINK.flow(unjudged, hold)
+        # As before a tunnel, fragments that no rule could evaluate wait in conntrack for their whole
+        # datagram (`tracking.py`).
+        reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
+        fragment = match(**in_network, **NEEDS_REASSEMBLY.is_(1), eth_type=eth_type)
+        yield L2Table.REASSEMBLE_FOR_UPLINK.flow(fragment, reassemble)
 
 
-def _in(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
-    of_network, to_endpoints = NETWORK.is_(network.vni), apply(to_all(lens, network))
-    from_wire: dict[str, Value] = {"in_port": uplink}
-    own = match(**of_network, **FROM_TUNNEL.is_(0))
-    yield EnterTable.PHYSICAL_NETWORK.flow(own, goto(Table.L2))
-    for question in (ARP, ANY_SOLICITATION):
-        yield ResolveTable.UPLINK_UNANSWERED.flow(match(**of_network, **from_wire, **question), to_endpoints)
-    heard = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
-    for answer in (REPLY, ADVERTISEMENT):
-        yield ResolveTable.UPLINK_TO_ALL.flow(match(**of_network, **from_wire, **MULTICAST, **answer), heard)
+def _from_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
+    """Yield the flows that admit a physical network's frames from the uplink to its local endpoints.
+
+    IP packets for none of this host's external addresses go to L2. Unanswered ARP and ND requests, broadcast
+    replies, and IGMP and MLD queries are copied to all local ports. So are router advertisements if a subnet
+    has an IPv6 mode, and broadcast DHCP replies unless Plait serves DHCP in the network.
+    """
+    in_network, to_endpoints = NETWORK.is_(network.vni), apply(to_all(lens, network))
+    from_uplink: dict[str, Value] = {"in_port": uplink}
+    not_tunnelled = match(**in_network, **FROM_TUNNEL.is_(0))
+    yield EnterTable.PHYSICAL_NETWORK.flow(not_tunnelled, goto(Table.L2))
+    for request in (ARP, ANY_SOLICITATION):
+        yield ResolveTable.UPLINK_UNANSWERED.flow(match(**in_network, **from_uplink, **request), to_endpoints)
+    to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
+    for reply in (REPLY, ADVERTISEMENT):
+        yield ResolveTable.UPLINK_TO_ALL.flow(
+            match(**in_network, **from_uplink, **MULTICAST, **reply), to_agent_and_endpoints
+        )
     for query in (IGMP, {**ICMPV6, "icmpv6_type": MLD_QUERY}):
-        yield PortSecurityTable.UPLINK_QUERY.flow(match(**from_wire, **query), to_endpoints)
+        yield PortSecurityTable.UPLINK_QUERY.flow(match(**from_uplink, **query), to_endpoints)
     subnets = lens.subnets(network.id)
-    advertised = match(**from_wire, **ROUTER_ADVERTISEMENT)
-    is_asked_for = any(each.version == 6 and each.ipv6_mode is not Ipv6Mode.OFF for each in subnets)
+    advertisement = match(**from_uplink, **ROUTER_ADVERTISEMENT)
+    has_ipv6_mode = any(subnet.version == 6 and subnet.ipv6_mode is not Ipv6Mode.OFF for subnet in subnets)
     yield PortSecurityTable.UPLINK_ROUTER_ADVERTISEMENT.flow(
-        advertised, to_endpoints if is_asked_for else b""
+        advertisement, to_endpoints if has_ipv6_mode else b""
     )
-    if any(each.version == 4 and each.dhcp for each in subnets):
-        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(match(**from_wire, **FROM_DHCP_SERVER), b"")
+    if any(subnet.version == 4 and subnet.dhcp for subnet in subnets):
+        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(match(**from_uplink, **FROM_DHCP_SERVER), b"")
     else:
-        # Many servers answer to all, because the client has no address yet.
-        offered = match(**from_wire, **MULTICAST, **FROM_DHCP_SERVER)
-        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(offered, to_endpoints)
+        # Many DHCP servers broadcast their replies, because the client has no address yet.
+        broadcast_reply = match(**from_uplink, **MULTICAST, **FROM_DHCP_SERVER)
+        yield PortSecurityTable.UPLINK_DHCP_REPLY.flow(broadcast_reply, to_endpoints)
 
 
 def announcement_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """An external network that this host has an uplink to: neighbours' announcements go to the agent."""
+    """Yield the flows that send ARP replies and neighbour advertisements from an uplink to the agent.
+
+    The agent learns the MACs of the external network's next hops from them.
+    """
     network = lens.network(id)
     if network is None or (uplink := lens.uplink(network)) is None:
         return
-    from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
-    yield ResolveTable.UPLINK_REPLY.flow(match(**from_outside, **REPLY), _TO_AGENT)
-    # RFC 4861, 7.1.2: one with another hop limit came from off the link and MUST be ignored.
-    yield ResolveTable.UPLINK_REPLY.flow(match(**from_outside, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
+    from_uplink = {**NETWORK.is_(network.vni), "in_port": uplink}
+    yield ResolveTable.UPLINK_REPLY.flow(match(**from_uplink, **REPLY), _TO_AGENT)
+    # RFC 4861, 7.1.2: an advertisement with a hop limit below 255 came from off the link and MUST be ignored.
+    yield ResolveTable.UPLINK_REPLY.flow(match(**from_uplink, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
 
 
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """A neighbour whose MAC is known: packets go there, and it may announce another one."""
-    known = lens.neighbour(id)
-    network = lens.network(known.network) if known is not None else None
-    if known is None or network is None or (uplink := lens.uplink(network)) is None:
+    """Yield the flow that sends egress by the uplink to the MAC of a resolved external next hop.
+
+    An IPv4 neighbour gets a second flow, which copies its gratuitous ARP requests to the agent and to all
+    local ports, because they may announce a new MAC.
+    """
+    neighbour = lens.neighbour(id)
+    network = lens.network(neighbour.network) if neighbour is not None else None
+    if neighbour is None or network is None or (uplink := lens.uplink(network)) is None:
         return
-    if ":" not in known.address:
-        number = ipv4_number(known.address)
-        asks_for_itself = {**REQUEST, "arp_spa": number, "arp_tpa": number}
-        from_outside = {**NETWORK.is_(network.vni), "in_port": uplink}
-        announced = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
-        yield ResolveTable.UPLINK_GRATUITOUS_ARP.flow(match(**from_outside, **asks_for_itself), announced)
-    out = apply(set_field("eth_dst", mac_number(known.mac)), output(uplink))
-    yield UplinkTable.NEIGHBOUR.flow(match(**NETWORK.is_(network.vni), **next_hop_is(known.address)), out)
+    if ":" not in neighbour.address:
+        address = ipv4_number(neighbour.address)
+        gratuitous_arp = {**REQUEST, "arp_spa": address, "arp_tpa": address}
+        from_uplink = {**NETWORK.is_(network.vni), "in_port": uplink}
+        to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
+        yield ResolveTable.UPLINK_GRATUITOUS_ARP.flow(
+            match(**from_uplink, **gratuitous_arp), to_agent_and_endpoints
+        )
+    to_neighbour = apply(set_field("eth_dst", mac_number(neighbour.mac)), output(uplink))
+    yield UplinkTable.NEIGHBOUR.flow(
+        match(**NETWORK.is_(network.vni), **next_hop_is(neighbour.address)), to_neighbour
+    )
 
 
 def neighbour_of(match: bytes) -> tuple[int, str] | None:
-    """VNI and address of the neighbour that a flow of UPLINK sends to; None if there is none."""
-    found = decode_match(match)
-    vni, hop = found.get(NETWORK.field), found.get(NEXT_HOP.field)
-    parts = [found.get(part, 0) for part in ("reg12", "reg13", "reg14", "reg15")]
+    """Return the VNI and the next hop's address that a flow of the table UPLINK matches, or None."""
+    fields = decode_match(match)
+    vni, next_hop = fields.get(NETWORK.field), fields.get(NEXT_HOP.field)
+    parts = [fields.get(part, 0) for part in ("reg12", "reg13", "reg14", "reg15")]
     numbers = [part for part in parts if isinstance(part, int)]
     if not isinstance(vni, int) or len(numbers) != len(parts):
         return None
-    if isinstance(hop, int):
-        return vni, str(IPv4Address(hop))
+    if isinstance(next_hop, int):
+        return vni, str(IPv4Address(next_hop))
     if not any(numbers):
         return None
     return vni, str(IPv6Address(b"".join(part.to_bytes(4, "big") for part in numbers)))
 
 
 def withheld_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """One withheld address. Its flows precede those that answer for it."""
+    """Yield the flows that stop this host from answering ARP or ND for a conflicting external address.
+
+    The address is withheld because another machine has it or may have it. These flows have a higher priority
+    than the address's responder flows. Requests from the uplink are dropped. While the other machine is
+    known, local requests for the address leave by the uplink, and announcements and unanswered requests from
+    the address are dropped.
+    """
     withheld = lens.withheld(id)
     network = None if withheld is None else lens.network(withheld.network)
     if withheld is None or network is None or (uplink := lens.uplink(network)) is None:
         return
-    of_network = NETWORK.is_(network.vni)
-    asked = request_for(withheld.address)
+    in_network = NETWORK.is_(network.vni)
+    request = request_for(withheld.address)
     is_v6 = ":" in withheld.address
-    sent = SOLICITATION | {"ipv6_src": asked["nd_target"]} if is_v6 else ARP | {"arp_spa": asked["arp_tpa"]}
-    yield ResolveTable.WITHHELD_FROM_UPLINK.flow(match(**of_network, **asked, in_port=uplink), b"")
+    from_address = (
+        SOLICITATION | {"ipv6_src": request["nd_target"]} if is_v6 else ARP | {"arp_spa": request["arp_tpa"]}
+    )
+    yield ResolveTable.WITHHELD_FROM_UPLINK.flow(match(**in_network, **request, in_port=uplink), b"")
     if withheld.holder is None:
         return
-    yield ResolveTable.WITHHELD_ANNOUNCEMENT.flow(match(**of_network, **(asked | sent)), b"")
-    yield ResolveTable.WITHHELD_REQUEST.flow(match(**of_network, **asked), apply(output(uplink)))
-    yield ResolveTable.FROM_WITHHELD.flow(match(**of_network, **sent), b"")
+    yield ResolveTable.WITHHELD_ANNOUNCEMENT.flow(match(**in_network, **(request | from_address)), b"")
+    yield ResolveTable.WITHHELD_REQUEST.flow(match(**in_network, **request), apply(output(uplink)))
+    yield ResolveTable.FROM_WITHHELD.flow(match(**in_network, **from_address), b"")
