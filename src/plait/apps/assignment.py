@@ -1,7 +1,8 @@
-"""DHCP requests and router solicitations go to the agent of the sender's host. So do the announcements by
-which an endpoint takes over an address of its pairs.
+"""Address assignment: DHCP requests and router solicitations go to the agent of the sender's host.
 
-The answers are in `services`. These packets go to the agent only, even if it does not answer.
+So do the ARP and ND announcements by which an endpoint takes over an address of its allowed address pairs.
+The package `protocols` builds the replies. These flows pass the packets to no other port, even if the agent
+does not reply, except that announcements on a physical network also leave by the uplink.
 """
 
 from collections.abc import Iterator
@@ -28,12 +29,13 @@ from plait.wire.openflow.actions import apply, output
 from plait.wire.openflow.oxm import match
 
 ALL_DHCP_SERVERS = 0xFF02 << 112 | 0x10002
-"""ff02::1:2 (RFC 8415, section 7.1)."""
+"""The multicast address of all DHCPv6 servers and relays, ff02::1:2 (RFC 8415, section 7.1)."""
 
 DATAGRAM_BYTES = ETHERNET_HEADER_BYTES + 60 + 8 + MAX_MESSAGE_BYTES
-"""The longest question with the longest headers: longer ones are refused, so no more is handed over."""
+"""The bytes of a DHCP request that the agent receives: the longest valid message with the longest headers.
+Longer requests are refused."""
 DISCOVERY_BYTES = 256
-"""The same of router solicitations and announcements."""
+"""The bytes of a router solicitation, or of an ARP or ND packet, that the agent receives."""
 
 DHCPV6: Fields = {
     "eth_type": ETH_IPV6,
@@ -45,49 +47,61 @@ DHCPV6: Fields = {
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Send the requests to the agent that the network's subnets need answered."""
+    """Yield the flows that send a network's DHCP and DHCPv6 requests and router solicitations to the agent.
+
+    Each protocol gets its flow only if a subnet of the network is configured for it.
+    """
     network = lens.network(id)
     if network is None:
         return
     subnets = lens.subnets(id)
     modes = {subnet.ipv6_mode for subnet in subnets if subnet.version == 6}
-    here = NETWORK.is_(network.vni)
+    in_network = NETWORK.is_(network.vni)
     if any(subnet.dhcp for subnet in subnets if subnet.version == 4):
-        yield ResolveTable.DHCP.flow(match(**here, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES))
+        yield ResolveTable.DHCP.flow(
+            match(**in_network, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES)
+        )
     if modes & {Ipv6Mode.STATEFUL, Ipv6Mode.STATELESS}:
-        yield ResolveTable.DHCP.flow(match(**here, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
-    # On a physical network the routers there are asked, too (`physical.py`).
+        yield ResolveTable.DHCP.flow(match(**in_network, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
+    # On a physical network, router solicitations also leave by the uplink: `physical.py` has that flow.
     if modes - {Ipv6Mode.OFF} and network.physical is None:
-        asked = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
-        yield ResolveTable.ROUTER_SOLICITATION.flow(match(**here, **ROUTER_SOLICITATION), asked)
+        solicitation_to_agent = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)
+        yield ResolveTable.ROUTER_SOLICITATION.flow(
+            match(**in_network, **ROUTER_SOLICITATION), solicitation_to_agent
+        )
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Send an endpoint's announcements of the single addresses of its pairs to the agent."""
+    """Yield the flows that send a local endpoint's announcements of its allowed address pairs to the agent.
+
+    They match gratuitous ARP and unsolicited neighbour advertisements for pairs with a single address. The
+    agent then moves the address to the endpoint, as for a VRRP failover. The endpoint's duplicate address
+    detection for such an IPv6 address is dropped.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
     network = lens.network(endpoint.network)
     uplink = None if network is None else lens.uplink(network)
-    # On a physical network others have to know it, too.
-    on = b"" if uplink is None or endpoint.is_bare_metal else output(uplink)
-    claim = apply(punt(Punt.CLAIM, DISCOVERY_BYTES), on)
+    # On a physical network, the external neighbours need the announcement, too.
+    to_uplink = b"" if uplink is None or endpoint.is_bare_metal else output(uplink)
+    claim = apply(punt(Punt.CLAIM, DISCOVERY_BYTES), to_uplink)
     for prefix, mac in endpoint.pairs:
-        address, _, bits = prefix.partition("/")
+        address, _, prefix_length = prefix.partition("/")
         sender = {"in_port": endpoint.ofport, "eth_src": mac_number(mac)}
-        if bits == "32":
+        if prefix_length == "32":
             number = ipv4_number(address)
             arp = {**sender, **ARP, "arp_spa": number}
-            # RFC 5227, section 2.3: an announcement asks for the address that it comes from.
+            # RFC 5227, section 2.3: an announcement has the same sender and target address.
             yield ResolveTable.PAIR_ANNOUNCEMENT.flow(match(**arp, arp_tpa=number), claim)
-            # Section 2.1.1: a probe comes from no address, and that is answered.
+            # Section 2.1.1: a probe comes from 0.0.0.0, so a reply to 0.0.0.0 defends the address.
             yield ResolveTable.PAIR_ANNOUNCEMENT.flow(match(**arp, arp_op=ARP_REPLY, arp_tpa=0), claim)
-        elif bits == "128":
+        elif prefix_length == "128":
             number = ipv6_number(address)
-            advertised = {**ADVERTISEMENT, "nd_target": number}
+            advertisement = {**ADVERTISEMENT, "nd_target": number}
             yield ResolveTable.PAIR_ANNOUNCEMENT.flow(
-                match(**sender, **advertised, ipv6_dst=ALL_NODES), claim
+                match(**sender, **advertisement, ipv6_dst=ALL_NODES), claim
             )
             # Drop the probe: if the present owner answered it, the endpoint would not take over the address.
-            probed = {**ANY_SOLICITATION, "nd_target": number}
-            yield ResolveTable.PAIR_DAD.flow(match(**sender, **probed, ipv6_src=0), b"")
+            probe = {**ANY_SOLICITATION, "nd_target": number}
+            yield ResolveTable.PAIR_DAD.flow(match(**sender, **probe, ipv6_src=0), b"")

@@ -1,15 +1,15 @@
-"""Copies for ports with unknown addresses (`model/flooding.py`). A network without one has no such flows.
+"""Flooding to ports with unknown addresses (`model/flooding.py`). Other networks have none of these flows.
 
-    RESOLVE   a request that the host can't answer --> the agent as always, and L2
+    RESOLVE   an ARP or ND request that the host can't answer --> the agent as always, and L2
               ARP replies, router solicitations, and DHCP without a lease, of a port without security --> L2
-    L2        a request to all --> every port with unknown addresses, past its rules
-              a broadcast; unicast of an unfiltered sender to an unknown MAC --> those without security
+    L2        a broadcast ARP or ND request --> every port with unknown addresses, past its rules
+              a broadcast; unicast of an unfiltered sender to an unknown MAC --> such ports without security
 
-A filtered port gets no ARP from others. Its host learns the address from the reply, and then answers itself
-(`agent/punts/learning.py`). A port with security floods requests only from its known addresses, because
-receivers learn the sender's address.
+A port with security groups receives no ARP from other ports. Its host learns the address from the reply, and
+then answers the request itself (`agent/punts/learning.py`). A port with port security floods requests only
+from its known addresses, because receivers learn the sender's address.
 
-On a physical network most MACs are unknown, so unicast is flooded only if it comes from the wire.
+On a physical network most MACs are unknown, so unicast is flooded only if it comes from the uplink.
 """
 
 from collections.abc import Iterator, Sequence
@@ -52,15 +52,19 @@ _TO_L2 = goto(Table.L2)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows that copy a network's frames."""
+    """Yield the flows and groups that flood a network's frames to its ports with unknown addresses.
+
+    All these ports get broadcast ARP and ND requests. Those without port security also get other broadcast,
+    multicast and unknown unicast, of which only IP passes their security groups.
+    """
     network = lens.network(id)
-    if network is None or not _floods(lens, id):
+    if network is None or not _has_flooding(lens, id):
         return
     subscribers, uplink = dict(lens.subscribers(id)), lens.uplink(network)
-    copies = list(copies_to(lens, network, subscribers.get(REQUESTS, ()), delivered=_untracked))
+    copies = list(copies_to(lens, network, subscribers.get(REQUESTS, ()), local_copy=_untracked_copy))
     for request in (REQUEST, SOLICITATION):
         frames = [(L2Table.FLOODED_REQUEST, MULTICAST)]
-        yield from _copied(network, copies, request, frames, CopiesTable.FLOODED_REQUEST)
+        yield from _flood_flows(network, copies, request, frames, CopiesTable.FLOODED_REQUEST)
     if FRAMES not in subscribers:
         return
     ip_frames, other_frames = [(L2Table.FLOODED_IP, MULTICAST)], [(L2Table.FLOODED_OTHER, MULTICAST)]
@@ -72,82 +76,104 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         from_uplink = {**UNICAST, "in_port": uplink}
         ip_frames.append((L2Table.FLOODED_IP, from_uplink))
         other_frames.append((L2Table.FLOODED_OTHER, from_uplink))
-        yield from _from_wire(network, uplink)
+        yield from _uplink_flows(network, uplink)
     copies = list(copies_to(lens, network, subscribers[FRAMES]))
     for eth_type in IP_TYPES:
-        yield from _copied(network, copies, {"eth_type": eth_type}, ip_frames, CopiesTable.FLOODED_IP)
-    copies = list(copies_to(lens, network, subscribers[FRAMES], delivered=_untracked))
-    yield from _copied(network, copies, {}, other_frames, CopiesTable.FLOODED_OTHER)
+        yield from _flood_flows(network, copies, {"eth_type": eth_type}, ip_frames, CopiesTable.FLOODED_IP)
+    copies = list(copies_to(lens, network, subscribers[FRAMES], local_copy=_untracked_copy))
+    yield from _flood_flows(network, copies, {}, other_frames, CopiesTable.FLOODED_OTHER)
 
 
-def _floods(lens: Lens, network: str) -> bool:
-    """Whether a network has a port with unknown addresses. The number changes less often than subscribers."""
+def _has_flooding(lens: Lens, network: str) -> bool:
+    """Return whether a network has a port with unknown addresses.
+
+    The test reads the number of the reserved multicast group, which changes less often than its subscribers.
+    """
     return lens.group_number(network, REQUESTS) is not None
 
 
-def _untracked(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFilter) -> PacketCopy:
-    """A copy that passes neither rules nor a connection tracker, which takes only IP."""
+def _untracked_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
+    """Return a copy for a local port that bypasses its security groups and conntrack, which takes only IP."""
     is_limited = bool(rate_limit(lens, endpoint, TrafficDirection.INGRESS))
-    return PacketCopy(OUT_PORT.set(port) + resubmit(Table.DELIVER), is_last=is_limited)
+    return PacketCopy(OUT_PORT.set(ofport) + resubmit(Table.DELIVER), is_last=is_limited)
 
 
-def _copied(
+def _flood_flows(
     network: Network,
     copies: Sequence[PacketCopy],
-    kind: Fields,
-    frames: Sequence[tuple[Priority, Fields]],
-    in_copies: Priority,
+    protocol: Fields,
+    l2_matches: Sequence[tuple[Priority, Fields]],
+    batch_priority: Priority,
 ) -> Iterator[Flow | Group]:
-    """Yield the flows that copy one kind of packets; `frames`: the priority and the match of each flow."""
-    packets, fork = {**NETWORK.is_(network.vni), **kind}, fork_of(network.vni)
-    at_once, parts = in_parts(copies, packets, in_copies, fork)
-    if parts:
+    """Yield the flows that flood the packets of one protocol in a network, by making `copies` of them.
+
+    `l2_matches` has the priority and the further match fields of each flow in L2. If the copies are too many
+    for one flow, their batches get flows in COPIES, with `batch_priority`.
+    """
+    packets, fork = {**NETWORK.is_(network.vni), **protocol}, fork_of(network.vni)
+    l2_copies, batch_flows = in_parts(copies, packets, batch_priority, fork)
+    if batch_flows:
         yield fork
-        yield from parts
-    for priority, fields in frames if at_once else ():
-        yield priority.flow(match(**packets, **fields), apply(*map(apart, at_once)))
+        yield from batch_flows
+    for priority, fields in l2_matches if l2_copies else ():
+        yield priority.flow(match(**packets, **fields), apply(*map(apart, l2_copies)))
 
 
-def _from_wire(network: Network, uplink: int) -> Iterator[Flow]:
-    """Admit the frames that are not IP, and the replies to MACs that no port has."""
+def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
+    """Yield the flows that pass an uplink's non-IP frames, and its ARP and ND replies to unknown MACs, to L2.
+
+    The agent gets a copy of the replies.
+    """
     yield PortSecurityTable.UPLINK_OTHER.flow(match(in_port=uplink), _TO_L2)
-    noted = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
+    to_agent_and_l2 = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
     for reply in (REPLY, ADVERTISEMENT | {"nw_ttl": 255}):
         yield ResolveTable.UPLINK_TO_UNKNOWN_MAC.flow(
-            match(**NETWORK.is_(network.vni), in_port=uplink, **reply), noted
+            match(**NETWORK.is_(network.vni), in_port=uplink, **reply), to_agent_and_l2
         )
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that send on what an endpoint of this host asks, if the host can't answer it."""
+    """Yield the flows that pass a local endpoint's unanswered ARP and ND requests to L2 for flooding.
+
+    The network must have a port with unknown addresses. If the endpoint's own port accepts all frames, its
+    ARP replies, router solicitations and the DHCP requests that the agent does not serve are flooded, too.
+    """
     endpoint = lens.endpoint(id)
-    if endpoint is None or endpoint.ofport is None or not _floods(lens, endpoint.network):
+    if endpoint is None or endpoint.ofport is None or not _has_flooding(lens, endpoint.network):
         return
-    network, port = lens.network(endpoint.network), endpoint.ofport
+    network, ofport = lens.network(endpoint.network), endpoint.ofport
     if network is None:
         return
-    ask_again = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter_of_asker(port)))
-    flooded = instructions(ask_again, _TO_L2) if network.physical is None else _TO_L2
-    is_open = FRAMES in endpoint.multicast
-    for request in (REQUEST, SOLICITATION) if is_open else map(_request_from, dict.fromkeys(endpoint.ips)):
-        yield ResolveTable.FLOODED.flow(match(in_port=port, **request), flooded)
-    if is_open:
+    agent_copy = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter_of_asker(ofport)))
+    flood = instructions(agent_copy, _TO_L2) if network.physical is None else _TO_L2
+    accepts_all_frames = FRAMES in endpoint.multicast
+    for request in (
+        (REQUEST, SOLICITATION) if accepts_all_frames else map(_request_from, dict.fromkeys(endpoint.ips))
+    ):
+        yield ResolveTable.FLOODED.flow(match(in_port=ofport, **request), flood)
+    if accepts_all_frames:
         for packet in (REPLY, ROUTER_SOLICITATION):
-            yield ResolveTable.FLOODED.flow(match(in_port=port, **packet), _TO_L2)
-        yield from _dhcp(lens, endpoint, port)
+            yield ResolveTable.FLOODED.flow(match(in_port=ofport, **packet), _TO_L2)
+        yield from _dhcp_flows(lens, endpoint, ofport)
 
 
 def _request_from(address: str) -> Fields:
+    """Return the match fields for ARP requests or neighbour solicitations whose source is `address`."""
     if ":" in address:
         return SOLICITATION | {"ipv6_src": ipv6_number(address)}
     return REQUEST | {"arp_spa": ipv4_number(address)}
 
 
-def _dhcp(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """The agent answers only the port's own MAC, and only if it has a lease. Others may find a server."""
+def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
+    """Yield the flows that flood the DHCP requests of a port that accepts all frames to other DHCP servers.
+
+    Only requests from the port's own MAC go to the agent instead, and only if the port has a lease.
+    """
     yield ResolveTable.FLOODED_DHCP.flow(match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
-    serving = {each.id for each in lens.subnets(endpoint.network) if each.dhcp and each.version == 4}
+    dhcp_subnets = {
+        subnet.id for subnet in lens.subnets(endpoint.network) if subnet.dhcp and subnet.version == 4
+    }
     port = lens.port(endpoint.id)
-    if port is not None and any(each.subnet in serving for each in port.addresses):
-        own = match(in_port=ofport, eth_src=mac_number(endpoint.mac), **TO_DHCP_SERVER)
-        yield ResolveTable.OPEN_PORT_DHCP.flow(own, to_agent(Punt.DHCP, DATAGRAM_BYTES))
+    if port is not None and any(address.subnet in dhcp_subnets for address in port.addresses):
+        from_port_mac = match(in_port=ofport, eth_src=mac_number(endpoint.mac), **TO_DHCP_SERVER)
+        yield ResolveTable.OPEN_PORT_DHCP.flow(from_port_mac, to_agent(Punt.DHCP, DATAGRAM_BYTES))

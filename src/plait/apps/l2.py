@@ -1,8 +1,7 @@
-"""The place of each MAC: a port of this host, or a tunnel. The table drops packets to unknown MACs.
+"""L2 forwarding: a destination MAC selects a local port, or the tunnel to another host.
 
-Only ports that ask for those get them (`flooding.py`).
-
-An endpoint may have several MACs: its port's, and those of machines behind a bridge in it.
+Frames to unknown MACs are dropped, unless a port has asked to receive them (`flooding.py`). An endpoint may
+have several MACs: its port's, and those of machines behind a bridge inside the endpoint.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,7 +25,11 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows to one endpoint."""
+    """Yield the L2 flows that forward frames for an endpoint's MACs to its local port or its host's tunnel.
+
+    A local port with security groups receives only IP, which passes its ingress policy first. A local port
+    also gets the flow that counts its frames to unknown MACs.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.is_bare_metal:
         return
@@ -36,46 +39,48 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     macs = dict.fromkeys((endpoint.mac, *dict(endpoint.macs).values()))
     if endpoint.ofport is None:
         if network.physical is not None:
-            return  # It is on the wire: see `physical.py`.
+            return  # A remote endpoint on a physical network is reached by the uplink (`physical.py`).
         host = lens.host(endpoint.host or "")
         if host is not None:
-            way = _way_to(host.vtep)
+            forwarding = _tunnel_instructions(host.vtep)
             for mac in macs:
-                yield L2Table.ENDPOINT.flow(_destinations(network.vni)(mac_number(mac)), way)
+                yield L2Table.ENDPOINT.flow(_destination_matcher(network.vni)(mac_number(mac)), forwarding)
         return
     destinations = [{**NETWORK.is_(network.vni), "eth_dst": mac_number(mac)} for mac in macs]
     yield unknown_destination(endpoint.ofport)
     filter = filter_of(lens, endpoint)
     if filter == UNFILTERED:
-        way = instructions(apply(receiver(endpoint.ofport)), _TO_RESTORE)
-        yield from (L2Table.ENDPOINT.flow(match(**each), way) for each in destinations)
+        forwarding = instructions(apply(receiver(endpoint.ofport)), _TO_RESTORE)
+        yield from (L2Table.ENDPOINT.flow(match(**destination), forwarding) for destination in destinations)
     elif filter is not None:
-        # Above the flow of a port that is not filtered, which may stand for a moment beside it.
+        # FILTERED_ENDPOINT outranks ENDPOINT, because both flows may be installed for a moment.
         # Only IP reaches a filtered port: ARP is answered on the sender's host.
-        way = apply(ingress_policy_actions(endpoint.ofport, filter))
-        for each, eth_type in product(destinations, IP_TYPES):
-            yield L2Table.FILTERED_ENDPOINT.flow(match(**each, eth_type=eth_type), way)
+        forwarding = apply(ingress_policy_actions(endpoint.ofport, filter))
+        for destination, eth_type in product(destinations, IP_TYPES):
+            yield L2Table.FILTERED_ENDPOINT.flow(match(**destination, eth_type=eth_type), forwarding)
 
 
 @lru_cache(maxsize=4096)
-def _destinations(vni: int) -> Callable[[int], bytes]:
-    """Return the match of a network's packets, by their destination MAC."""
+def _destination_matcher(vni: int) -> Callable[[int], bytes]:
+    """Return a function that encodes the match for a destination MAC in the network `vni`."""
     return match_by("eth_dst", **NETWORK.is_(vni))
 
 
 @lru_cache(maxsize=4096)
-def _way_to(vtep: str) -> bytes:
-    """Return the instructions that all endpoints of a host share."""
+def _tunnel_instructions(vtep: str) -> bytes:
+    """Return the instructions that tunnel a frame to the host at `vtep`. All its endpoints share them."""
     return instructions(apply(tunnel_to(vtep)), _TO_TRANSPORT)
 
 
 def ways(vni: int, mac: str) -> tuple[bytes, ...]:
-    """The keys of all flows that could forward to a MAC of a network, wherever that lives."""
+    """Return the keys of all L2 flows that could forward to a MAC of a network, whether local or remote."""
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
-    filtered = (L2Table.FILTERED_ENDPOINT.key(match(**destination, eth_type=each)) for each in IP_TYPES)
+    filtered = (
+        L2Table.FILTERED_ENDPOINT.key(match(**destination, eth_type=eth_type)) for eth_type in IP_TYPES
+    )
     return L2Table.ENDPOINT.key(match(**destination)), *filtered
 
 
-def unknown_destination(port: int) -> Flow:
-    """Unicast of a port to an unknown MAC: dropped and counted."""
-    return L2Table.UNKNOWN_MAC.flow(match(in_port=port, **UNICAST), b"")
+def unknown_destination(ofport: int) -> Flow:
+    """Return the flow that drops and counts a local port's unicast to unknown MACs."""
+    return L2Table.UNKNOWN_MAC.flow(match(in_port=ofport, **UNICAST), b"")

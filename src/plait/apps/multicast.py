@@ -1,39 +1,41 @@
-"""Multicast goes to subscribers only: each multicast group with subscribers has a group of the switch.
+"""Multicast goes to subscribers only: each multicast group with subscribers has an OpenFlow group.
 
-The sender's host sends one copy to every subscriber of its own and one to every other host that has some;
-those hand it to their own only, because what came from a tunnel never leaves for one. A copy for a filtered
-port has to pass its policy like anything else. Without subscribers there is no flow: a drop.
+The sender's host sends one copy to each local subscriber, and one to each other host with subscribers. Those
+hosts deliver only to their local subscribers, because a packet from a tunnel never enters a tunnel again. A
+copy for a port with security groups must pass its policy like any packet. A multicast group without
+subscribers has no flow, so its packets are dropped.
 
-    L2        up to 100 copies; more than that: a copy for each hundred --> COPIES
-    COPIES    the copies of one hundred
+    L2        makes up to 100 copies; if there are more, one for each batch of 100 --> COPIES
+    COPIES    makes the copies of one batch
 
-A meter that drops a copy ends all that is done afterwards. So a copy for a port with a rate limit goes
-through a connection tracker, which has it looked up by itself. So does one that a port tap copies again,
-because these actions would not fit beside a hundred others.
+A meter that drops a copy also cancels all later actions. So a copy for a port with a rate limit passes
+conntrack, whose recirculation gives it an action list of its own. So does a copy that a port tap, such as a
+mirror, copies again, because these actions would not fit beside a hundred others.
 
-A tracker adds expired fragments of others to the packet that passes it (see `tracking.py`). They would join
-all copies that follow, and leave by their tunnels. So copies that pass a tracker come last.
+Conntrack appends expired fragments of other packets to the packet that passes it (see `tracking.py`). They
+would join all later copies, and leave by their tunnels. So copies that pass conntrack come last.
 
-Multicast between the networks of a router that is asked to route it: once, on the sender's host.
+A router with multicast enabled routes it between its networks: once, on the sender's host.
 
-    GATEWAY   from a subnet of the router to a group, with hops left --> L2, in the name of the router
+    GATEWAY   from a subnet of the router to a group, with a TTL above 1 --> L2, with ROUTER set
     L2        the copies above, and those for subscribers in the router's other networks
 
-A routed copy belongs to its subscriber's network, so other hosts and filters treat it as one sent there.
+A routed copy belongs to its subscriber's network, so other hosts and security groups treat it as if it had
+been sent there.
 
 Rule 1: only packets from an address of the router's subnet are routed (reverse path forwarding), so an
 endpoint that forwards multicast between the same networks makes no loop.
-Rule 2: physical networks take no part, because every host would route the same packet from the wire.
-Rule 3: a packet is routed only if it fits into all of these networks. The switch can't fragment it.
+Rule 2: physical networks take no part, because every host would route the same packet from its uplink.
+Rule 3: a packet is routed only if it fits the MTU of all these networks. The switch can't fragment it.
 
-A fork is a copy that the switch looks up like one that has just come in, from COPIES on.
+A fork is a copy that the datapath recirculates: it is looked up like a new packet, from COPIES on.
 
-Open vSwitch translates all that is done to a packet into one list of datapath actions. The list ends at
-64 KiB, and what follows is not done. A copy that is looked up by itself has a list of its own.
+Open vSwitch translates all actions on a packet into one list of datapath actions. The list ends at 64 KiB,
+and later actions are skipped. A recirculated copy has a list of its own.
 
-Without a connection tracker only one thing makes the datapath look a packet up again: a group that selects
-a bucket by the datapath's hash. This one has a single bucket. It works once for a packet, since its hash is
-known from then on. `ofproto/trace` does not follow the copy.
+Without conntrack, only one action makes the datapath recirculate a packet: a select group that chooses its
+bucket by the datapath's hash. `FORK` is such a group with a single bucket. It works once for a packet,
+because the hash is known from then on. `ofproto/trace` does not follow the copy.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -74,19 +76,22 @@ from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 
 COPIES_AT_ONCE = 100
-"""Each takes up to 300 bytes of the 64 KiB that Open vSwitch has for the actions of one packet."""
-_GROUPS = {4: "224.0.0.0/4", 6: "ff00::/8"}
+"""The most copies that one action list makes. A copy takes up to 300 bytes of the 64 KiB that Open vSwitch
+has for the actions of one packet."""
+_MULTICAST_PREFIXES = {4: "224.0.0.0/4", 6: "ff00::/8"}
 FORK = Group(0x7FFFFFFF, GroupType.SELECT, bucket(resubmit(Table.COPIES), weight=1))
-"""The group that forks a copy. Every switch has it."""
+"""The select group that recirculates a copy to COPIES, so that it gets its own list of datapath actions.
+Every switch has this group."""
 
 
-_FORKS_OF_NETWORKS = 0x8F000000
+_NETWORK_FORK_BASE = 0x8F000000
 
 
 class PacketCopy(NamedTuple):
-    """The actions for one copy. `changes_packet`: later actions would see a changed packet.
+    """The actions that make one copy of a multicast or flooded packet, for a port, a tunnel or an uplink.
 
-    `is_last`: only others of this kind may follow.
+    `changes_packet`: the actions modify the packet, so they need a `clone` to keep later copies intact.
+    `is_last`: the copy passes conntrack or a meter, so only other such copies may follow it.
     """
 
     actions: bytes
@@ -95,34 +100,40 @@ class PacketCopy(NamedTuple):
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows to the multicast groups of one network that have subscribers."""
+    """Yield the flows and OpenFlow groups that copy a network's multicast to each group's subscribers."""
     network = lens.network(id)
     if network is None:
         return
     for address, members in lens.subscribers(id):
-        number = lens.group_number(id, address)
-        if number is None or address in RESERVED:
+        group_id = lens.group_number(id, address)
+        if group_id is None or address in RESERVED:
             continue
         destination = {**NETWORK.is_(network.vni), **prefix_match(address, "dst")}
-        at_once, parts = in_parts(copies_to(lens, network, members), destination, CopiesTable.MULTICAST_GROUP)
-        yield from parts
-        yield Group(number, GroupType.ALL, b"".join(bucket(copy.actions) for copy in at_once))
-        matched = match(**destination, eth_dst=multicast_mac(address))
-        yield L2Table.MULTICAST_GROUP.flow(matched, apply(group(number)))
+        l2_copies, batch_flows = in_parts(
+            copies_to(lens, network, members), destination, CopiesTable.MULTICAST_GROUP
+        )
+        yield from batch_flows
+        yield Group(group_id, GroupType.ALL, b"".join(bucket(copy.actions) for copy in l2_copies))
+        group_match = match(**destination, eth_dst=multicast_mac(address))
+        yield L2Table.MULTICAST_GROUP.flow(group_match, apply(group(group_id)))
 
 
 def in_parts(
     copies: Iterable[PacketCopy], destination: Mapping[str, Value], priority: Priority, fork: Group = FORK
 ) -> tuple[list[PacketCopy], list[Flow]]:
-    """Return the copies that L2 makes, in their order, and the flows of COPIES where they are too many."""
+    """Return the copies that L2 makes, in their order, and the flows of COPIES for their batches.
+
+    Up to `COPIES_PER_BATCH` copies need no batches. With more, L2 makes only one recirculated copy for each
+    batch.
+    """
     ordered = sorted(copies, key=lambda copy: copy.is_last)
     if len(ordered) <= COPIES_AT_ONCE:
         return ordered, []
-    parts = [ordered[start : start + COPIES_AT_ONCE] for start in range(0, len(ordered), COPIES_AT_ONCE)]
-    forks = [PacketCopy(forked(number, fork), changes_packet=False) for number in range(len(parts))]
+    batches = [ordered[start : start + COPIES_AT_ONCE] for start in range(0, len(ordered), COPIES_AT_ONCE)]
+    forks = [PacketCopy(forked(number, fork), changes_packet=False) for number in range(len(batches))]
     return forks, [
-        priority.flow(match(**destination, **LINK.is_(number)), apply(*map(apart, part)))
-        for number, part in enumerate(parts)
+        priority.flow(match(**destination, **LINK.is_(number)), apply(*map(apart, batch)))
+        for number, batch in enumerate(batches)
     ]
 
 
@@ -131,132 +142,166 @@ def copies_to(
     network: Network,
     members: Iterable[str],
     *,
-    delivered: Callable[[Lens, ResolvedEndpoint, int, PortFilter], PacketCopy] | None = None,
+    local_copy: Callable[[Lens, ResolvedEndpoint, int, PortFilter], PacketCopy] | None = None,
 ) -> Iterator[PacketCopy]:
-    """One for each subscriber of this host, then one for each other host that has some; on a physical network
-    one for the wire. `delivered` replaces `_delivered`."""
-    here: dict[int, PacketCopy] = {}
-    there: set[str] = set()
+    """Yield a packet copy for each local subscriber in `members`, then one for each host with remote ones.
+
+    On a physical network, one copy for the uplink replaces those for other hosts. `local_copy` builds the
+    copy for a local port; the default passes the port's security groups.
+    """
+    local_copies: dict[int, PacketCopy] = {}
+    remote_vteps: set[str] = set()
     for member in members:
         endpoint = lens.endpoint(member)
         if endpoint is None:
             continue
         if endpoint.ofport is not None:
             if (filter := filter_of(lens, endpoint)) is not None:
-                here[endpoint.ofport] = (delivered or _delivered)(lens, endpoint, endpoint.ofport, filter)
+                local_copies[endpoint.ofport] = (local_copy or _local_copy)(
+                    lens, endpoint, endpoint.ofport, filter
+                )
         elif endpoint.host is not None and (host := lens.host(endpoint.host)) is not None:
-            there.add(host.vtep)
-    yield from (copy for _, copy in sorted(here.items()))
+            remote_vteps.add(host.vtep)
+    yield from (copy for _, copy in sorted(local_copies.items()))
     if network.physical is not None:
         if (uplink := lens.uplink(network)) is not None:
             yield PacketCopy(output(uplink), changes_packet=False)
         return
-    yield from (PacketCopy(tunnel_to(vtep) + resubmit(Table.TRANSPORT)) for vtep in sorted(there))
+    yield from (PacketCopy(tunnel_to(vtep) + resubmit(Table.TRANSPORT)) for vtep in sorted(remote_vteps))
 
 
-def _delivered(lens: Lens, endpoint: ResolvedEndpoint, port: int, filter: PortFilter) -> PacketCopy:
-    """A copy for a port of this host, as fast as it may receive."""
+def _local_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
+    """Return the copy for a local port, which passes the port's ingress policy and its ingress rate limit."""
     if filter.policy and filter.is_stateful:
-        return PacketCopy(ingress_policy_actions(port, filter), changes_packet=False, is_last=True)
-    following = Table.UNTRACKED if filter.policy else Table.DELIVER
-    actions = filter.marks + OUT_PORT.set(port)
-    is_copied = any(tap.has_copies(lens, endpoint.id) for tap in FEATURE_PORT_TAPS)
-    if rate_limit(lens, endpoint, TrafficDirection.INGRESS) or is_copied:
+        return PacketCopy(ingress_policy_actions(ofport, filter), changes_packet=False, is_last=True)
+    next_table = Table.UNTRACKED if filter.policy else Table.DELIVER
+    actions = filter.marks + OUT_PORT.set(ofport)
+    is_tapped = any(tap.has_copies(lens, endpoint.id) for tap in FEATURE_PORT_TAPS)
+    if rate_limit(lens, endpoint, TrafficDirection.INGRESS) or is_tapped:
         return PacketCopy(
-            actions + ct(zone=ZONE_OF_RECEIVER, table=following), changes_packet=False, is_last=True
+            actions + ct(zone=ZONE_OF_RECEIVER, table=next_table), changes_packet=False, is_last=True
         )
-    return PacketCopy(actions + resubmit(following))
+    return PacketCopy(actions + resubmit(next_table))
 
 
 def apart(copy: PacketCopy) -> bytes:
-    """The actions of a copy among others in one flow; buckets of a group are apart by themselves."""
+    """Return a packet copy's actions, inside a `clone` if they would modify the packet for later copies.
+
+    Copies in the buckets of a group need no `clone`, because each bucket works on its own packet.
+    """
     return clone(copy.actions) if copy.changes_packet else copy.actions
 
 
-class _FarNetwork(NamedTuple):
-    """A network that packets are routed to, and the router's interface there."""
+class _TargetNetwork(NamedTuple):
+    """A network that multicast is routed into, and the router's interface on that network."""
 
     network: Network
     interface: RouterInterface
 
 
 def route_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the routes of multicast that endpoints of this host send in a network, subnet by subnet."""
+    """Yield the flows that route local endpoints' multicast to subscribers in a router's other networks.
+
+    Each subnet of the network that has a multicast router gets its own flows.
+    """
     interfaces = lens.multicast_interfaces(id)
     network = lens.network(id)
     if not interfaces or network is None or not lens.takes_part(id):
         return
-    for subnet in sorted({each.subnet for each in interfaces}):
-        near = [each for each in interfaces if each.subnet == subnet]
-        router, links = lens.router(near[0].router), _links(lens, near)
-        if router is not None and links:
-            sent: dict[str, Value] = {**NETWORK.is_(network.vni), **prefix_match(near[0].prefix, "src")}
-            marked = ROUTER.set(router.vni) + _size_check(lens, network, links)
-            yield from _to_router(sent, near[0].version, marked)
-            yield from _copied(lens, network, links, {**sent, **ROUTER.is_(router.vni), **OVERSIZE.is_(0)})
+    for subnet in sorted({interface.subnet for interface in interfaces}):
+        on_subnet = [interface for interface in interfaces if interface.subnet == subnet]
+        router, targets = lens.router(on_subnet[0].router), _target_networks(lens, on_subnet)
+        if router is not None and targets:
+            from_subnet: dict[str, Value] = {
+                **NETWORK.is_(network.vni),
+                **prefix_match(on_subnet[0].prefix, "src"),
+            }
+            mark_actions = ROUTER.set(router.vni) + _mtu_check(lens, network, targets)
+            yield from _gateway_flows(from_subnet, on_subnet[0].version, mark_actions)
+            yield from _routed_copy_flows(
+                lens, network, targets, {**from_subnet, **ROUTER.is_(router.vni), **OVERSIZE.is_(0)}
+            )
 
 
-def _links(lens: Lens, interfaces: Sequence[RouterInterface]) -> list[_FarNetwork]:
-    """Return the other networks that the routers of one subnet are on, each once."""
-    links: dict[str, _FarNetwork] = {}
+def _target_networks(lens: Lens, interfaces: Sequence[RouterInterface]) -> list[_TargetNetwork]:
+    """Return the other overlay networks that the routers of a subnet's `interfaces` route multicast into."""
+    targets: dict[str, _TargetNetwork] = {}
     for near in interfaces:
         for far in lens.answers_for(near.router):
-            is_link = (far.router, far.version) == (near.router, near.version) and far.network != near.network
-            if is_link and (network := lens.network(far.network)) is not None and network.physical is None:
-                links.setdefault(network.id, _FarNetwork(network, far))
-    return [links[id] for id in sorted(links)]
+            is_target = (far.router, far.version) == (
+                near.router,
+                near.version,
+            ) and far.network != near.network
+            if is_target and (network := lens.network(far.network)) is not None and network.physical is None:
+                targets.setdefault(network.id, _TargetNetwork(network, far))
+    return [targets[id] for id in sorted(targets)]
 
 
-def _size_check(lens: Lens, network: Network, links: Sequence[_FarNetwork]) -> bytes:
-    """Return the action of rule 3; none where no network is smaller than the sender's."""
-    own_bytes = lens.mtu_bytes(network) or 0
-    smallest_bytes = min(lens.mtu_bytes(each.network) or own_bytes for each in links)
-    if smallest_bytes >= own_bytes:
+def _mtu_check(lens: Lens, network: Network, targets: Sequence[_TargetNetwork]) -> bytes:
+    """Return the action that sets OVERSIZE on multicast that exceeds the smallest MTU of `targets` (rule 3).
+
+    There is no action if no target network has a smaller MTU than the sender's network.
+    """
+    sender_mtu_bytes = lens.mtu_bytes(network) or 0
+    smallest_mtu_bytes = min(lens.mtu_bytes(target.network) or sender_mtu_bytes for target in targets)
+    if smallest_mtu_bytes >= sender_mtu_bytes:
         return b""
-    return check_mtu(smallest_bytes)
+    return check_mtu(smallest_mtu_bytes)
 
 
-def _to_router(sent: dict[str, Value], version: int, marked: bytes) -> Iterator[Flow]:
-    """A packet without hops left stays in its network, and causes no error (RFC 1812, 5.3.1)."""
-    to_groups = {**sent, **prefix_match(_GROUPS[version], "dst"), **MULTICAST}
-    yield GatewayTable.MULTICAST.flow(match(**to_groups), instructions(apply(marked), goto(Table.L2)))
+def _gateway_flows(from_subnet: dict[str, Value], version: int, mark_actions: bytes) -> Iterator[Flow]:
+    """Yield the GATEWAY flows that mark a subnet's multicast for routing, and pass it to L2.
+
+    A packet with a TTL of 0 or 1 stays in its network, and causes no ICMP error (RFC 1812, 5.3.1).
+    """
+    to_groups = {**from_subnet, **prefix_match(_MULTICAST_PREFIXES[version], "dst"), **MULTICAST}
+    yield GatewayTable.MULTICAST.flow(match(**to_groups), instructions(apply(mark_actions), goto(Table.L2)))
     for ttl in (0, 1):
         yield GatewayTable.MULTICAST_TTL.flow(match(**to_groups, nw_ttl=ttl), goto(Table.L2))
 
 
-def _copied(
-    lens: Lens, network: Network, links: Sequence[_FarNetwork], routed: dict[str, Value]
+def _routed_copy_flows(
+    lens: Lens, network: Network, targets: Sequence[_TargetNetwork], routed_fields: dict[str, Value]
 ) -> Iterator[Flow | Group]:
-    """A flow for each group that has subscribers in another network."""
-    far: dict[str, list[PacketCopy]] = {}
-    for link in links:
-        hop = NETWORK.set(link.network.vni) + set_field("eth_src", mac_number(link.interface.mac)) + dec_ttl()
-        for address, members in lens.subscribers(link.network.id):
-            if is_routable_group(address) and (":" in address) == (link.interface.version == 6):
-                copies = copies_to(lens, link.network, members)
-                far.setdefault(address, []).extend(
-                    PacketCopy(hop + each.actions, is_last=each.is_last) for each in copies
+    """Yield the flows that copy routed multicast to each group's subscribers in the networks `targets`.
+
+    A routed copy gets the target network, the router's source MAC and a decremented TTL. The same flow makes
+    the copies for subscribers in the sender's own network.
+    """
+    copies_by_group: dict[str, list[PacketCopy]] = {}
+    for target in targets:
+        routing = (
+            NETWORK.set(target.network.vni)
+            + set_field("eth_src", mac_number(target.interface.mac))
+            + dec_ttl()
+        )
+        for address, members in lens.subscribers(target.network.id):
+            if is_routable_group(address) and (":" in address) == (target.interface.version == 6):
+                copies = copies_to(lens, target.network, members)
+                copies_by_group.setdefault(address, []).extend(
+                    PacketCopy(routing + copy.actions, is_last=copy.is_last) for copy in copies
                 )
-    near, fork = dict(lens.subscribers(network.id)), fork_of(network.vni)
-    for address, routed_copies in far.items():
-        destination = {**routed, **prefix_match(address, "dst")}
-        everyone = (*copies_to(lens, network, near.get(address, ())), *routed_copies)
-        at_once, parts = in_parts(everyone, destination, CopiesTable.ROUTED_MULTICAST, fork)
-        if parts:
+    own_subscribers, fork = dict(lens.subscribers(network.id)), fork_of(network.vni)
+    for address, routed_copies in copies_by_group.items():
+        destination = {**routed_fields, **prefix_match(address, "dst")}
+        all_copies = (*copies_to(lens, network, own_subscribers.get(address, ())), *routed_copies)
+        l2_copies, batch_flows = in_parts(all_copies, destination, CopiesTable.ROUTED_MULTICAST, fork)
+        if batch_flows:
             yield fork
-            yield from parts
-        matched = match(**destination, eth_dst=multicast_mac(address))
-        yield L2Table.ROUTED_MULTICAST.flow(matched, apply(*map(apart, at_once)) if at_once else b"")
+            yield from batch_flows
+        group_match = match(**destination, eth_dst=multicast_mac(address))
+        yield L2Table.ROUTED_MULTICAST.flow(group_match, apply(*map(apart, l2_copies)) if l2_copies else b"")
 
 
 def fork_of(vni: int) -> Group:
-    """Return a network's group for flows that fork several copies.
+    """Return a network's OpenFlow group that wraps `FORK`, for flows that recirculate several packet copies.
 
-    A fork ends all actions that follow it, even from inside a `clone`; only a bucket confines it.
+    Recirculation by `FORK` cancels all later actions, even from inside a `clone`. Only a bucket confines this
+    effect.
     """
-    return Group(_FORKS_OF_NETWORKS | vni, GroupType.ALL, bucket(group(FORK.id)))
+    return Group(_NETWORK_FORK_BASE | vni, GroupType.ALL, bucket(group(FORK.id)))
 
 
-def forked(part: int, by: Group = FORK) -> bytes:
-    """Return the actions that send a copy to the flows of COPIES for this part."""
-    return LINK.set(part) + group(by.id)
+def forked(batch: int, fork: Group = FORK) -> bytes:
+    """Return the actions that recirculate a copy to the flows of COPIES for the batch with this number."""
+    return LINK.set(batch) + group(fork.id)

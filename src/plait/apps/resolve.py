@@ -1,13 +1,13 @@
-"""ARP and ND: every address of a network is known, so the sender's own host answers.
+"""The ARP and ND responder: every address of a network is known, so the sender's own host replies.
 
-request for an endpoint's address --> put its MAC into eth_dst --> ANSWER turns the packet around
-request for an unknown address  --> the agent asks again for the endpoint, once one of `answers` is there
-its owner asking for itself (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no other endpoint has it
+    request for an endpoint's address --> its MAC is written to eth_dst --> ANSWER builds the reply
+    request for an unknown address    --> the agent repeats it once a flow of `responder_keys` is installed
+    the owner's request for its own address (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no conflict
 
 All addresses share the large flows of ANSWER, so an address takes 32 bytes of instructions instead of 208.
-Addresses are half of a host's flows.
+This matters because addresses make up half of a host's flows.
 
-The MAC of every address that a router or a service finds on a network, in place of ARP and ND.
+Routers and services send no ARP or ND requests: the table NEIGHBOUR has the MAC of every endpoint's address.
 """
 
 from collections.abc import Callable, Iterator
@@ -30,103 +30,118 @@ from plait.wire.openflow.oxm import match, match_by
 
 _TO_ANSWER = goto(Table.ANSWER)
 _TO_L2 = goto(Table.L2)
-_ANY_MAC = b"\xfe" * 6
-_AROUND_MAC = (apply(set_field("eth_dst", _ANY_MAC)) + _TO_ANSWER).split(_ANY_MAC)
+_PLACEHOLDER_MAC = b"\xfe" * 6
+_REPLY_TEMPLATE = (apply(set_field("eth_dst", _PLACEHOLDER_MAC)) + _TO_ANSWER).split(_PLACEHOLDER_MAC)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Answers for every address of an endpoint, here or elsewhere, as long as packets can reach it."""
+    """Yield the flows that answer ARP and ND requests for the addresses of a local or remote endpoint.
+
+    The link-local addresses of its MACs with IPv6 are included. There are no flows while the endpoint's host
+    is unknown. On a physical network only the endpoint's own host answers.
+    """
     endpoint = lens.endpoint(id)
     if endpoint is None:
         return
     network = lens.network(endpoint.network)
     if network is None or (endpoint.host is not None and lens.host(endpoint.host) is None):
         return
-    here = endpoint.ofport is not None
-    if network.physical is not None and (not here or endpoint.is_bare_metal):
-        return  # Its own host answers on the wire, or the machine itself.
-    macs: set[int] = set()
-    known: set[int] = set()
+    is_local = endpoint.ofport is not None
+    if network.physical is not None and (not is_local or endpoint.is_bare_metal):
+        return  # The endpoint's own host, or the bare-metal machine, replies on the physical network.
+    ipv6_macs: set[int] = set()
+    ipv6_addresses: set[int] = set()
     for address in endpoint.ips:
         mac = mac_number(endpoint.mac_of(address))
-        answer = _answer(mac)
+        reply = _reply_instructions(mac)
         if ":" in address:
-            macs.add(mac)
-            known.add(number := ipv6_number(address))
-            yield from _resolve_v6(network.vni, number, mac, answer, here=here)
+            ipv6_macs.add(mac)
+            ipv6_addresses.add(number := ipv6_number(address))
+            yield from _resolve_v6(network.vni, number, mac, reply, is_local=is_local)
         else:
-            yield from _resolve_v4(network.vni, ipv4_number(address), mac, answer, here=here)
-    for mac in sorted(macs):
-        if (number := link_local_number(mac)) not in known:
-            yield from _resolve_v6(network.vni, number, mac, _answer(mac), here=here)
+            yield from _resolve_v4(network.vni, ipv4_number(address), mac, reply, is_local=is_local)
+    for mac in sorted(ipv6_macs):
+        if (number := link_local_number(mac)) not in ipv6_addresses:
+            yield from _resolve_v6(network.vni, number, mac, _reply_instructions(mac), is_local=is_local)
     for address in dict.fromkeys(endpoint.ips) if FRAMES in endpoint.multicast else ():
-        # On a plain switch any machine may have the address by now: let it answer those who can receive ARP.
+        # Behind a port that accepts all frames, any machine may have the address by now. So the real owner
+        # replies to senders without security groups, which are the only ones that can receive its ARP.
         unfiltered = match(**NETWORK.is_(network.vni), **POLICY.is_(0), **request_for(address))
         yield ResolveTable.BEHIND_OPEN_PORT.flow(unfiltered, _TO_L2)
 
 
-def _answer(mac: int) -> bytes:
-    """Return the instructions that answer with a MAC."""
-    return mac.to_bytes(6, "big").join(_AROUND_MAC)
+def _reply_instructions(mac: int) -> bytes:
+    """Return the instructions that write `mac` to `eth_dst` and go to ANSWER, which replies with that MAC."""
+    return mac.to_bytes(6, "big").join(_REPLY_TEMPLATE)
 
 
-def _resolve_v4(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
-    """Requests for `address` (RFC 826) get `answer`, but not those of its owner, if that is `here`."""
-    yield ResolveTable.KNOWN_ADDRESS.flow(_requests(vni)(address), answer)
-    if here:
+def _resolve_v4(vni: int, address: int, mac: int, reply: bytes, *, is_local: bool) -> Iterator[Flow]:
+    """Yield the flow that answers ARP requests for `address` (RFC 826) by the instructions `reply`.
+
+    If the owner is a local endpoint, a second flow drops its own probes for the address.
+    """
+    yield ResolveTable.KNOWN_ADDRESS.flow(_arp_request_matcher(vni)(address), reply)
+    if is_local:
         probe = match(**NETWORK.is_(vni), **REQUEST, arp_tpa=address, arp_sha=mac)
         yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
-def _resolve_v6(vni: int, address: int, mac: int, answer: bytes, *, here: bool) -> Iterator[Flow]:
-    """The same for solicitations (RFC 4861, 7.2.4)."""
-    yield ResolveTable.KNOWN_ADDRESS.flow(_solicitations(vni)(address), answer)
-    if here:
+def _resolve_v6(vni: int, address: int, mac: int, reply: bytes, *, is_local: bool) -> Iterator[Flow]:
+    """Yield the flow that answers neighbour solicitations for `address` (RFC 4861, 7.2.4) with `reply`.
+
+    If the owner is a local endpoint, a second flow drops its duplicate address detection.
+    """
+    yield ResolveTable.KNOWN_ADDRESS.flow(_solicitation_matcher(vni)(address), reply)
+    if is_local:
         probe = match(**NETWORK.is_(vni), **SOLICITATION, nd_target=address, eth_src=mac)
         yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
 def responder_flow(
-    vni: int, address: str, answer: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS
+    vni: int, address: str, reply: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS
 ) -> Flow:
-    """Return the flow that answers for an address which is no endpoint's, such as a router's."""
-    return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), answer)
+    """Return the flow that answers ARP or ND for an address that is no endpoint's, such as a router's.
 
-
-def watch_sender(vni: int, address: int, **more: int) -> Flow:
-    """Return the flow that shows the agent ARP requests from an address of this host on a physical network.
-
-    Another machine has that address then (RFC 5227, section 2.4).
+    `reply` has the instructions that produce the reply.
     """
-    sent = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **more)
-    return ResolveTable.ADDRESS_CONFLICT.flow(sent, to_agent(Punt.NEIGHBOUR))
+    return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), reply)
+
+
+def watch_sender(vni: int, address: int, **fields: int) -> Flow:
+    """Return the flow that sends ARP requests whose sender claims one of this host's addresses to the agent.
+
+    On a physical network, such a request shows that another machine uses the address (RFC 5227, section 2.4).
+    """
+    request = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **fields)
+    return ResolveTable.ADDRESS_CONFLICT.flow(request, to_agent(Punt.NEIGHBOUR))
 
 
 def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
     """Return the keys of all flows that can answer ARP or ND requests for `address` in a network."""
     if ":" in address:
-        asked = _solicitations(vni)(ipv6_number(address))
+        request = _solicitation_matcher(vni)(ipv6_number(address))
     else:
-        asked = _requests(vni)(ipv4_number(address))
-    return ResolveTable.KNOWN_ADDRESS.key(asked), ResolveTable.HOST_SERVICES_ADDRESS.key(asked)
+        request = _arp_request_matcher(vni)(ipv4_number(address))
+    return ResolveTable.KNOWN_ADDRESS.key(request), ResolveTable.HOST_SERVICES_ADDRESS.key(request)
 
 
 @lru_cache(maxsize=4096)
-def _requests(vni: int) -> Callable[[int], bytes]:
-    """Return the match of a network's ARP requests, by the address that they ask for."""
+def _arp_request_matcher(vni: int) -> Callable[[int], bytes]:
+    """Return a function that encodes the match for ARP requests for an address in the network `vni`."""
     return match_by("arp_tpa", **NETWORK.is_(vni), **REQUEST)
 
 
 @lru_cache(maxsize=4096)
-def _solicitations(vni: int) -> Callable[[int], bytes]:
-    """Return the same for neighbour solicitations."""
+def _solicitation_matcher(vni: int) -> Callable[[int], bytes]:
+    """Return a function that encodes the match for ND requests for an address in the network `vni`."""
     return match_by("nd_target", **NETWORK.is_(vni), **SOLICITATION)
 
 
 def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The addresses of an endpoint, of the families that its network has a router or a service for.
+    """Yield the NEIGHBOUR flows that set the destination MAC of packets whose next hop is this endpoint.
 
-    No flows while packets can't reach it, so that senders receive an ICMP error.
+    Only the IP versions for which the network has a router or a service get flows. There are none while the
+    endpoint's host is unknown, so that senders receive an ICMP error.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -149,6 +164,6 @@ def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def next_hop_key(vni: int, version: int, address: int) -> bytes:
-    """Return the key of the flow that finds the MAC of an address in a network."""
-    hop = NEXT_HOP if version == 4 else NEXT_HOP_V6
-    return NeighbourTable.ENDPOINT.key(match(**NETWORK.is_(vni), **hop.is_(address)))
+    """Return the key of the NEIGHBOUR flow that resolves a next hop's address in a network to its MAC."""
+    register = NEXT_HOP if version == 4 else NEXT_HOP_V6
+    return NeighbourTable.ENDPOINT.key(match(**NETWORK.is_(vni), **register.is_(address)))
