@@ -1,13 +1,14 @@
-"""The flows of observations: they select among tapped packets (`taps.py`), count drops, and take samples.
+"""The flows of `plait observe`: they filter the copies that taps make (`taps.py`), count drops, and sample.
 
     OBSERVE --for each observation--> OBSERVED_PROJECT --> _SOURCE --> _DESTINATION --> _ENDPOINT
                                                                       --> _TRAFFIC --> SAMPLE --> the agent
 
-The switch selects, and not the agent, so that counts are exact however few samples the meters let through.
-A port of this host is recognised by its number, even if it forges its address; all others by their addresses.
+The switch filters, and not the agent, so that counts are exact however few samples the meters let through. A
+local port is recognised by its OpenFlow port number, even if it spoofs its address. All other endpoints are
+recognised by their addresses.
 
-Each cause of drops has a meter as its counter. The counter of a flow would be up to half a second behind, and
-Open vSwitch credits those packets to the flow that matches them then.
+Each cause of drops has a meter as its counter. A flow's counter would be up to half a second behind, and Open
+vSwitch credits those packets to the flow that matches them at that later time.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -51,13 +52,17 @@ from plait.wire.openflow.oxm import match
 Side = Literal["src", "dst"]
 
 MAX_COUNTED = 1000
-"""Causes that an observation counts apart on one host; further ones count as the first."""
+"""The most drop causes that an observation counts separately on one host. Drops with further causes are
+added to the first counter."""
 _FIRST_METER, _METERS_EACH = 0x10000, 1024
 _SIDES: tuple[Side, ...] = ("src", "dst")
 
 
 class Lane(IntEnum):
-    """Kinds of samples. Each has its own meter, so that a flood of one kind does not hide the others."""
+    """The kinds of packet samples that the switch sends to the agent.
+
+    Each kind has its own meter, so that a flood of one kind does not hide the others.
+    """
 
     DROP = 0
     OPENING = 1
@@ -65,35 +70,41 @@ class Lane(IntEnum):
     DATAGRAM = 3
     PROBE = 4
     COUNTER = 5
-    """A counter lets one packet a second through: so each cause has a sample, even beside a flood."""
+    """Samples from the meters that count drops. Each passes one packet a second, so that every drop cause has
+    a sample, even during a flood of other drops."""
 
 
 _PACKETS_PER_S = {Lane.DROP: 100, Lane.OPENING: 150, Lane.STREAM: 20, Lane.DATAGRAM: 50, Lane.PROBE: 500}
 
 
 def counter(observation: Observation, index: int) -> Meter:
-    """Return the meter that counts the drops of `Observed.counted[index]`."""
+    """Return the meter that counts an observation's drops with the cause `Observed.counted[index]`."""
     return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + Lane.COUNTER + index, 1)
 
 
 def taps_wanted(observations: Iterable[Observation]) -> Tap:
-    """Return the kinds of taps that these observations need."""
+    """Return the kinds of decisions whose packets these observations need copies of: drop, allow or step."""
     wanted = Tap(0)
-    for each in observations:
-        wanted |= Tap.STEP if each.probe is not None else 0
-        wanted |= Tap.DROP if each.filter.verdict is not Verdict.ALLOW else 0
-        wanted |= Tap.ALLOW if each.filter.verdict is not Verdict.DROP else 0
+    for observation in observations:
+        wanted |= Tap.STEP if observation.probe is not None else 0
+        wanted |= Tap.DROP if observation.filter.verdict is not Verdict.ALLOW else 0
+        wanted |= Tap.ALLOW if observation.filter.verdict is not Verdict.DROP else 0
     return wanted
 
 
 def concerned(view: View) -> Iterator[Key]:
-    """Yield the owners that may get taps or flows: all but the endpoints elsewhere that no filter names."""
-    selectors = [selector for each in view.all(Observed) for _, selector, _ in _stages(each.observation)]
+    """Yield the keys of the entities whose flows must be recompiled when observations change.
+
+    These are all owners of flows, except the remote endpoints that no observation's filter selects.
+    """
+    selectors = [
+        selector for observed in view.all(Observed) for _, selector, _ in _filter_stages(observed.observation)
+    ]
     for owner in view.owners():
         if owner.kind != "station" or view.get(Port, owner.id) is not None:
             yield owner
     for endpoint in view.all(Endpoint):
-        if any(each.has_port(endpoint.port, endpoint.groups) for each in selectors):
+        if any(selector.has_port(endpoint.port, endpoint.groups) for selector in selectors):
             yield Key("station", endpoint.port)
 
 
@@ -101,95 +112,121 @@ def concerned(view: View) -> Iterator[Key]:
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the entry to each observation, and all its flows that depend on no port or network."""
-    everything = lens.observed()
-    ways_in = (
-        OBSERVATION.set(each.number)
-        + resubmit(Table.OBSERVED_TRAFFIC if each.probe else Table.OBSERVED_PROJECT)
-        for each in (observed.observation for observed in everything)
+    """Yield the flows that offer a copy of each dropped or allowed packet to every running observation.
+
+    The observations' own flows and meters follow, as far as they depend on no port or network. These filter
+    by prefix, protocol and L4 port, count drops, and send samples to the agent.
+    """
+    all_observed = lens.observed()
+    entry_actions = (
+        OBSERVATION.set(observation.number)
+        + resubmit(Table.OBSERVED_TRAFFIC if observation.probe else Table.OBSERVED_PROJECT)
+        for observation in (observed.observation for observed in all_observed)
     )
-    to_each = apply(resubmit(Table.OBSERVED_SENDER), resubmit(Table.OBSERVED_DOMAIN), *ways_in)
-    yield ObserveTable.EVERY_COPY.flow(match(), to_each)
-    # Taps on hundreds of copies would exceed the switch's bounds for one packet. Behind a receiver's
-    # connection tracker, a copy is a packet of its own.
+    to_observations = apply(resubmit(Table.OBSERVED_SENDER), resubmit(Table.OBSERVED_DOMAIN), *entry_actions)
+    yield ObserveTable.EVERY_COPY.flow(match(), to_observations)
+    # Taps on hundreds of multicast copies would exceed the switch's limits for one packet. After the
+    # receiver's conntrack lookup, a copy has been recirculated, and has limits of its own.
     yield ObserveTable.MULTICAST_COPY.flow(match(**_has(Tap.COPIED), **MULTICAST), b"")
     tracked = match(**TAP.is_(Table.INGRESS_RULES, 0xFF), ct_state=(State.TRACKED, State.TRACKED))
-    yield ObserveTable.TRACKED_COPY.flow(tracked, to_each)
-    for observed in everything:
-        each = observed.observation
-        if each.probe is not None:
-            yield from _passing(each, ObservedTrafficTable.MATCH, _like(each.probe))
-            yield from _sampling(each, Lane.PROBE, SampleTable.PROBE, [{}])
+    yield ObserveTable.TRACKED_COPY.flow(tracked, to_observations)
+    for observed in all_observed:
+        observation = observed.observation
+        if observation.probe is not None:
+            yield from _pass_flows(observation, ObservedTrafficTable.MATCH, _probe_matches(observation.probe))
+            yield from _sample_flows(observation, Lane.PROBE, SampleTable.PROBE, [{}])
             continue
-        for priority, selector, sides in _stages(each):
-            yield from _passing(each, priority, _addresses(selector.prefixes, sides) if selector else [{}])
-        yield from _passing(each, ObservedTrafficTable.MATCH, _traffic(each.filter))
-        yield from _drops(observed)
-        if each.filter.verdict is not Verdict.DROP:
-            yield from _connections(each)
+        for priority, selector, sides in _filter_stages(observation):
+            yield from _pass_flows(
+                observation, priority, _prefix_matches(selector.prefixes, sides) if selector else [{}]
+            )
+        yield from _pass_flows(observation, ObservedTrafficTable.MATCH, _traffic_matches(observation.filter))
+        yield from _drop_counter_flows(observed)
+        if observation.filter.verdict is not Verdict.DROP:
+            yield from _allowed_sample_flows(observation)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """A network's domain, its project, and its subnets where a filter names it."""
+    """Yield the flows that select a network's dropped and allowed packets for observations.
+
+    The packets get the network's routing domain in DOMAIN, and pass the project filter of its project's
+    observations. Where a filter selects the network, the addresses of its subnets pass that filter.
+    """
     network, domain = lens.network(id), lens.domain(id)
     if network is None or domain is None:
         return
-    inside: Fields = {**NETWORK.is_(network.vni)}
-    yield ObservedDomainTable.NETWORK.flow(match(**inside), apply(DOMAIN.set(domain)))
-    for each in _filtering(lens):
-        # Packets of all projects pass a physical network.
-        if network.project == each.project and network.physical is None:
-            yield from _passing(each, ObservedProjectTable.MATCH, [inside])
-        for priority, selector, sides in _stages(each):
+    in_network: Fields = {**NETWORK.is_(network.vni)}
+    yield ObservedDomainTable.NETWORK.flow(match(**in_network), apply(DOMAIN.set(domain)))
+    for observation in _filter_observations(lens):
+        # A physical network carries the packets of all projects, so it does not identify the project.
+        if network.project == observation.project and network.physical is None:
+            yield from _pass_flows(observation, ObservedProjectTable.MATCH, [in_network])
+        for priority, selector, sides in _filter_stages(observation):
             if id in selector.networks:
                 prefixes = [subnet.prefix for subnet in lens.subnets(id)]
-                yield from _passing(each, priority, _in_network(lens, id, prefixes, sides))
+                yield from _pass_flows(observation, priority, _network_matches(lens, id, prefixes, sides))
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """The project of a port of this host, and any endpoint that a filter names."""
+    """Yield the flows that select an endpoint's dropped and allowed packets for observations.
+
+    A local port's packets pass the project filter only for observations of the port's project. Where a filter
+    selects the endpoint, packets pass by its addresses, and those of a local port also by its port number.
+    """
     port, ofport, endpoint = lens.port(id), lens.ofport(id), lens.endpoint(id)
-    known = endpoint or port
-    if known is None:
+    record = endpoint or port
+    if record is None:
         return
     if port is not None and ofport is not None:
         mark = set_field(TAP.field, Tap.FROM_PORT.value, Tap.FROM_PORT.value)
         yield ObservedSenderTable.LOCAL_PORT.flow(match(in_port=ofport), apply(mark))
-        # The switch skips an output to the port where a packet came in. This flow drops the same, with a tap.
+        # The switch silently skips an output to the input port. This flow makes that drop visible to a tap.
         yield DeliverTable.OBSERVED_LOOP.flow(match(in_port=ofport, **OUT_PORT.is_(ofport)), b"")
-    for each in _filtering(lens):
+    for observation in _filter_observations(lens):
         if port is not None and ofport is not None:
-            yield from _of_project(each, port, ofport)
-        for priority, selector, sides in _stages(each):
-            is_named = selector.has_port(id, known.groups)
-            if is_named:
-                # An endpoint elsewhere is compiled again when this observation ends: see `concerned`.
-                lens.reads.add(Key("observed", each.id))
-                yield from _passing(each, priority, _in_network(lens, known.network, known.ips, sides))
-            if port is not None and ofport is not None and (is_named or known.network in selector.networks):
-                yield from _passing(each, priority, (_at_port(ofport, side) for side in sides))
+            yield from _port_project_flows(observation, port, ofport)
+        for priority, selector, sides in _filter_stages(observation):
+            is_selected = selector.has_port(id, record.groups)
+            if is_selected:
+                # This read recompiles a remote endpoint when the observation ends: see `affected_owners`.
+                lens.reads.add(Key("observed", observation.id))
+                yield from _pass_flows(
+                    observation, priority, _network_matches(lens, record.network, record.ips, sides)
+                )
+            if (
+                port is not None
+                and ofport is not None
+                and (is_selected or record.network in selector.networks)
+            ):
+                yield from _pass_flows(observation, priority, (_port_match(ofport, side) for side in sides))
 
 
 # -- selecting
 
 
-def _filtering(lens: Lens) -> list[Observation]:
-    return [each.observation for each in lens.observed() if each.observation.probe is None]
+def _filter_observations(lens: Lens) -> list[Observation]:
+    """Return the running observations that filter traffic, which excludes live traces of a probe."""
+    return [observed.observation for observed in lens.observed() if observed.observation.probe is None]
 
 
-def _stages(of: Observation) -> Iterator[tuple[Priority, Selector, Sequence[Side]]]:
-    yield ObservedSourceTable.MATCH, of.filter.source, ("src",)
-    yield ObservedDestinationTable.MATCH, of.filter.destination, ("dst",)
-    yield ObservedEndpointTable.MATCH, of.filter.endpoint, _SIDES
+def _filter_stages(observation: Observation) -> Iterator[tuple[Priority, Selector, Sequence[Side]]]:
+    """Yield an observation's source, destination and either-end filters.
+
+    Each is a tuple of its flows' priority, its selector, and the sides of a packet that it examines.
+    """
+    yield ObservedSourceTable.MATCH, observation.filter.source, ("src",)
+    yield ObservedDestinationTable.MATCH, observation.filter.destination, ("dst",)
+    yield ObservedEndpointTable.MATCH, observation.filter.endpoint, _SIDES
 
 
-def _flow(of: Observation, priority: Priority, fields: Fields, *actions: bytes) -> Flow:
-    return priority.flow(match(**OBSERVATION.is_(of.number), **fields), apply(*actions))
+def _flow(observation: Observation, priority: Priority, fields: Fields, *actions: bytes) -> Flow:
+    """Return a flow that applies `actions` to one observation's packet copies that match `fields`."""
+    return priority.flow(match(**OBSERVATION.is_(observation.number), **fields), apply(*actions))
 
 
-def _passing(of: Observation, priority: Priority, matches: Iterable[Fields]) -> Iterator[Flow]:
-    """Send these packets to the next table."""
-    return (_flow(of, priority, fields, resubmit(priority.table + 1)) for fields in matches)
+def _pass_flows(observation: Observation, priority: Priority, matches: Iterable[Fields]) -> Iterator[Flow]:
+    """Return the flows that pass an observation's packet copies with any of `matches` to the next table."""
+    return (_flow(observation, priority, fields, resubmit(priority.table + 1)) for fields in matches)
 
 
 def _has(bit: Tap) -> Fields:
@@ -200,102 +237,143 @@ def _lacks(bit: Tap) -> Fields:
     return {**TAP.is_(0, bit.value)}
 
 
-def _at_port(ofport: int, side: Side) -> Fields:
+def _port_match(ofport: int, side: Side) -> Fields:
+    """Return the match fields for copies of packets from (`src`) or to (`dst`) a local port."""
     return {"in_port": ofport} if side == "src" else {**_has(Tap.AT_RECEIVER), **OUT_PORT.is_(ofport)}
 
 
-def _of_project(of: Observation, port: Port, ofport: int) -> Iterator[Flow]:
-    """A decision for a port belongs to the port's project alone, in whichever network it is made."""
-    onward = [resubmit(Table.OBSERVED_SOURCE)] if port.project == of.project else []
-    for fields in (_at_port(ofport, "src") | _lacks(Tap.AT_RECEIVER), _at_port(ofport, "dst")):
-        yield _flow(of, ObservedProjectTable.LOCAL_PORT, fields, *onward)
+def _port_project_flows(observation: Observation, port: Port, ofport: int) -> Iterator[Flow]:
+    """Yield the flows that show an observation a local port's verdicts only if both are in the same project.
+
+    The network in which the verdict is made does not matter.
+    """
+    actions = [resubmit(Table.OBSERVED_SOURCE)] if port.project == observation.project else []
+    for fields in (_port_match(ofport, "src") | _lacks(Tap.AT_RECEIVER), _port_match(ofport, "dst")):
+        yield _flow(observation, ObservedProjectTable.LOCAL_PORT, fields, *actions)
 
 
-def _addresses(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[Fields]:
-    """Match IP packets from or to these prefixes, and questions by ARP or ND from or about them."""
+def _prefix_matches(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[Fields]:
+    """Yield the match fields for IP packets from or to `prefixes`, and for ARP and ND that concern them.
+
+    ARP matches by its sender or target address, a neighbour solicitation only by its target.
+    """
     for prefix, side in product(prefixes, sides):
         fields: Fields = {**prefix_match(prefix, side)}
         yield fields
         if (v4 := fields.get(f"ipv4_{side}")) is not None:
             yield {**ARP, "arp_spa" if side == "src" else "arp_tpa": v4}
         elif (v6 := fields.get("ipv6_dst")) is not None:
-            yield _protocol(6, Protocol.ICMP) | {"icmpv6_type": ND_NEIGHBOUR_SOLICITATION, "nd_target": v6}
+            yield _protocol_match(6, Protocol.ICMP) | {
+                "icmpv6_type": ND_NEIGHBOUR_SOLICITATION,
+                "nd_target": v6,
+            }
 
 
-def _in_network(lens: Lens, network: str, prefixes: Sequence[str], sides: Sequence[Side]) -> Iterator[Fields]:
-    """Match addresses of a network wherever they mean that network: other tenants may have equal ones."""
-    domains = {domain for each in lens.joined(network) if (domain := lens.domain(each)) is not None}
+def _network_matches(
+    lens: Lens, network: str, prefixes: Sequence[str], sides: Sequence[Side]
+) -> Iterator[Fields]:
+    """Yield the match fields for a network's `prefixes`, within the routing domains that reach the network.
+
+    Other tenants may use the same addresses. Source matches exclude packets from local ports, which are
+    matched by port number.
+    """
+    domains = {domain for joined in lens.joined(network) if (domain := lens.domain(joined)) is not None}
     for domain, side in product(sorted(domains), sides):
-        for fields in _addresses(prefixes, (side,)):
+        for fields in _prefix_matches(prefixes, (side,)):
             yield {**fields, **DOMAIN.is_(domain), **(_lacks(Tap.FROM_PORT) if side == "src" else {})}
 
 
-def _protocol(family: int, protocol: Protocol) -> Fields:
+def _protocol_match(family: int, protocol: Protocol) -> Fields:
     number = PROTO_ICMPV6 if (family, protocol) == (6, Protocol.ICMP) else protocol.number
     return {"eth_type": ETH_TYPES[family], "ip_proto": number}
 
 
-def _traffic(filter: Filter) -> Iterator[Fields]:
-    asked = Protocol(filter.protocol)
-    if asked is Protocol.ANY and filter.ports is None:
+def _traffic_matches(filter: Filter) -> Iterator[Fields]:
+    """Yield the match fields for the protocol and destination ports that an observation's filter selects."""
+    selected = Protocol(filter.protocol)
+    if selected is Protocol.ANY and filter.ports is None:
         yield {}
         return
-    protocols = [each for each in Protocol if each.has_ports] if asked is Protocol.ANY else [asked]
-    families = [each for each in ETH_TYPES if filter.family in (None, each)]
+    protocols = (
+        [protocol for protocol in Protocol if protocol.has_ports] if selected is Protocol.ANY else [selected]
+    )
+    families = [family for family in ETH_TYPES if filter.family in (None, family)]
     ranges = (None,) if filter.ports is None else port_prefixes(*filter.ports)
     for family, protocol, ports in product(families, protocols, ranges):
-        yield _protocol(family, protocol) | ({} if ports is None else {f"{protocol}_dst": ports})
+        yield _protocol_match(family, protocol) | ({} if ports is None else {f"{protocol}_dst": ports})
 
 
-def _like(probe: LiveProbe) -> Iterator[Fields]:
-    """Match the probe and its answer loosely, as one end may be translated; the agent checks the token."""
+def _probe_matches(probe: LiveProbe) -> Iterator[Fields]:
+    """Yield the match fields for a live trace's probe and its reply.
+
+    The matches are loose, because NAT may translate one end. The agent checks the probe's token.
+    """
     family = version_of(probe.source)
     for side in _SIDES:
         for address in (probe.source, probe.destination):
-            yield {**_protocol(family, Protocol.ICMP), **prefix_match(address, side)}
+            yield {**_protocol_match(family, Protocol.ICMP), **prefix_match(address, side)}
         if probe.protocol.has_ports:
-            yield _protocol(family, probe.protocol) | {f"{probe.protocol}_{side}": probe.source_port}
-    # Source NAT may have changed its port, too.
-    leaving = {**TAP.is_(Table.UPLINK, 0xFF), **prefix_match(probe.destination, "dst")}
-    yield {**_protocol(family, probe.protocol), **leaving}
+            yield _protocol_match(family, probe.protocol) | {f"{probe.protocol}_{side}": probe.source_port}
+    # At the uplink, SNAT may have changed the probe's source port, too.
+    at_uplink = {**TAP.is_(Table.UPLINK, 0xFF), **prefix_match(probe.destination, "dst")}
+    yield {**_protocol_match(family, probe.protocol), **at_uplink}
 
 
 # -- counting and sampling
 
 
-def lane_meter(of: Observation, lane: Lane) -> Meter:
-    """Return the meter that limits the samples of one kind."""
-    return packets_per_s(_FIRST_METER + of.number * _METERS_EACH + lane, _PACKETS_PER_S[lane])
+def lane_meter(observation: Observation, lane: Lane) -> Meter:
+    """Return the meter that limits the rate of an observation's samples of one kind."""
+    return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + lane, _PACKETS_PER_S[lane])
 
 
-def _to_agent(of: Observation, lane: Lane, meter: Meter) -> bytes:
-    return punt(Punt.SAMPLE, LOGGED_BYTES, note=bytes((lane,)) + of.id.encode(), meter=meter)
+def _to_agent(observation: Observation, lane: Lane, meter: Meter) -> bytes:
+    """Return the action that sends a packet sample to the agent, with its kind and its observation's id."""
+    return punt(Punt.SAMPLE, LOGGED_BYTES, note=bytes((lane,)) + observation.id.encode(), meter=meter)
 
 
-def _sampling(
-    of: Observation, lane: Lane, priority: Priority, matches: Iterable[Fields]
+def _sample_flows(
+    observation: Observation, lane: Lane, priority: Priority, matches: Iterable[Fields]
 ) -> Iterator[Flow | Meter]:
-    yield (meter := lane_meter(of, lane))
-    yield from (_flow(of, priority, each, _to_agent(of, lane, meter)) for each in matches)
+    """Yield the meter for one kind of samples, and the flows that sample packets with any of `matches`."""
+    yield (meter := lane_meter(observation, lane))
+    yield from (
+        _flow(observation, priority, fields, _to_agent(observation, lane, meter)) for fields in matches
+    )
 
 
-def _drops(observed: Observed) -> Iterator[Flow | Meter]:
-    of = observed.observation
-    yield (shared := lane_meter(of, Lane.DROP))
+def _drop_counter_flows(observed: Observed) -> Iterator[Flow | Meter]:
+    """Yield the flows and meters that count an observation's dropped packets by cause, and sample them.
+
+    The first counter takes all drops whose cause has no counter of its own.
+    """
+    observation = observed.observation
+    yield (sample_meter := lane_meter(observation, Lane.DROP))
     for index, cause in enumerate(observed.counted):
-        yield (own := counter(of, index))
+        yield (cause_meter := counter(observation, index))
         high, low = divmod(number_of(cause), 1 << 32)
         fields = _has(Tap.DROP) | ({"reg6": high, "reg7": low} if index else {})
-        actions = _to_agent(of, Lane.DROP, shared), _to_agent(of, Lane.COUNTER, own)
-        yield _flow(of, SampleTable.DROP_BY_CAUSE if index else SampleTable.OTHER_DROP, fields, *actions)
+        actions = (
+            _to_agent(observation, Lane.DROP, sample_meter),
+            _to_agent(observation, Lane.COUNTER, cause_meter),
+        )
+        yield _flow(
+            observation, SampleTable.DROP_BY_CAUSE if index else SampleTable.OTHER_DROP, fields, *actions
+        )
 
 
-def _connections(of: Observation) -> Iterator[Flow | Meter]:
+def _allowed_sample_flows(observation: Observation) -> Iterator[Flow | Meter]:
+    """Yield the flows and meters that sample an observation's allowed packets, except replies.
+
+    New connections, other TCP packets and other datagrams each have their own rate limit.
+    """
     allowed = _has(Tap.ALLOW)
-    tcp: list[Fields] = [allowed | {"eth_type": each, "ip_proto": PROTO_TCP} for each in ETH_TYPES.values()]
-    opening: list[Fields] = [each | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for each in tcp]
-    yield _flow(of, SampleTable.REPLY, allowed | CT_REPLY)
-    yield from _sampling(of, Lane.OPENING, SampleTable.TCP_SYN, opening)
-    yield from _sampling(of, Lane.STREAM, SampleTable.TCP_STREAM, tcp)
-    yield from _sampling(of, Lane.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST])
-    yield from _sampling(of, Lane.DATAGRAM, SampleTable.DATAGRAM, [allowed])
+    tcp: list[Fields] = [
+        allowed | {"eth_type": eth_type, "ip_proto": PROTO_TCP} for eth_type in ETH_TYPES.values()
+    ]
+    syn: list[Fields] = [fields | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for fields in tcp]
+    yield _flow(observation, SampleTable.REPLY, allowed | CT_REPLY)
+    yield from _sample_flows(observation, Lane.OPENING, SampleTable.TCP_SYN, syn)
+    yield from _sample_flows(observation, Lane.STREAM, SampleTable.TCP_STREAM, tcp)
+    yield from _sample_flows(observation, Lane.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST])
+    yield from _sample_flows(observation, Lane.DATAGRAM, SampleTable.DATAGRAM, [allowed])

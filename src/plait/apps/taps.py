@@ -1,4 +1,4 @@
-"""Taps: while a host is observed, each flow that decides shows its packets to the table OBSERVE first.
+"""Taps: while `plait observe` runs, each flow that drops, allows or outputs packets copies them to OBSERVE.
 
     actions of a flow   -->   clone(set TAP and CAUSE, resubmit OBSERVE), the same actions
 
@@ -32,21 +32,22 @@ from plait.wire.openflow.parsed import Action, ApplyActions, Controller, GotoTab
 
 
 class Tap(IntFlag):
-    """The bits of the register TAP; its lowest 8 are the table of the tapped flow."""
+    """The flags in the register TAP, which describe the decision that an observed packet was copied at.
+    The register's lowest 8 bits are the table of the deciding flow."""
 
     DROP = 1 << 8
     ALLOW = 1 << 9
     STEP = 1 << 10
-    """The flow decides nothing; only probes report it."""
+    """The flow is a step on the packet's path, and gives no verdict. Only live traces report such steps."""
     AT_RECEIVER = 1 << 11
-    """OUT_PORT is the port that the decision is made for. Otherwise that is the port where it came in."""
+    """The verdict is for the receiving port, in OUT_PORT. Without this flag it is for the input port."""
     FROM_PORT = 1 << 12
-    """A port of this host sent it, whichever source address it has. OBSERVED_SENDER sets this bit."""
+    """A local port sent the packet, whatever its source address. OBSERVED_SENDER sets this flag."""
     COPIED = 1 << 13
-    """A multicast packet is one of many copies here."""
+    """The tapped flow is in a table after L2, where a multicast packet is one of many copies."""
 
 
-_OF_PUNT: dict[int, Reason] = {
+_REASON_BY_PUNT: dict[int, Reason] = {
     Punt.TOO_BIG: Reason.TOO_BIG,
     Punt.TTL_EXPIRED: Reason.TTL_EXPIRED,
     Punt.NO_ROUTE: Reason.NO_ROUTE,
@@ -56,8 +57,8 @@ _OF_PUNT: dict[int, Reason] = {
     Punt.REFUSED: Reason.PORT_SECURITY,
     Punt.SCREENED: Reason.NOT_ADMITTED,
 }
-"""Packets that the agent receives, but neither serves nor forwards."""
-_TABLES_OF = {
+"""The drop reason for each kind of packet that goes to the agent, but is neither served nor forwarded."""
+_TABLES_BY_DROP_REASON = {
     Reason.NOT_ADMITTED: (
         *(Table.CLASSIFY, Table.BORDER, Table.BORDER_TO),
         *(Table.DIRECT_FROM, Table.DIRECT_TO, Table.DIRECT_JOINED),
@@ -77,8 +78,10 @@ _TABLES_OF = {
     Reason.NO_TUNNEL: (Table.TRANSPORT, Table.ENCAPSULATE),
     Reason.LOOP: (Table.DELIVER,),
 }
-_OF_TABLE: dict[int, Reason] = {table: reason for reason, tables in _TABLES_OF.items() for table in tables}
-_OF_OUTPUT: dict[int, Reason] = {
+_DROP_REASON_BY_TABLE: dict[int, Reason] = {
+    table: reason for reason, tables in _TABLES_BY_DROP_REASON.items() for table in tables
+}
+_OUTPUT_REASON_BY_TABLE: dict[int, Reason] = {
     Table.ENCAPSULATE: Reason.TUNNELLED,
     Table.DIRECT: Reason.SENT_DIRECTLY,
     Table.UPLINK: Reason.LEFT,
@@ -87,32 +90,38 @@ _OF_OUTPUT: dict[int, Reason] = {
     Table.LARGE_ECHO: Reason.ANSWERED,
     Table.DELIVER: Reason.DELIVERED,
 }
-_RULES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
-_AT_RECEIVER = (Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER, Table.PLUGIN_INGRESS)
+_RULE_TABLES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
+_RECEIVER_TABLES = (Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER, Table.PLUGIN_INGRESS)
 
 DROPS: tuple[Cause, ...] = tuple(
-    map(Cause, (Reason.OTHER, *_TABLES_OF, Reason.NO_IPV6_ADDRESS, Reason.TOO_BIG, Reason.TTL_EXPIRED))
+    map(
+        Cause,
+        (Reason.OTHER, *_TABLES_BY_DROP_REASON, Reason.NO_IPV6_ADDRESS, Reason.TOO_BIG, Reason.TTL_EXPIRED),
+    )
 )
-"""All causes of drops besides rules and defaults."""
+"""All causes of drops other than the rules and default actions of security groups."""
 
 
 def cause_of(rule: Rule) -> Cause:
-    """Return the cause of a rule's verdicts."""
+    """Return the cause that observations report for packets that a security group rule allows or drops."""
     return Cause(Reason.RULE, rule.direction, rule.group, rule.name)
 
 
 def number_of(cause: Cause) -> int:
-    """Return the value of the register CAUSE: a digest of 64 bits, so that nothing is allocated."""
+    """Return the value of the register CAUSE for `cause`: a 64-bit digest, so that no number is allocated."""
     return int.from_bytes(blake2b(msgspec.json.encode(cause), digest_size=8).digest(), "big")
 
 
 def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
-    """Return the instructions of a flow of `owner`, with a tap if it is of a `wanted` kind."""
-    found = _classify(lens, owner, flow)
-    if found is None or not found[0] & wanted:
+    """Return a flow's instructions, with a first action that copies the packet to the table OBSERVE.
+
+    The instructions stay unchanged unless the flow makes a `wanted` kind of decision: drop, allow or step.
+    """
+    classified = _classify(lens, owner, flow)
+    if classified is None or not classified[0] & wanted:
         return flow.instructions
-    bits, cause = found
-    if flow.table in _AT_RECEIVER:
+    bits, cause = classified
+    if flow.table in _RECEIVER_TABLES:
         bits |= Tap.AT_RECEIVER
     if flow.table > Table.L2:
         bits |= Tap.COPIED
@@ -121,57 +130,68 @@ def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
 
 
 def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
-    # Expired fragments leave a tracker with the registers of any other packet, even another project's.
+    """Return the kind of a flow's decision (drop, allow or step) and its cause, or None if it makes none."""
+    # Expired fragments leave conntrack with the registers of any other packet, even another project's.
     if flow.priority == EXPIRED_FRAGMENTS or flow.table >= Table.OBSERVE:
         return None
-    last = _last_action(flow.instructions)
-    if flow.table in _RULES and (cause := _of_policy(lens, owner, flow)) is not None:
-        return Tap.ALLOW if isinstance(last, GotoTable) else Tap.DROP, cause
-    if (reason := _of_drop(flow, last)) is not None:
+    last_action = _last_action(flow.instructions)
+    if flow.table in _RULE_TABLES and (cause := _policy_cause(lens, owner, flow)) is not None:
+        return Tap.ALLOW if isinstance(last_action, GotoTable) else Tap.DROP, cause
+    if (reason := _drop_reason(flow, last_action)) is not None:
         return Tap.DROP, Cause(reason)
     if flow.table == Table.EGRESS and flow.instructions == goto(Table.GATEWAY):
         return Tap.ALLOW, Cause(Reason.NO_GROUP, Direction.EGRESS)
     if flow.table == Table.RESTORE:
-        # Packets to ports in groups pass here, too: the agent leaves those out.
+        # Packets to ports with security groups pass RESTORE, too: the agent discards those samples.
         return Tap.ALLOW, Cause(Reason.NO_GROUP, Direction.INGRESS)
-    if flow.table in (Table.CLASSIFY, Table.SCREEN, Table.DIRECT_JOINED) and isinstance(last, GotoTable):
-        # A direct packet counts as received when it has its endpoints' addresses again.
-        is_unknown = last.table in (Table.SCREEN, Table.DIRECT_FROM, *UNFOLLOWED)
+    if flow.table in (Table.CLASSIFY, Table.SCREEN, Table.DIRECT_JOINED) and isinstance(
+        last_action, GotoTable
+    ):
+        # A packet sent without a tunnel counts as received once its endpoints' addresses are restored.
+        is_unknown = last_action.table in (Table.SCREEN, Table.DIRECT_FROM, *UNFOLLOWED)
         return None if is_unknown else (Tap.STEP, Cause(Reason.RECEIVED))
-    if flow.table == Table.UPLINK or (flow.table in _OF_OUTPUT and isinstance(last, Output | OutputReg)):
-        return Tap.STEP, Cause(_OF_OUTPUT[flow.table])
+    if flow.table == Table.UPLINK or (
+        flow.table in _OUTPUT_REASON_BY_TABLE and isinstance(last_action, Output | OutputReg)
+    ):
+        return Tap.STEP, Cause(_OUTPUT_REASON_BY_TABLE[flow.table])
     return None
 
 
 @lru_cache(maxsize=256)
 def _last_action(instructions: bytes) -> Action | GotoTable | None:
-    for part in reversed(decode_instructions(instructions)):
-        if isinstance(part, GotoTable):
-            return part
-        if isinstance(part, ApplyActions) and part.actions:
-            return part.actions[-1]
+    """Return the final action or `goto_table` of encoded instructions, or None if they have neither."""
+    for instruction in reversed(decode_instructions(instructions)):
+        if isinstance(instruction, GotoTable):
+            return instruction
+        if isinstance(instruction, ApplyActions) and instruction.actions:
+            return instruction.actions[-1]
     return None
 
 
-def _of_policy(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
+def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
+    """Return the security group rule or default action that a flow of the rule tables implements, or None."""
     if owner.kind == "rule" and (rule := lens.rule(owner.id)) is not None:
         return cause_of(rule)
     if owner.kind != "policy":
         return None
     state = decode_match(flow.match)["ct_state"]
-    is_answer = isinstance(state, tuple) and bool(state[0] & State.REPLY)
-    direction = Direction.INGRESS if (flow.table == Table.INGRESS_RULES) != is_answer else Direction.EGRESS
+    is_reply = isinstance(state, tuple) and bool(state[0] & State.REPLY)
+    direction = Direction.INGRESS if (flow.table == Table.INGRESS_RULES) != is_reply else Direction.EGRESS
     _, group = decision([lens.group(id) for id in owner.id.split(",")], direction)
     return Cause(Reason.DEFAULT, direction, group)
 
 
-def _of_drop(flow: Flow, last: Action | GotoTable | None) -> Reason | None:
-    if isinstance(last, Controller):
-        return _OF_PUNT.get(last.userdata[0])
-    if last is not None or asks_for_own_address(flow):
+def _drop_reason(flow: Flow, last_action: Action | GotoTable | None) -> Reason | None:
+    """Return the reason for which a flow drops its packets, or None if it does not drop them.
+
+    The drop of an endpoint's probe or announcement of its own address is expected, and so has no reason.
+    """
+    if isinstance(last_action, Controller):
+        return _REASON_BY_PUNT.get(last_action.userdata[0])
+    if last_action is not None or asks_for_own_address(flow):
         return None
     if flow.table == Table.PORT_SECURITY and flow.priority == PortSecurityTable.NO_IPV6.number:
         return Reason.NO_IPV6_ADDRESS
     if flow.table == Table.ENCAPSULATE and OVERSIZE.field in decode_match(flow.match):
         return Reason.TOO_BIG
-    return _OF_TABLE.get(flow.table, Reason.OTHER)
+    return _DROP_REASON_BY_TABLE.get(flow.table, Reason.OTHER)
