@@ -14,15 +14,18 @@ class InBorder(Priorities, table=Table.BORDER):
     FORGED = Priority(400)
     """A packet from a MAC or an address of this cluster, or one that claims such an address, is dropped."""
     ANNOUNCEMENT = Priority(310)
-    """A broadcast ARP reply or neighbour advertisement goes to the agent, which learns the address."""
+    """A broadcast ARP reply or neighbour advertisement goes to the agent, which passes it to the network's
+    local ports, and may update a resolved next hop."""
     LOCAL_ADDRESS = Priority(300)
     """An ARP or ND request for a local endpoint, service or gateway gets its MAC, and goes to ANSWER."""
     FOREIGN_REPLY = Priority(300)
     """An ARP or ND reply from a MAC that BGP has announced goes to BORDER_TO."""
     OTHER_REQUEST = Priority(250)
-    """Any other ARP request goes to the agent, which learns the sender's address."""
+    """Any other ARP request goes to the agent, which passes a gratuitous one to the network's local ports,
+    and ignores ordinary ones."""
     ROUTER_ONLY = Priority(200)
-    """Any other ND, router advertisements, ICMP redirects and DHCP replies are dropped."""
+    """Any other neighbour solicitation or advertisement is dropped, and so are router advertisements, ICMP
+    redirects and DHCP replies."""
     IP = Priority(100)
     """Any other IP packet has its size checked, and goes to BORDER_TO."""
     OTHER = Priority(1)
@@ -34,8 +37,8 @@ class InResolve(Priorities, table=Table.RESOLVE):
     FOREIGN_ADDRESS = Priority(92)
     """A request for an address that BGP has announced gets the foreign machine's MAC, and goes to ANSWER."""
     UNANSWERED = Priority(58)
-    """In a shared network, a local port's unanswered request goes to BORDER_FLOOD, and the agent gets a
-    copy."""
+    """In a shared network, a local port's unanswered request goes to BORDER_FLOOD; the agent and any ports
+    with unknown addresses get a copy."""
 
 
 class InBorderTo(Priorities, table=Table.BORDER_TO):
@@ -50,8 +53,9 @@ class InBorderTo(Priorities, table=Table.BORDER_TO):
     REPLY_TO_PROBE = Priority(110)
     """An ARP or ND reply to this host's own request goes to the agent."""
     ROUTE = PriorityRange(100, 228)
-    """A packet for the shared router goes to ROUTE if its prefix is the router's own, and is dropped if it is
-    a peer's. The priority is 100 plus the prefix length."""
+    """A packet for the shared router goes to ROUTE if all next hops of its route are on the router's own
+    interfaces, and is dropped if the route is to a peer or to the external gateway. The priority is 100 plus
+    the prefix length."""
     ENDPOINT = Priority(100)
     """A packet to a local endpoint's MAC goes to L2."""
     OTHER = Priority(1)
@@ -94,8 +98,8 @@ class InNeighbour(Priorities, table=Table.NEIGHBOUR):
     PROBED = Priority(91)
     """A packet whose foreign next hop this host has resolved by ARP or ND gets that MAC, and goes to L2."""
     UNKNOWN = Priority(15)
-    """A packet to an unknown next hop in a shared network goes to the agent, which sends ARP or ND across the
-    border."""
+    """A shared router's packet to an unknown next hop in a shared network, unless it has FROM_TUNNEL, goes to
+    the agent, which sends ARP or ND across the border."""
 
 
 class InL2(Priorities, table=Table.L2):
@@ -109,7 +113,8 @@ class InTransport(Priorities, table=Table.TRANSPORT):
     """A local backend's packet for the border passes conntrack, which restores a service's address, to
     ENCAPSULATE."""
     TO_BORDER = Priority(150)
-    """Any other packet for the border's tunnel port gets its VNI, and goes to ENCAPSULATE."""
+    """Any other packet for the border's tunnel port gets its VNI, gets OVERSIZE if it is too large, and goes
+    to ENCAPSULATE."""
 
 
 class InEncapsulate(Priorities, table=Table.ENCAPSULATE):

@@ -14,8 +14,8 @@ class InPortSecurity(Priorities, table=Table.PORT_SECURITY):
     PROBE = Priority(98)
     """A probe that returns from a function's port goes to the agent."""
     FORWARDED = Priority(96)
-    """IP unicast that a function forwards from another endpoint's address continues in its chain, to CHAIN or
-    CHAIN_END."""
+    """IP unicast that a function sends from any address but the port's own, even from an address pair,
+    continues in its chain, to CHAIN or CHAIN_END."""
 
 
 class InChainEnd(Priorities, table=Table.CHAIN_END):
@@ -25,13 +25,15 @@ class InChainEnd(Priorities, table=Table.CHAIN_END):
 
 class InL2(Priorities, table=Table.L2):
     DISCOVERY = Priority(21000)
-    """Unicast ND from a classifier's port without port security loses its input port, and passes this table
-    again, so that it enters no chain."""
+    """Unicast ND from an IPv6 classifier's port without port security loses its input port, and passes this
+    table again, so that it enters no chain."""
     CLASSIFIER = PriorityRange(1000, 20999)
-    """A packet that a chain's groups or classifiers match gets STEP and a hash, and goes to CHAIN. The
-    priority is 1000 plus twice the distance of the chain's position from 10,000, plus 1 for a request."""
+    """A packet that a chain's groups or classifiers match gets STEP and a hash, and goes to CHAIN. If no
+    router joins its networks with the functions', STEP is a reason for refusal. The priority is 1000 plus
+    twice the distance of the chain's position from 10,000, plus 1 for a request."""
     TO_MEMBER = Priority(210)
-    """A chained frame from another host to a function's local port goes to RESTORE, past the port's rules."""
+    """A frame with the chains' source MAC to a function's local port goes to RESTORE, past the port's
+    rules."""
     MEMBER_DISCOVERY = Priority(205)
     """ARP and ND to a routing function's port without port security go to RESTORE."""
     NOT_CHAINED = Priority(200)

@@ -39,13 +39,14 @@ class InDirectTo(Priorities, table=Table.DIRECT_TO):
 
 class InDirectJoined(Priorities, table=Table.DIRECT_JOINED):
     JOINED = Priority(100)
-    """A packet between such networks goes to L2; a routed one gets the router's MAC as its source."""
+    """A packet within one direct network, or between two that routers join, goes to L2; a routed one gets the
+    MAC of the first router on the receiver's network as its source."""
 
 
 class InL2(Priorities, table=Table.L2):
     REMOTE_ENDPOINT = Priority(105)
-    """A packet to a remote endpoint with a direct address gets its VTEP and RECEIVER_NUMBER, and goes to
-    DIRECT_SENDER."""
+    """A packet to a remote endpoint with a direct address gets its VTEP, RECEIVER_NUMBER and an MTU check,
+    and goes to DIRECT_SENDER."""
 
 
 class InDirectSender(Priorities, table=Table.DIRECT_SENDER):

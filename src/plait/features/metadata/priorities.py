@@ -13,8 +13,8 @@ class InResolve(Priorities, table=Table.RESOLVE):
     ADDRESS = Priority(95)
     """A guest's request for the metadata address gets the MAC of the host services, and goes to ANSWER."""
     REQUEST = Priority(80)
-    """A guest's HTTP packet to the metadata address gets the guest's alias as its source, and goes by DELIVER
-    to the host services."""
+    """A guest's HTTP packet to the metadata address passes a rate limit, gets the guest's alias as its
+    source, and goes by DELIVER to the host services."""
 
 
 PRIORITIES = (InHost, InResolve)

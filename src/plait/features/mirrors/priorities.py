@@ -11,7 +11,8 @@ class InClassify(Priorities, table=Table.CLASSIFY):
 
 class InDeliver(Priorities, table=Table.DELIVER):
     OWN_PACKET = Priority(103)
-    """A mirrored port's own multicast is dropped, so that it is not copied as received."""
+    """A packet to the mirrored port that it came from, such as its own multicast, is dropped, so that it is
+    not copied as received."""
     MIRRORED_PORT = Priority(102)
     """A packet to a mirrored port passes the port's rate limit, is copied to MIRROR, and leaves by the
     port."""

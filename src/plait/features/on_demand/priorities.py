@@ -12,7 +12,8 @@ class InChainEnd(Priorities, table=Table.CHAIN_END):
 
 class InResolve(Priorities, table=Table.RESOLVE):
     SKIP_LOOKUP = Priority(59)
-    """A request for an address that is known to have no owner gets LOOKED_UP, and passes this table again."""
+    """A request for an address that the agent has already looked up gets LOOKED_UP, and passes this table
+    again."""
     LOOKUP = Priority(58)
     """An unanswered request waits in ASK while the agent looks up the address, gets LOOKED_UP, and passes
     this table again."""
@@ -35,7 +36,7 @@ class InEgressRules(Priorities, table=Table.EGRESS_RULES):
 
 class InNeighbour(Priorities, table=Table.NEIGHBOUR):
     SKIP_LOOKUP = Priority(11)
-    """A packet whose next hop is known to have no owner gets LOOKED_UP, and passes this table again."""
+    """A packet whose next hop the agent has already looked up gets LOOKED_UP, and passes this table again."""
     LOOKUP = Priority(10)
     """A packet to an unknown next hop waits in ASK while the agent looks it up, gets LOOKED_UP, and passes
     this table again."""
@@ -43,10 +44,10 @@ class InNeighbour(Priorities, table=Table.NEIGHBOUR):
 
 class InL2(Priorities, table=Table.L2):
     HINT = Priority(12)
-    """A tunnelled hint, by which another host announces that an endpoint is about to be needed, goes to the
-    agent."""
+    """A tunnelled hint, by which another host names a sender whose packets are about to arrive, goes to the
+    agent, which looks that sender up."""
     SKIP_LOOKUP = Priority(11)
-    """A frame to a MAC that is known to have no owner gets LOOKED_UP, and passes this table again."""
+    """A frame to a MAC that the agent has already looked up gets LOOKED_UP, and passes this table again."""
     LOOKUP = Priority(10)
     """Unicast to an unknown MAC, unless from a tunnel, waits in ASK while the agent looks it up, gets
     LOOKED_UP, and passes this table again."""

@@ -11,8 +11,8 @@ class InResolve(Priorities, table=Table.RESOLVE):
 
 class InPluginEgress(Priorities, table=Table.PLUGIN_EGRESS):
     RULE = PriorityRange(2, 1001)
-    """A packet that a rule matches is dropped, or goes to the next plugin or to SERVICE. A plugin's first
-    rule has 1001, and each further one has 1 less."""
+    """A packet that a rule matches is dropped, or goes to the next plugin or to SERVICE. The priority is 1001
+    minus the rule's index among all rules of its plugin."""
     NO_RULE = Priority(1)
     """Any other packet goes to the next plugin, or to SERVICE."""
 
@@ -27,8 +27,8 @@ class InPluginIngress(Priorities, table=Table.PLUGIN_INGRESS):
     HOST_SERVICES = Priority(1002)
     """A packet of the host services skips all plugins, and returns to DELIVER."""
     RULE = PriorityRange(2, 1001)
-    """A packet that a rule matches is dropped, or goes to the next plugin or to DELIVER. A plugin's first
-    rule has 1001, and each further one has 1 less."""
+    """A packet that a rule matches is dropped, or goes to the next plugin or to DELIVER. The priority is 1001
+    minus the rule's index among all rules of its plugin."""
     NO_RULE = Priority(1)
     """Any other packet goes to the next plugin, or returns to DELIVER."""
 

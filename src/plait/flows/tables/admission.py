@@ -133,7 +133,8 @@ class HostTable(TableDeclaration, table=Table.HOST):
     RESTORED_QUERY = Priority(110)
     """After that lookup, the query gets its original headers and input port, and starts again in CLASSIFY."""
     FILTERED_CHECK = Priority(105)
-    """A health check of a backend that was given by address goes to the endpoint's INGRESS_RULES."""
+    """A health check of a filtered endpoint, at a port that is checked only for backends given by address,
+    goes to the endpoint's INGRESS_RULES; it is dropped while the policy is unknown."""
     TO_ENDPOINT = Priority(100)
     """A packet to an endpoint's alias gets the endpoint's address and MAC, and goes to DELIVER, past all
     rules."""
@@ -163,8 +164,8 @@ class PortSecurityTable(TableDeclaration, table=Table.PORT_SECURITY):
     """A packet from the host uplink with the address of the DNS clients on Docker's bridges goes to
     RESOLVE."""
     UNKNOWN_SENDER = Priority(310)
-    """On a port without port security, other ARP and ND go to RESOLVE, and the agent gets a copy to learn the
-    sender's address."""
+    """On a port without port security, other ARP and ND requests go to RESOLVE, and the agent gets a copy to
+    learn the sender's address; so do ARP replies, and advertisements if the port has unknown addresses."""
     UPLINK_DISCOVERY = Priority(310)
     """ARP and ND from an uplink go to RESOLVE."""
     UPLINK_QUERY = Priority(310)
@@ -180,7 +181,7 @@ class PortSecurityTable(TableDeclaration, table=Table.PORT_SECURITY):
     UPLINK_IP = Priority(300)
     """An IP packet from an uplink goes to ENTER."""
     UPLINK_OTHER = Priority(290)
-    """Any other frame from an uplink goes to L2, if the network has a port with unknown addresses."""
+    """Any other frame from an uplink goes to L2, if the network has a port that accepts all frames."""
     PAIR_ANNOUNCEMENT = Priority(210)
     """An unsolicited neighbour advertisement for the single address of an address pair goes to RESOLVE."""
     PREFIX_ADVERTISEMENT = Priority(205)

@@ -45,10 +45,10 @@ class EnterTable(TableDeclaration, table=Table.ENTER):
     PING = Priority(150)
     """A ping of a SNAT address or a shared floating IP goes to LOCAL."""
     SPOOFED = Priority(149, reason="it comes from outside, and its source address is behind the router")
-    """On a gateway host without SNAT, a packet from outside whose source lies behind the router is dropped
-    (RFC 3704)."""
+    """On a gateway host, a packet from outside to the router's MAC whose source lies in a prefix that the
+    router does not translate is dropped (RFC 3704)."""
     ROUTER_PING = Priority(148)
-    """On a gateway host without SNAT, a ping of a router's address on an inner subnet goes to LOCAL."""
+    """On a gateway host, a ping of a router's address on an untranslated subnet goes to LOCAL."""
     SNAT_ADDRESS = Priority(100)
     """Any other packet to a SNAT address or a shared floating IP may be a reply, and goes to ENTER_FIT."""
     ROUTED_ADDRESS = Priority(100)
@@ -186,8 +186,8 @@ class EnterBackendTable(TableDeclaration, table=Table.ENTER_BACKEND):
     """A request that is still in fragments goes to the agent, which writes its port into LINK and resubmits
     it to ENTER."""
     GATEWAY_HANDOFF = Priority(60)
-    """On a gateway host, a packet to the router's address without a connection is tunnelled to the next live
-    gateway host, which may have it."""
+    """On a gateway host, a packet to the router's address that has no connection and is not from a tunnel
+    goes to the first other live gateway host, which may have it."""
     UNKNOWN_ERROR = Priority(50)
     """An ICMP error without a connection may concern a published port of another host's endpoint, and goes to
     the agent."""
@@ -215,7 +215,7 @@ class EnterSlotTable(TableDeclaration, table=Table.ENTER_SLOT):
     """A packet of a known connection goes to the backend in its `ct_label`."""
     UNLABELLED = Priority(200)
     """A packet of a connection that an earlier version has marked only with a slot goes to that slot's
-    backend, even if it is draining."""
+    backend, if that takes no new connections but is healthy or draining."""
     ACTIVE_SLOT = Priority(100)
     """A packet in an active backend's slot is committed with that backend's slot and label, and goes to the
     backend; for a local container, a fast-failover group first checks its link."""
@@ -237,6 +237,7 @@ class EnterOtherSlotTable(TableDeclaration, table=Table.ENTER_OTHER_SLOT):
     miss = "drop: the service has no backend"
 
     SECOND_CHOICE = Priority(100)
-    """A packet is committed, and goes to the backend that the second hash has selected."""
+    """A packet is committed, and goes to the backend that the second hash has selected; for a local
+    container, a fast-failover group first checks its link."""
     FAILOVER = Priority(100)
     """A packet is committed, and goes to the backend that a fast-failover group has selected."""

@@ -50,9 +50,10 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     """A fragment other than the first has no ports to match, and goes to INGRESS_ADMIT, which marks it for
     reassembly."""
     RULE = PriorityRange(10, 2011)
-    """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped; the agent gets a
-    copy to log. The priority is 10 plus twice the rule's own, plus 1 if it denies. A rule about a group is a
-    conjunction of its members' addresses and its protocol and ports."""
+    """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped; if the rule or
+    one of the port's groups logs, the agent gets a copy. The priority is 10 plus twice the rule's own, plus 1
+    if it denies. A rule about a group is a conjunction of its members' addresses and its protocol and
+    ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches gets the default of the receiver's groups: it goes to INGRESS_ADMIT, or
     is dropped and counted."""

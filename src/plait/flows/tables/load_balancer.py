@@ -98,8 +98,8 @@ class SlotTable(TableDeclaration, table=Table.SLOT):
     """A packet in an active backend's slot is committed with DNAT to that backend, and goes to HAIRPIN; for a
     local container, a fast-failover group first checks its link in OTHER_BACKEND."""
     INACTIVE_SLOT = Priority(50)
-    """A packet in any other slot is hashed again over the active backends, and goes to OTHER_BACKEND; if all
-    slots are active, it takes the first backend."""
+    """A packet in any other slot is hashed again, and goes to OTHER_BACKEND. If all slots are active and a
+    select group chooses them, a packet in a removed slot takes the first backend."""
 
 
 class OtherBackendTable(TableDeclaration, table=Table.OTHER_BACKEND):
@@ -110,8 +110,8 @@ class OtherBackendTable(TableDeclaration, table=Table.OTHER_BACKEND):
     miss = "drop: the service has no backend"
 
     SECOND_CHOICE = Priority(100)
-    """A packet is committed with DNAT to the backend that the second hash has selected, and goes to
-    HAIRPIN."""
+    """A packet is committed with DNAT to the backend that the second hash has selected, and goes to HAIRPIN;
+    for a local container, a fast-failover group first checks its link."""
     FAILOVER = Priority(100)
     """A packet is committed with DNAT to the backend that a fast-failover group has selected, and goes to
     HAIRPIN."""

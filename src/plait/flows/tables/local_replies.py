@@ -34,8 +34,8 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """A broadcast ARP reply or advertisement from the uplink is copied to the agent and to all local ports of
     the network."""
     UPLINK_TO_UNKNOWN_MAC = Priority(203)
-    """If the network has a port with unknown addresses, any other reply from the uplink goes to the agent and
-    to L2."""
+    """If the network has a port that accepts all frames, any other reply from the uplink goes to the agent
+    and to L2."""
     UPLINK_REPLY = Priority(200)
     """An ARP reply or advertisement from the uplink goes to the agent, which learns the neighbour's MAC for
     the table UPLINK."""
@@ -59,8 +59,9 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     REQUEST_FOR_ZERO = Priority(121)
     """An ARP request for 0.0.0.0, which Docker 28 sends for each container, is dropped."""
     PAIR_ANNOUNCEMENT = Priority(120)
-    """A port's announcement of one of its address pairs, as by VRRP, goes to the agent, which moves the
-    address there; on a physical network it also leaves by the uplink."""
+    """A port's announcement of the single address of an address pair, as by VRRP, goes to the agent, which
+    moves the address there; on a physical network it also leaves by the uplink, unless the port is a
+    bare-metal machine's."""
     PAIR_DAD = Priority(120)
     """A port's duplicate address detection for one of its IPv6 address pairs is dropped, so that it can take
     the address over."""
@@ -93,17 +94,18 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """A backend's reply to a health check gets the backend's alias as its source, and goes by DELIVER to the
     host services."""
     GUEST_DNS_QUERY = Priority(79)
-    """A guest's first-time UDP query to its subnet's DNS server is diverted by DELIVER to the resolver, which
-    answers local names and hands back all others."""
+    """A guest's unfragmented UDP query to a DNS server of its network is diverted by DELIVER to the resolver,
+    which answers local names and hands back all others. A query that it has handed back does not match."""
     HOST_GATEWAY_PING = Priority(72)
     """Where the host itself is a subnet's gateway, an unfragmented ping of the gateway goes to LOCAL."""
     HOST_GATEWAY_ICMP = Priority(71)
     """Other ICMP and fragments to that gateway, which `GATEWAY_PING` would take, continue to SERVICE, and so
     reach the host."""
     GATEWAY_PING = Priority(70)
-    """A ping of a router's address on the sender's network, and other ICMPv4 to it, goes to LOCAL."""
+    """A ping of a router's address on the sender's network, other ICMPv4 to it, and any later IPv6 fragment
+    to it go to LOCAL."""
     HOST_SERVICES_PING = Priority(65)
-    """A ping of an address of the host services goes to LOCAL."""
+    """A ping of an address of the host services, and other ICMPv4 to it, goes to LOCAL."""
     OPEN_PORT_DHCP = Priority(63)
     """On a port that accepts all frames and has a lease, a DHCP request from the port's own MAC goes to the
     agent."""
@@ -114,8 +116,8 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """A bare-metal machine's router solicitation goes only to the agent, because the physical network has
     carried it already."""
     PHYSICAL_ROUTER_SOLICITATION = Priority(61)
-    """On a physical network, a router solicitation leaves by the uplink, and goes to the agent if Plait has a
-    router there."""
+    """On a physical network, a router solicitation leaves by the uplink, and goes to the agent if a router of
+    Plait's is on one of its subnets with an IPv6 mode."""
     PHYSICAL_MEMBERSHIP_REPORT = Priority(61)
     """On a physical network, an IGMP or MLD report goes to the agent and leaves by the uplink."""
     DHCP = Priority(60)
@@ -132,8 +134,9 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """While another machine has a withheld address, an unanswered request from that address is dropped,
     because neighbours would learn the wrong MAC."""
     FLOODED = Priority(57)
-    """If the network has a port with unknown addresses, a local port's unanswered request goes to L2, which
-    floods it; so do ARP replies and router solicitations of ports that accept all frames."""
+    """If the network has a port with unknown addresses, a local port's unanswered request from one of its
+    known addresses goes to L2, which floods it, and on an overlay also to the agent. A port that accepts all
+    frames floods requests from any address, ARP replies and router solicitations."""
     UPLINK_UNANSWERED = Priority(57)
     """Unanswered ARP or an ND request from the uplink is copied to all local ports of the network."""
     PHYSICAL_UNANSWERED = Priority(56)

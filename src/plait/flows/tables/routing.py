@@ -18,8 +18,8 @@ class GatewayTable(TableDeclaration, table=Table.GATEWAY):
     EXPIRED_FRAGMENT = expired_fragment()
     """An expired fragment that conntrack has appended to another packet is dropped."""
     LOCAL_EXTERNAL_ADDRESS = Priority(200)
-    """A packet from an endpoint on an external network to a floating IP or SNAT address of this host goes to
-    ENTER, as if from the uplink."""
+    """A packet from an endpoint on an external network to a floating IP, a SNAT address or a routed address
+    that this host serves goes to ENTER, as if from the uplink."""
     HOST_GATEWAY = Priority(110)
     """A packet to the gateway address of a host-routed subnet without a router goes to ROUTE."""
     SERVICE_BACKEND = PriorityRange(100, 228)
@@ -33,8 +33,8 @@ class GatewayTable(TableDeclaration, table=Table.GATEWAY):
     MULTICAST_TTL = Priority(91)
     """Routable multicast with a TTL of 0 or 1 goes to L2, and stays in its network."""
     MULTICAST = Priority(90)
-    """Multicast from the subnet of a multicast router gets ROUTER, and goes to L2, which makes the routed
-    copies."""
+    """Multicast from the subnet of a multicast router gets ROUTER, and OVERSIZE if it exceeds the MTU of one
+    of the router's other networks, and goes to L2, which makes the routed copies."""
 
 
 class RouteTable(TableDeclaration, table=Table.ROUTE):
@@ -51,15 +51,16 @@ class RouteTable(TableDeclaration, table=Table.ROUTE):
     """A packet to the host as a subnet's gateway, to its link-local addresses or to the cloud's metadata
     service goes to EXIT, for the host uplink."""
     OWN_ADDRESS = Priority(1000)
-    """A packet to an address of the router, and a ping of its SNAT address, goes to LOCAL."""
+    """A packet to an address of the router, or of another router on a subnet that it reaches, goes to LOCAL,
+    and so does a ping of its SNAT address."""
     NOT_ROUTED = Priority(900)
-    """A packet from or to a loopback, link-local, multicast or unspecified address is dropped."""
+    """A packet from or to a loopback, link-local, multicast, broadcast or unspecified address is dropped."""
     TTL_EXPIRED = Priority(800)
     """A packet with a TTL of 0 or 1 goes to the agent, which sends an ICMP error."""
     PREFIX = PriorityRange(100, 357)
     """A packet to a subnet or by a static route goes to NEIGHBOUR, by a BGP route to TRANSPORT, with several
-    next hops to NEXT_HOP, and by the external gateway to EXIT. The priority is 100 plus twice the prefix
-    length, plus 1 unless BGP has learned the route."""
+    next hops to NEXT_HOP, and by the external gateway to EXIT. Without a usable next hop, the agent sends an
+    ICMP error. The priority is 100 plus twice the prefix length, plus 1 unless BGP has learned the route."""
 
 
 class NextHopTable(TableDeclaration, table=Table.NEXT_HOP):
@@ -127,12 +128,13 @@ class LocalTable(TableDeclaration, table=Table.LOCAL):
     """A fragment with NEEDS_REASSEMBLY waits in conntrack for its whole datagram, and passes this table
     again."""
     HAIRPIN_LATER_FRAGMENT = Priority(120)
-    """A later fragment of a ping that OUTSIDE has turned back gets its addresses swapped, and goes to
+    """As `LATER_FRAGMENT`, but a fragment that OUTSIDE has turned back has no input port, and goes to
     OUTSIDE."""
     HAIRPIN_PING = Priority(115)
     """A ping that OUTSIDE has turned back has no input port, so its reply goes to OUTSIDE."""
     LATER_FRAGMENT = Priority(110)
-    """A later fragment of a ping gets its addresses swapped, and leaves by the input port."""
+    """A later fragment of ICMPv4, or any later IPv6 fragment, is taken for part of a ping: it gets its
+    addresses swapped, and leaves by the input port."""
     TRACKED_PING = Priority(105)
     """A ping that has passed conntrack, which may have reassembled it, has its size checked and goes to
     LARGE_ECHO."""

@@ -40,10 +40,10 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     ones."""
     GATEWAY_EGRESS = Priority(400)
     """Centralized egress: on a gateway host, a packet that was tunnelled with the router's VNI gets SNAT to
-    the router's address, unless the router has no SNAT, and goes to LEAVE."""
+    the router's address, unless its source is routed, and goes to LEAVE."""
     OVERSIZE = Priority(300)
-    """A packet that ROUTE has found larger than the external MTU goes to the agent, which sends an ICMP
-    error."""
+    """A packet that ROUTE has found larger than the external MTU, or than the tunnel to a gateway host
+    allows, goes to the agent, which sends an ICMP error."""
     PUBLISHED_SERVICE_ACCEPT = Priority(211)
     """A remote backend's SYN-ACK from a published service's port marks its connection in the published zone
     as accepted, and goes to LEAVE."""
@@ -91,8 +91,8 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
         reason="endpoints may not reach the hosts' tunnels, their mesh,"
         " or the private link of the host uplink",
     )
-    """On the host uplink, a new connection to a tunnel port, to the border's BGP port or to the host's SNAT
-    address is dropped."""
+    """On the host uplink, a new connection by GRE, or to a tunnel port, the border's BGP port or the host's
+    SNAT address, is dropped."""
     REPLY_BY_TUNNEL = Priority(300)
     """A reply to a request that another host has received gets `PUBLISHED_REPLY_MAC`, and goes by TRANSPORT
     to the VTEP in `ct_label`."""
@@ -128,7 +128,8 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     ones."""
     TO_GATEWAY_HOST = Priority(90)
     """Any other packet of a router with gateway hosts enters a fast-failover group, which tunnels it to the
-    first live gateway host, or translates it if that is this host."""
+    first live gateway host. If that is this host, the packet goes to LEAVE, with SNAT unless its source is
+    routed."""
     NO_EGRESS = Priority(10)
     """Any other new connection goes to the agent, which sends an ICMP error: no route."""
 
@@ -156,8 +157,8 @@ class LeaveTable(TableDeclaration, table=Table.LEAVE):
     """A packet from a SNAT address, a floating IP or a routed address of this host gets that address's MAC,
     passes a floating IP's rate limit, and goes to OUTSIDE."""
     FLOATING_HAIRPIN = Priority(95)
-    """On a gateway host without SNAT, a packet to a floating IP behind the same router gets SNAT after all,
-    so that its reply returns here, and goes to OUTSIDE."""
+    """On a gateway host of a router without SNAT, an IPv4 packet to a floating IP behind the same router gets
+    SNAT after all, so that its reply returns here, and goes to OUTSIDE."""
     ROUTED_PREFIX = Priority(90)
     """On a gateway host, a packet from a prefix that the router does not translate gets the router's MAC, and
     goes to OUTSIDE."""

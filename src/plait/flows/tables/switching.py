@@ -46,7 +46,7 @@ class L2Table(TableDeclaration, table=Table.L2):
     groups."""
     FLOODED_REQUEST = Priority(106)
     """A broadcast ARP or ND request is copied to all ports with unknown addresses, past their rules, and to
-    their hosts."""
+    their hosts, or on a physical network to the uplink."""
     ROUTED_MULTICAST = Priority(105)
     """Multicast with ROUTER is copied to the group's subscribers in its own network and in the router's other
     networks."""
@@ -55,7 +55,7 @@ class L2Table(TableDeclaration, table=Table.L2):
     a remote endpoint gets its host's VTEP, and goes to TRANSPORT."""
     MULTICAST_GROUP = Priority(100)
     """Multicast is copied to each local subscriber, through its rules, and once to each other host with
-    subscribers."""
+    subscribers, or on a physical network to the uplink."""
     REASSEMBLE_FOR_UPLINK = Priority(65)
     """On a physical network, any other fragment with NEEDS_REASSEMBLY waits in conntrack for its whole
     datagram, and passes this table again."""
