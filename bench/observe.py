@@ -10,7 +10,7 @@ import time
 
 from compile import HERE, world
 from frame.record import Record
-from plait.apps.taps import DROPS
+from plait.apps.taps import DROP_CAUSES
 from plait.compile import compile_all
 from plait.model.observation import Filter, Observation, Selector
 from plait.model.view.records import Change, Observed
@@ -29,7 +29,7 @@ def main() -> None:
     compiler = compile_all(view)
     asked = Observation(id="o", number=0, project="default", filter=Filter(endpoint=Selector(ports=("p1",))))
     took_ms: dict[tuple[str, int], list[float]] = {}
-    for what, value in (("begins", Observed(asked, DROPS)), ("ends", None)) * options.runs:
+    for what, value in (("begins", Observed(asked, DROP_CAUSES)), ("ends", None)) * options.runs:
         began = time.process_time()
         touched = compiler.update(view.apply([Change(Observed, asked.id, value)]))
         took_ms.setdefault((what, len(touched.flows)), []).append((time.process_time() - began) * 1000)

@@ -23,9 +23,9 @@ from struct import error as StructError  # noqa: N812 - a class of that name
 import msgspec
 
 from plait.apps.catalogue import APPS_BY_KIND, MEMBERS, OBSERVING, REMOTE_APPS_BY_KIND
-from plait.apps.observing import concerned, taps_wanted
-from plait.apps.taps import Tap, tapped
-from plait.flows.clauses import together
+from plait.apps.observing import affected_owners, taps_wanted
+from plait.apps.taps import Tap, tapped_instructions
+from plait.flows.clauses import merge_clauses
 from plait.flows.flow import Flow, Group, Meter, MeterKey
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
@@ -171,7 +171,7 @@ class Compiler:
             if key.kind in APPS_BY_KIND:
                 owners.add(key)
             elif key.kind == "observed":
-                owners.update(concerned(self._view))
+                owners.update(affected_owners(self._view))
             elif key.kind == "port" and self._view.count(Observed):
                 owners.add(Key("station", key.id))  # A disabled port has no endpoint, but its drops count.
             owners.update(self._readers.at(key))
@@ -320,7 +320,7 @@ def _entries(
     produced: dict[EntryKey, Entry] = {}
     for item in items:
         if isinstance(item, Flow):
-            instructions = item.instructions if taps is None else tapped(lens, owner, item, taps)
+            instructions = item.instructions if taps is None else tapped_instructions(lens, owner, item, taps)
             produced[item.key] = FlowEntry(instructions, mark, owner)
         elif isinstance(item, Group):
             produced[item.id] = GroupEntry(item, owner)
@@ -348,7 +348,7 @@ def _together(rivals: Mapping[Key, Entry]) -> bytes | None:
     flows = [entry.instructions for entry in rivals.values() if isinstance(entry, FlowEntry)]
     if len(flows) != len(rivals):
         return None
-    return flows[0] if len(set(flows)) == 1 else together(flows)
+    return flows[0] if len(set(flows)) == 1 else merge_clauses(flows)
 
 
 def compile_all(view: View) -> Compiler:

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from tests.support.tiers import sized
 from tests.trace.declared import check
 
-from plait.apps.taps import DROPS
+from plait.apps.taps import DROP_CAUSES
 from plait.flows.flow import Flow
 from plait.model.observation import Filter, LiveProbe, Observation, Selector, Verdict
 from plait.model.policy import Protocol
@@ -47,7 +47,7 @@ PROBE = LiveProbe(
 def observations(draw: st.DrawFn) -> Change:
     number, probe = draw(st.integers(0, 1)), draw(st.sampled_from((None, None, PROBE)))
     asked = Observation(id=f"o{number}", number=number, project="default", filter=draw(filters), probe=probe)
-    return Change(Observed, asked.id, draw(st.sampled_from((Observed(asked, DROPS), None))))
+    return Change(Observed, asked.id, draw(st.sampled_from((Observed(asked, DROP_CAUSES), None))))
 
 
 @settings(max_examples=sized(25), deadline=None, derandomize=True, phases=[Phase.generate])

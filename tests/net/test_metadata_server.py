@@ -23,7 +23,7 @@ from plait.agent.engine import Engine
 from plait.features.metadata.agent import MAX_BODY_BYTES, MAX_OF_GUEST, Guests, MetadataServer
 from plait.features.metadata.model import Metadata
 from plait.features.metadata.nova import MAX_ANSWER_BYTES, Nova
-from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
+from plait.flows.alias import LINK_LOCAL_INDEX, alias_v4, alias_v6
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.view.records import Attachment, Change
 from plait.net import namespaces
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.lab
 T = TypeVar("T")
 SERVICE = "192.0.2.254"
 ALIASES = {number: str(alias_v4(number, 0)) for number in (1, 2, 3, 4)}
-LINK_LOCAL_OF_1 = str(alias_v6(1, LINK_LOCAL))
+LINK_LOCAL_OF_1 = str(alias_v6(1, LINK_LOCAL_INDEX))
 SECRET = "s3cret"
 Reply = Callable[[str], Awaitable[bytes]]
 

@@ -12,7 +12,7 @@ from tests.trace.scenes import direct_scene, outside_scene
 from tests.trace.test_gateway_hosts import router, watching
 from tests.trace.test_gateway_routes import routing
 
-from plait.apps.taps import DROPS
+from plait.apps.taps import DROP_CAUSES
 from plait.features.domains.view import DomainAddress
 from plait.features.forward.view import ForwardedPort
 from plait.features.metadata.model import Metadata
@@ -119,7 +119,7 @@ def _learned(view: View) -> list[Change]:
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
         Change(Throttle, web.id, Throttle(web.id, True, (OwnMeter(1, 5000, 10, 20),))),
-        Change(Observed, "o", Observed(Observation(id="o", number=1, project="default"), DROPS)),
+        Change(Observed, "o", Observed(Observation(id="o", number=1, project="default"), DROP_CAUSES)),
     ]
 
 

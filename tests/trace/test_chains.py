@@ -16,7 +16,7 @@ from tests.trace.declared import check
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
-from plait.features.chains.flows import SIDE_MACS
+from plait.features.chains.flows import DIRECTION_MACS
 from plait.features.chains.model import (
     Chain,
     ChainEnd,
@@ -162,7 +162,7 @@ def test_a_router_gets_frames_for_its_port_and_a_bridge_for_its_other_side() -> 
         for leg in legs
         if leg.member_port
     ]
-    assert macs == [(SIDE_MACS[0], mac_number(PORTS["wall0-in"].mac)), SIDE_MACS]
+    assert macs == [(DIRECTION_MACS[0], mac_number(PORTS["wall0-in"].mac)), DIRECTION_MACS]
 
 
 def test_other_packets_take_their_usual_way_but_fragments_take_the_chain() -> None:

@@ -22,7 +22,7 @@ from tests.trace.scenes.outside_scene import (
 )
 from tests.trace.scenes.scene import known
 
-from plait.apps.published import mark_of
+from plait.apps.published import marker_mac
 from plait.compile import Compiler, compile_all
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
@@ -109,7 +109,7 @@ def test_a_relay_takes_packets_at_the_routers_mac_and_checks_their_size_and_send
     hosts, request = cloud(), tcp(CLIENT[0], 4000, FLOATING[0], 22)
     arrived(hosts.sent("h2", UPLINK, from_outside(OWN_MAC, request))[1], C)
     request = from_outside(FLOATING_MAC[4], request)
-    arrived(hosts.sent("h2", UPLINK, changed(request, eth_src=mark_of("p8080")))[1], C)
+    arrived(hosts.sent("h2", UPLINK, changed(request, eth_src=marker_mac("p8080")))[1], C)
     at, end = hosts.sent("h2", UPLINK, Packet(request.fields, 1500))
     assert (at, reason_of(end)) == ("h2", Punt.TOO_BIG)
 

@@ -9,7 +9,7 @@ from plait.compile import compile_all
 from plait.features.metadata.view import MetadataAddresses
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
-from plait.flows.alias import LINK_LOCAL, alias_v4, alias_v6
+from plait.flows.alias import LINK_LOCAL_INDEX, alias_v4, alias_v6
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Dropped, End, Switch
@@ -57,7 +57,7 @@ def ways(of: SceneEndpoint) -> list[tuple[str, str, str]]:
     return [
         (of.ip, V4, str(alias_v4(of.ofport, 0))),
         (of.ip6, V6, str(alias_v6(of.ofport, 0))),
-        (of.link_local, V6, str(alias_v6(of.ofport, LINK_LOCAL))),
+        (of.link_local, V6, str(alias_v6(of.ofport, LINK_LOCAL_INDEX))),
     ]
 
 

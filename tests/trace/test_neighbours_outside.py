@@ -14,7 +14,7 @@ from tests.trace.scenes.outside_scene import (
     of,
 )
 
-from plait.apps.physical import neighbour_of
+from plait.apps.physical import neighbour_from_match
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.flow import Flow
@@ -103,7 +103,7 @@ def test_endpoints_can_not_speak_for_neighbours() -> None:
 def test_flows_to_neighbours_say_whose_they_are() -> None:
     entries = compiled("h1").flows
     found = {
-        neighbour_of(each.match)
+        neighbour_from_match(each.match)
         for each in (Flow(key, entry.instructions) for key, entry in entries.items())
         if each.table == Table.UPLINK
     }

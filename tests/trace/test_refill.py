@@ -17,7 +17,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Punted, Switch
 from plait.model.entities import Transport
 from plait.model.view.records import Attachment, Tunnels
-from plait.reconcile.refill import SCAFFOLD, can_wait
+from plait.reconcile.refill import REFILL_FLOWS, can_wait
 
 
 def half_filled(site: SimulatedHost, chance: random.Random) -> Switch:
@@ -30,7 +30,9 @@ def half_filled(site: SimulatedHost, chance: random.Random) -> Switch:
     ]
     tunnels = site.view.get(Tunnels, "") or Tunnels()
     groups = (entry.group for entry in site.compiler.groups.values())
-    return Switch([*flows, *SCAFFOLD], groups, (port for each in Transport for port in tunnels.all_of(each)))
+    return Switch(
+        [*flows, *REFILL_FLOWS], groups, (port for each in Transport for port in tunnels.all_of(each))
+    )
 
 
 @pytest.mark.ci
@@ -58,5 +60,5 @@ def test_a_half_filled_switch_sends_no_packet_another_way_and_answers_none_wrong
 
 
 def test_the_scaffold_fits_the_declared_pipeline() -> None:
-    for flow in SCAFFOLD:
+    for flow in REFILL_FLOWS:
         check(flow)

@@ -1,8 +1,70 @@
-"""Network functions, by topic: pure generators from what a lens shows to flows and groups.
+"""The apps: pure functions from a host's view to its flows, groups and meters.
 
-An app runs once for each thing of its kind (an endpoint, a network, a router, …); what it asks the
-lens for is recorded, so that it runs again when, and only when, something of that changes. It never deletes:
-what it no longer yields is gone. `catalogue.py` lists all apps.
+An app runs once for each object of its kind, such as an endpoint, a network or a router. The lens records
+what the app reads, so the app runs again only when one of these records changes. An app never deletes: the
+compiler removes each flow that the app no longer yields. docs/design/pipeline.md is the manual of the tables
+that apps write to. The features' apps are in the features' folders.
+
+All apps
+    catalogue            the list of all apps, with their numbers
+    hooks                the features' additions to the core's flows
+    switch               table misses, and the other flows that every switch has
+
+Ports and switching
+    port_security        classification and anti-spoofing of local ports, and trunks
+    resolve              the ARP and ND responder, and the MACs of next hops
+    assignment           DHCP requests and router solicitations for the agent
+    l2                   unicast forwarding
+    multicast            multicast to subscribers, switched and routed
+    flooding             flooding to ports with unknown addresses
+    qos                  rate limits and DSCP marking
+    arrivals             the detection of migrated virtual machines
+
+Tunnels and physical networks
+    transport            tunnels, BFD and tunnel probes
+    screen               source validation of confined hosts
+    physical             provider networks, and the neighbours on them
+    bare_metal           machines that are attached directly to a physical network
+
+Security groups
+    security_groups      rules, their conjunctions, defaults and logging
+    tracking             conntrack and fragments of filtered ports
+
+Routing
+    route                distributed routers, ECMP and BGP routes
+    router_rules         the checks and ICMP replies that all routers share
+    egress               a router's routes to its external network
+    host_routes          the subnets that the host's own kernel routes
+
+NAT
+    external             the flows that all endpoints share on an external network
+    ingress              the actions from an external network to a local endpoint
+    snat                 distributed SNAT and routed IPv6
+    floating_ips         one-to-one NAT
+    floating_relay       the relay of floating IPs for hosts without an uplink
+    gateway_hosts        centralized SNAT, and its failover
+    gateway_routes       the routes from a gateway host to the inside
+    published            DNAT of published ports
+    nat_exceptions       fragments, pings and ICMP errors that conntrack can't translate alone
+    mappings             the conntrack entries to flush when a translation ends
+
+Load balancing
+    balance              a service's virtual IP, and DNAT to its backends
+    backend_choice       the hash or select group that chooses a slot
+    backend_failover     fast-failover groups that skip a stopped container
+    affinity             session affinity
+    service_connections  later packets, reverse DNAT and refusals
+    direct_connections   connections to a backend's own address
+    address_backends     the path to a backend that is given by address
+    address_checks       the health checks of such backends
+
+Host services
+    host_services        the paths to the host's resolver and health checks
+    guest_dns            the interception of guests' DNS queries
+
+Observation
+    taps                 the copies of packets for `plait observe`
+    observing            the filters, counters and samples of these copies
 """
 
 from collections.abc import Callable, Iterator
@@ -16,9 +78,10 @@ Produce = Callable[[Lens, str], Iterator[Flow | Group | Meter]]
 
 
 class App(NamedTuple):
-    """A network function: for each thing of `kind`, `produce(lens, id)` yields what the switch shall have.
+    """A network function: `produce(lens, id)` yields the flows, groups and meters of one object of `kind`.
 
-    `is_local`: it yields nothing for endpoints on other hosts, so it is not run for them.
+    `number` is part of these flows' cookies. With `is_local`, the app is not run for endpoints on other
+    hosts.
     """
 
     number: int
@@ -29,9 +92,12 @@ class App(NamedTuple):
 
 
 class PortTap(NamedTuple):
-    """A feature's copies of the packets of local ports. Both functions take a port's id."""
+    """The hook by which a feature, such as port mirroring, copies the packets of local ports.
+
+    Both functions take a port's id.
+    """
 
     on_send: Callable[[Lens, str], bytes]
-    """Returns the actions for a packet that the port sends, before any table judges the packet."""
+    """Returns the actions for a packet that the port sends, before any table filters the packet."""
     has_copies: Callable[[Lens, str], bool]
-    """Returns whether packets of the port are copied, in either direction."""
+    """Returns whether the feature copies any packets that the port sends or receives."""

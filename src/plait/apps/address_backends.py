@@ -60,19 +60,19 @@ def network_for(lens: Lens, service: Service, address: str) -> str | None:
     return None if router is None else network_of(address, lens.routes(router.id))
 
 
-def holder_of(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
+def local_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
     """Return the local endpoint that the service's clients reach at a backend's `address`, if any."""
     network = network_for(lens, service, address)
     return None if network is None else lens.holder(network, address)
 
 
-def checked_holder(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
+def checkable_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
     """Return the local endpoint that owns a backend's `address`, if the service may health-check it.
 
     The endpoint must belong to the service's project. Checks come from the endpoint's own subnet, which its
     rules may trust more than they trust another project.
     """
-    owner = holder_of(lens, service, address)
+    owner = local_owner(lens, service, address)
     port = None if owner is None else lens.port(owner.id)
     return owner if port is not None and port.project == service.project else None
 
@@ -89,7 +89,7 @@ def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -
     return None if network is None or lens.asks(network) else lens.endpoint_at(network, address)
 
 
-def leaves_by(lens: Lens, service: Service, address: str, external: Network) -> Router | None:
+def egress_router(lens: Lens, service: Service, address: str, external: Network) -> Router | None:
     """Return the first router on the service's network that routes `address` to `external`, if any."""
     for router in _candidate_routers(lens, service, address):
         has_gateway = router.gateway is not None and router.gateway.network == external.id

@@ -18,13 +18,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.apps import address_backends
-from plait.apps.egress import outside
-from plait.apps.external import is_guarded
+from plait.apps.egress import local_uplink
+from plait.apps.external import is_forbidden
 from plait.apps.gateway_hosts import is_active_gateway_host
-from plait.apps.host_services import meter_of_checks, to_services
+from plait.apps.host_services import health_check_meter, to_services_actions
 from plait.flows.actions import set_address
 from plait.flows.address_numbers import packed, prefix_match
-from plait.flows.alias import check_source, outside_alias
+from plait.flows.alias import check_source, external_check_alias
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import version_of
 from plait.flows.pipeline import Table
@@ -44,7 +44,7 @@ _HEALTH_CHECK_MARK = 1 << 20
 """The `ct_mark` of an SNAT connection that belongs to a health check."""
 
 
-class OutsidePath(NamedTuple):
+class ExternalCheckPath(NamedTuple):
     """The egress path of this host's health checks of an external backend.
 
     The checks pass `router` to the network `external`, with SNAT to the address `public` in the conntrack
@@ -60,7 +60,9 @@ class OutsidePath(NamedTuple):
     is_shared: bool
 
 
-def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> OutsidePath | None:
+def external_check_path(
+    lens: Lens, service: Service, backend: Backend, address: str
+) -> ExternalCheckPath | None:
     """Return the egress path by which this host health-checks a backend's external `address`.
 
     Return None if the backend has no check, if this host is confined or does no SNAT for the router, or if
@@ -78,20 +80,24 @@ def path_to(lens: Lens, service: Service, backend: Backend, address: str) -> Out
         return None
     if lens.is_confined():  # Managers would refuse a confined host's check results.
         return None
-    router = address_backends.leaves_by(lens, service, address, external)
-    if router is None or router.gateway is None or is_guarded(lens, external, check.protocol, address, port):
+    router = address_backends.egress_router(lens, service, address, external)
+    if (
+        router is None
+        or router.gateway is None
+        or is_forbidden(lens, external, check.protocol, address, port)
+    ):
         return None
     gateway, version = router.gateway, version_of(address)
     if gateway.hosts:
         public = gateway.address(version) if is_active_gateway_host(lens, gateway, external) else None
         zone = lens.shared_zone(f"router/{router.id}")
     else:
-        egress = outside(lens, external.id) if gateway.snat or version == 6 else None
+        egress = local_uplink(lens, external.id) if gateway.snat or version == 6 else None
         public = None if egress is None else egress.exit.address(version)
         zone = lens.shared_zone(f"exit/{external.id}")
     if public is None or zone is None or _is_host_address(lens, external, address):
         return None
-    return OutsidePath(number, router, external, public, zone, not gateway.hosts)
+    return ExternalCheckPath(number, router, external, public, zone, not gateway.hosts)
 
 
 def _is_host_address(lens: Lens, external: Network, address: str) -> bool:
@@ -115,9 +121,9 @@ def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         if service is None or (check := backend.check_in(service)) is None:
             continue
         for address in backend.checked_addresses(service):
-            if (path := path_to(lens, service, backend, address)) is None:
+            if (path := external_check_path(lens, service, backend, address)) is None:
                 continue
-            alias, external = outside_alias(version_of(address)), path.external
+            alias, external = external_check_alias(version_of(address)), path.external
             source = check_source(path.number, version_of(address))
             first_port, last_port = lens.snat_ports(external.id)
             snat = nat("src", first=packed(path.public), first_port=first_port, last_port=last_port)
@@ -136,8 +142,8 @@ def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
             probe = {**prefix_match(source, "src"), **prefix_match(alias, "dst")}
             yield HostTable.EXTERNAL_CHECK.flow(match(**probe), snat_actions)
             reply = match(ct_mark=_HEALTH_CHECK_MARK, **prefix_match(source, "dst"))
-            to_checker = apply(to_services(services, alias))
-            yield (reply_meter := meter_of_checks(OUTSIDE_CHECK_METERS[path.number], [check]))
+            to_checker = apply(to_services_actions(services, alias))
+            yield (reply_meter := health_check_meter(OUTSIDE_CHECK_METERS[path.number], [check]))
             yield EnterBackendTable.EXTERNAL_CHECK_REPLY.flow(
                 reply, instructions(meter(reply_meter.id), to_checker, goto(Table.DELIVER))
             )

@@ -31,7 +31,7 @@ from plait.wire.openflow.oxm import match
 ALL_DHCP_SERVERS = 0xFF02 << 112 | 0x10002
 """The multicast address of all DHCPv6 servers and relays, ff02::1:2 (RFC 8415, section 7.1)."""
 
-DATAGRAM_BYTES = ETHERNET_HEADER_BYTES + 60 + 8 + MAX_MESSAGE_BYTES
+DHCP_REQUEST_BYTES = ETHERNET_HEADER_BYTES + 60 + 8 + MAX_MESSAGE_BYTES
 """The bytes of a DHCP request that the agent receives: the longest valid message with the longest headers.
 Longer requests are refused."""
 DISCOVERY_BYTES = 256
@@ -59,10 +59,10 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     in_network = NETWORK.is_(network.vni)
     if any(subnet.dhcp for subnet in subnets if subnet.version == 4):
         yield ResolveTable.DHCP.flow(
-            match(**in_network, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DATAGRAM_BYTES)
+            match(**in_network, **TO_DHCP_SERVER), to_agent(Punt.DHCP, DHCP_REQUEST_BYTES)
         )
     if modes & {Ipv6Mode.STATEFUL, Ipv6Mode.STATELESS}:
-        yield ResolveTable.DHCP.flow(match(**in_network, **DHCPV6), to_agent(Punt.DHCPV6, DATAGRAM_BYTES))
+        yield ResolveTable.DHCP.flow(match(**in_network, **DHCPV6), to_agent(Punt.DHCPV6, DHCP_REQUEST_BYTES))
     # On a physical network, router solicitations also leave by the uplink: `physical.py` has that flow.
     if modes - {Ipv6Mode.OFF} and network.physical is None:
         solicitation_to_agent = to_agent(Punt.ROUTER_SOLICITATION, DISCOVERY_BYTES)

@@ -38,12 +38,12 @@ _GROUP_ID_BASES = {
 _TOLERANCES = {16: 1 / 16, 32: 1 / 16, 64: 1 / 16, 128: 1 / 16, 256: 1 / 8}
 """The largest relative error allowed in a backend's share, by the select group's number of hash values."""
 
-Hashed = Literal["source", "connection"]
+HashFields = Literal["source", "connection"]
 """The fields that a hash covers: the source address alone, or the addresses, protocol and ports."""
 
 
-def hashed(
-    service: Service, port: ServicePort, slot_count: int, *, basis: int, fields: Hashed = "connection"
+def hash_action(
+    service: Service, port: ServicePort, slot_count: int, *, basis: int, fields: HashFields = "connection"
 ) -> bytes:
     """Return the `multipath` action that hashes a packet's `fields` to one of `slot_count` slots, in LINK.
 
@@ -56,7 +56,11 @@ def hashed(
 
 
 def first_choice(
-    service: Service, port: ServicePort, by_slot: Sequence[Hashable | None], *, fields: Hashed = "connection"
+    service: Service,
+    port: ServicePort,
+    by_slot: Sequence[Hashable | None],
+    *,
+    fields: HashFields = "connection",
 ) -> bytes:
     """Return the action that puts a new connection's backend slot into LINK, without a select group.
 
@@ -65,7 +69,9 @@ def first_choice(
     """
     only, *more = set(by_slot) - {None}
     return (
-        hashed(service, port, len(by_slot), basis=0, fields=fields) if more else LINK.set(by_slot.index(only))
+        hash_action(service, port, len(by_slot), basis=0, fields=fields)
+        if more
+        else LINK.set(by_slot.index(only))
     )
 
 

@@ -38,16 +38,16 @@ from typing import NamedTuple, TypeVar
 
 from plait.apps import address_backends
 from plait.apps.affinity import ClientTable, client_table
-from plait.apps.backend_choice import first_choice, hashed, select_group
+from plait.apps.backend_choice import first_choice, hash_action, select_group
 from plait.apps.backend_failover import with_failover
-from plait.apps.nat_exceptions import link_of
+from plait.apps.nat_exceptions import fragment_link
 from plait.apps.resolve import responder_flow
-from plait.apps.service_connections import TURNED, networks_of_clients
-from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import TO_DESTINATION, responder_instructions, to_agent
+from plait.apps.service_connections import HAIRPIN_ACTIONS, client_vnis
+from plait.apps.tracking import ZONE_OF_NAT
+from plait.flows.actions import DESTINATION_AS_NEXT_HOP, responder_instructions, to_agent
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, UNFRAGMENTED, at_balanced_port, version_of
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, UNFRAGMENTED, balanced_port_match, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import LINK, MAY_MIGRATE, NETWORK, ROUTER, SERVICE
@@ -71,7 +71,7 @@ from plait.wire.openflow.oxm import Value, match
 
 T = TypeVar("T")
 
-OF_ITS_FIRST_PORT = 1 << 24
+PORT_UNKNOWN = 1 << 24
 """A flag in the register SERVICE: the packet's destination port is not known yet, as for a fragment.
 
 The register's lower bits then have the number of the service's first port.
@@ -91,7 +91,7 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow]:
     service, ports = _numbered_ports(lens, id)
     if service is None:
         return
-    for vni in networks_of_clients(lens, service):
+    for vni in client_vnis(lens, service):
         for address in service.ips:
             yield from _virtual_ip_flows(vni, address, ports)
 
@@ -102,13 +102,17 @@ def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     They are separate from `service_flows`, so that those stay unchanged when a backend is added or removed.
     """
     service, ports = _numbered_ports(lens, id)
-    if service is None or not any(networks_of_clients(lens, service)):
+    if service is None or not any(client_vnis(lens, service)):
         return
     backends = lens.backends(id)
     local_backends = [local for backend in backends for local in _local_addresses(lens, service, backend)]
-    allowed = [backend for backend in backends if not service.is_local or is_here(lens, service, backend)]
+    allowed = [
+        backend for backend in backends if not service.is_local or is_local_backend(lens, service, backend)
+    ]
     active = active_backends(lens, service, allowed)
-    preferred = [backend for backend in active if service.prefers_local and is_here(lens, service, backend)]
+    preferred = [
+        backend for backend in active if service.prefers_local and is_local_backend(lens, service, backend)
+    ]
     ports = [
         numbered._replace(clients=client_table(service, numbered.port, backends, side="inside"))
         for numbered in ports
@@ -136,7 +140,7 @@ def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator
         yield from ((address, endpoint.ofport) for address in addresses if address is not None)
 
 
-def is_here(lens: Lens, service: Service, backend: Backend) -> bool:
+def is_local_backend(lens: Lens, service: Service, backend: Backend) -> bool:
     """Return whether a backend is a local endpoint, an address behind a local endpoint, or this host."""
     is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
     return is_this_host or any(_local_addresses(lens, service, backend))
@@ -165,13 +169,13 @@ def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -
     healthy = [
         backend for backend in backends if not backend.is_draining and is_healthy(lens, service, backend)
     ]
-    unchecked = unchecked_of(lens, service, healthy)
+    unchecked = unchecked_backend_keys(lens, service, healthy)
     return lens.attended(
         [backend for backend in healthy if backend.key not in unchecked], lambda backend: backend.port
     )
 
 
-def unchecked_of(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
+def unchecked_backend_keys(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
     """Return the keys of the address backends that get no new connections, because no host checks them.
 
     An unchecked backend is skipped only while a checked one can replace it (`passed_over`).
@@ -260,17 +264,17 @@ def _virtual_ip_flows(vni: int, address: str, ports: list[_NumberedPort]) -> Ite
     The register SERVICE gets the number of the matched port, or PORT_UNKNOWN if no port matches.
     """
     to_vip = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
-    lookup = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.BACKEND)
+    lookup = ct(nat(), zone=ZONE_OF_NAT, table=Table.BACKEND)
     for port, number, _ in ports:
         to_conntrack = apply(SERVICE.set(number), lookup)
-        to_port = match(**to_vip, **UNFRAGMENTED, **at_balanced_port(port.protocol, "dst", port.number))
+        to_port = match(**to_vip, **UNFRAGMENTED, **balanced_port_match(port.protocol, "dst", port.number))
         priority = ServiceTable.ANY_PORT if port.number == ANY_PORT else ServiceTable.PORT
         yield priority.flow(to_port, to_conntrack)
         if port.protocol is Protocol.UDP and len(_udp_ports(ports)) > 1:
-            fragment_match = match(**to_vip, **LINK.is_(link_of(PROTO_UDP, port.number)))
+            fragment_match = match(**to_vip, **LINK.is_(fragment_link(PROTO_UDP, port.number)))
             yield ServiceTable.FRAGMENT_WITH_PORT.flow(fragment_match, to_conntrack)
     # Fragments, ICMP errors, pings, replies of a hairpinned connection, and ports that the service lacks.
-    port_unknown = SERVICE.set(ports[0].number | OF_ITS_FIRST_PORT)
+    port_unknown = SERVICE.set(ports[0].number | PORT_UNKNOWN)
     yield ServiceTable.OTHER.flow(match(**to_vip), apply(port_unknown, lookup))
 
 
@@ -328,7 +332,7 @@ def _backend_choice_flows(
         if select is not None:
             yield SlotTable.INACTIVE_SLOT.flow(other_slots, paths[fallbacks[0].slot])
         return
-    second_hash = hashed(service, port, len(fallbacks), basis=1)
+    second_hash = hash_action(service, port, len(fallbacks), basis=1)
     rehash = instructions(apply(second_hash, clients.enable_learning()), goto(Table.OTHER_BACKEND))
     yield SlotTable.INACTIVE_SLOT.flow(other_slots, rehash)
     for slot, target in enumerate(fallbacks):
@@ -370,14 +374,16 @@ def _fragment_flows(
         return
 
     def choose_slot(numbered: _NumberedPort) -> bytes:
-        choice = hashed(service, numbered.port, len(by_port[numbered]), basis=0) + numbered.clients.recall()
+        choice = (
+            hash_action(service, numbered.port, len(by_port[numbered]), basis=0) + numbered.clients.recall()
+        )
         return instructions(apply(SERVICE.set(numbered.number), choice), goto(Table.SLOT))
 
     eth_type, first = ETH_TYPES[version_of(address)], next(iter(by_port))
-    new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | OF_ITS_FIRST_PORT)}
+    new = {"eth_type": eth_type, **NEW, **SERVICE.is_(first.number | PORT_UNKNOWN)}
     for udp_port in served:
         reassembled = match(
-            **new, **UNFRAGMENTED, **at_balanced_port(Protocol.UDP, "dst", udp_port.port.number)
+            **new, **UNFRAGMENTED, **balanced_port_match(Protocol.UDP, "dst", udp_port.port.number)
         )
         is_any_port = udp_port.port.number == ANY_PORT
         priority = BackendTable.NEW_REASSEMBLED_ANY_PORT if is_any_port else BackendTable.NEW_REASSEMBLED
@@ -411,7 +417,7 @@ def _dnat_instructions(address: str, port: int, service_port: int, before: bytes
     The actions in `before` run first. The port is not translated if it equals `service_port`.
     """
     dnat = nat("dst", first=packed(address), first_port=None if port == service_port else port)
-    return apply(before, ct(dnat, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+    return apply(before, ct(dnat, commit=True, zone=ZONE_OF_NAT, table=Table.HAIRPIN))
 
 
 def _hairpin_flows(
@@ -425,8 +431,8 @@ def _hairpin_flows(
     if not local_backends:
         return
     snat = nat("src", first=packed(address))
-    hairpin = apply(*TURNED, ct(snat, commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-    numbers = [*(number for _, number, _ in ports), ports[0].number | OF_ITS_FIRST_PORT]
+    hairpin = apply(*HAIRPIN_ACTIONS, ct(snat, commit=True, zone=ZONE_OF_NAT, table=Table.DELIVER))
+    numbers = [*(number for _, number, _ in ports), ports[0].number | PORT_UNKNOWN]
     for backend_ip, ofport in local_backends:
         for number in numbers if version_of(backend_ip) == version_of(address) else ():
             to_itself = match(in_port=ofport, **SERVICE.is_(number), **prefix_match(backend_ip, "dst"))
@@ -453,7 +459,7 @@ def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     for prefix in sorted(on_link):
         if (version := span(prefix).version) in versions:
             on_link_match = match(**to_mac, **prefix_match(prefix, "dst"))
-            to_neighbour = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
+            to_neighbour = instructions(apply(DESTINATION_AS_NEXT_HOP[version]), goto(Table.NEIGHBOUR))
             yield GatewayTable.SERVICE_BACKEND.at(span(prefix).bits).flow(on_link_match, to_neighbour)
     for prefix, router in _backend_routers(lens, service).items():
         if prefix not in on_link and span(prefix).version in versions:

@@ -1,4 +1,4 @@
-"""All apps, the features' too, with their numbers and in the order in which they run."""
+"""The list of all apps, including the features', with their numbers and in the order in which they run."""
 
 from plait.apps import (
     App,
@@ -47,23 +47,24 @@ ENDPOINT_FORWARDING = (
     App(5, "l2", "station", l2.endpoint_flows),
     App(19, "neighbour", "station", resolve.next_hop_flows),
 )
-"""Their flows send packets to an endpoint, and forbid nothing if it is on another host."""
+"""The apps whose flows only forward to an endpoint. For a remote endpoint they drop nothing, so a refill of
+the switch may install them last."""
 
 PORT_SECURITY = App(3, "port_security", "station", port_security.endpoint_flows, is_local=True)
-"""Its flows show which port has an OpenFlow port number."""
+"""The app that admits a local port's packets. Its cookies show which port has an OpenFlow port number."""
 
 RULES = App(21, "rules", "rule", security_groups.rule_flows)
-"""Its flows decide, and count, for rules."""
+"""The app whose flows apply the rules of security groups, and count each rule's packets."""
 
 DEFAULTS = App(22, "defaults", "policy", security_groups.default_flows)
-"""Its flows decide, and count, for all ports in the same groups, where no rule does."""
+"""The app whose flows apply a policy's default to the packets that no rule matches, and count them."""
 
 MEMBERS = App(23, "members", "station", security_groups.member_flows)
-"""Of an endpoint's apps, only this one reads which rules refer to its groups. It is their last, because
-the compiler may run it alone."""
+"""The app that matches an endpoint's addresses as members of its security groups. No other app of an
+endpoint reads which rules refer to these groups. It runs last, because the compiler may rerun it alone."""
 
 SERVICES = App(32, "services", "service", balance.service_flows)
-"""Its flows count the packets to a service."""
+"""The app whose flows match a service's virtual IP, and count the packets to it."""
 
 SERVICE_LOOKUPS = App(122, "asked services", "backends", load("on_demand.flows:backend_lookup_flows"))
 NEGATIVE_CACHE = App(124, "open questions", "question", load("on_demand.flows:negative_cache_flows"))
@@ -71,12 +72,13 @@ LOOKUP_CACHES = (
     App(123, "asked endpoints", "station", load("on_demand.flows:endpoint_flows")),
     NEGATIVE_CACHE,
 )
-"""Their flows spare packets a question that is answered, and count them. They follow from no intent."""
+"""The apps whose flows let packets skip an on-demand lookup that is already done, and count these packets.
+The flows follow from traffic, and not from intent."""
 
 DIRECT_CONNECTIONS = App(
     135, "direct connections", "direct connection", load("direct.flows:connection_flows")
 )
-"""Its flows count the packets by which idle connections are found."""
+"""The app for single connections of the transport `direct`. The flows' counters show idle ones."""
 
 BORDER = (
     App(210, "shared networks", "network", load("border.flows:network_flows")),
@@ -89,7 +91,7 @@ BORDER = (
     App(217, "stretched networks", "network", load("border.gateway_flows:network_flows")),
     App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour_flows")),
 )
-"""Their flows follow from BGP, so a trace from the store lacks them."""
+"""The apps of the EVPN border. Their flows follow from BGP routes, so a trace from the store lacks them."""
 
 APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch_flows),
@@ -190,7 +192,7 @@ OBSERVING: tuple[App, ...] = (
     App(81, "observed networks", "network", observing.network_flows),
     App(82, "observed endpoints", "station", observing.endpoint_flows),
 )
-"""Apps that run only while the host is observed."""
+"""The apps that run only while `plait observe` watches this host."""
 
 _IN_ORDER: tuple[KeyKind, ...] = (
     *("switch", "confinement"),
@@ -203,5 +205,5 @@ APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in
 REMOTE_APPS_BY_KIND = {
     kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()
 }
-"""The apps of owners that are not plugged in on this host."""
+"""By kind of object, the apps that also run for endpoints on other hosts."""
 APP_NAMES: dict[int, str] = {app.number: app.name for app in (*APPS, *OBSERVING)}

@@ -21,12 +21,12 @@ Source: `conn_expired` and `conn_update_state` in lib/conntrack.c of Open vSwitc
 from collections.abc import Iterator
 
 from plait.apps.backend_choice import has_kernel_datapath
-from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import swap_ends
+from plait.apps.tracking import ZONE_OF_NAT
+from plait.flows.actions import swap_addresses_and_ports
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import FIRST, State
 from plait.flows.flow import Flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, UNFRAGMENTED, at_balanced_port
+from plait.flows.matches import ETH_TYPES, FRAGMENT, NEW, SYN, UNFRAGMENTED, balanced_port_match
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK, SERVICE
 from plait.flows.tables.load_balancer import HairpinTable, ServiceTable
@@ -53,14 +53,14 @@ def _conntrack_step(step: int, translation: bytes, *, commit: bool = False) -> b
 
     Conntrack uses the client's NAT zone, and the NAT action `translation`.
     """
-    return SERVICE.set(step) + ct(translation, commit=commit, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN)
+    return SERVICE.set(step) + ct(translation, commit=commit, zone=ZONE_OF_NAT, table=Table.HAIRPIN)
 
 
 _LOOK_UP = _conntrack_step(_DIRECT, nat())
 _TRANSLATE = _conntrack_step(_DIRECT, nat("src"), commit=True)
 
 
-def after_the_tracker(lens: Lens) -> Iterator[Flow]:
+def direct_hairpin_flows(lens: Lens) -> Iterator[Flow]:
     """Yield the flows of HAIRPIN that send clients' direct connections to backends from conntrack to EGRESS.
 
     On the userspace datapath, a new connection's reply tuple is looked up first, and its source port is
@@ -70,11 +70,11 @@ def after_the_tracker(lens: Lens) -> Iterator[Flow]:
     if has_kernel_datapath(lens):
         return
     yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_UNCOMMITTED)), UNTRACKED_TO_EGRESS)
-    commit = clone(ct(commit=True, zone=ZONE_OF_TRANSLATED))
+    commit = clone(ct(commit=True, zone=ZONE_OF_NAT))
     for version, eth_type in ETH_TYPES.items():
         for protocol in (Protocol.TCP, Protocol.UDP, Protocol.SCTP):
             protocol_match = {"eth_type": eth_type, "ip_proto": protocol.number}
-            swap = swap_ends(version, protocol) + ct_clear()
+            swap = swap_addresses_and_ports(version, protocol) + ct_clear()
             new = match(**protocol_match, **SERVICE.is_(_UNCOMMITTED), ct_state=_UNTRANSLATED_NEW)
             yield HairpinTable.DIRECT_NEW.flow(new, apply(swap, _conntrack_step(_SWAPPED, b"")))
             swapped = {**protocol_match, **SERVICE.is_(_SWAPPED)}
@@ -83,7 +83,9 @@ def after_the_tracker(lens: Lens) -> Iterator[Flow]:
             yield HairpinTable.DIRECT_COLLISION.flow(match(**swapped), apply(swap, _TRANSLATE))
 
 
-def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]) -> Iterator[Flow]:
+def direct_connection_flows(
+    lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]
+) -> Iterator[Flow]:
     """Yield the flows of SERVICE that track clients' connections to a backend's own `address` and `ports`.
 
     They match clients in the networks `vnis`. Fragments are only looked up, and so are TCP packets other than
@@ -94,7 +96,7 @@ def to_backend(lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis:
         to_address = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
         yield ServiceTable.DIRECT_FRAGMENT.flow(match(**to_address, **FRAGMENT), apply(_LOOK_UP))
         for protocol, target in ports:
-            to_port = {**to_address, **UNFRAGMENTED, **at_balanced_port(protocol, "dst", target)}
+            to_port = {**to_address, **UNFRAGMENTED, **balanced_port_match(protocol, "dst", target)}
             if (protocol, target) == (Protocol.TCP, ANY_PORT):
                 # This also matches the answers to the backend's own connections, which need no entry.
                 yield ServiceTable.DIRECT_ANY_PORT_TCP.flow(match(**to_port), apply(_LOOK_UP))

@@ -35,7 +35,7 @@ from plait.wire.openflow.oxm import match
 _DEFAULT_ROUTES = {4: "0.0.0.0/0", 6: "::/0"}
 
 
-class ExternalHere(msgspec.Struct, frozen=True):
+class LocalUplink(msgspec.Struct, frozen=True):
     """This host's attachment to an external network: the uplink's OpenFlow port, and the SNAT addresses."""
 
     network: Network
@@ -70,17 +70,19 @@ def _external_static_routes(lens: Lens, router: Router, external: Network) -> It
             yield static
 
 
-def outside(lens: Lens, network: str) -> ExternalHere | None:
+def local_uplink(lens: Lens, network: str) -> LocalUplink | None:
     """Return this host's uplink and SNAT addresses on an external network; None if it lacks either."""
     external = lens.network(network)
     uplink = None if external is None else lens.uplink(external)
     host_snat = None if uplink is None else lens.exit(network)
     if external is None or uplink is None or host_snat is None:
         return None
-    return ExternalHere(external, uplink, host_snat)
+    return LocalUplink(external, uplink, host_snat)
 
 
-def routes(lens: Lens, router: Router, routed_prefixes: Container[str], largest_bytes: int) -> Iterator[Flow]:
+def egress_route_flows(
+    lens: Lens, router: Router, routed_prefixes: Container[str], largest_bytes: int
+) -> Iterator[Flow]:
     """Yield the flows that route a router's egress to its external network, by way of EXIT.
 
     They match the default routes, the external subnets and static routes with external next hops, except for
@@ -109,7 +111,7 @@ def routes(lens: Lens, router: Router, routed_prefixes: Container[str], largest_
             yield RouteTable.OWN_ADDRESS.flow(match(**in_router, **ping), goto(Table.LOCAL))
 
 
-def by_other(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
+def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
     """Yield the flows of a route that leads out by another router's external gateway.
 
     Packets to the route's prefix go to EXIT as packets of that other router. There are no flows unless its

@@ -16,9 +16,9 @@ UPLINK     every packet --> the host's end of the link, whose MAC is fixed
 
 from collections.abc import Iterator
 
-from plait.apps.router_rules import CAME_BACK_IN, QUOTED_BYTES
-from plait.apps.tracking import ZONE_OF_TRANSLATED
-from plait.flows.actions import TO_DESTINATION, set_next_hop, to_agent
+from plait.apps.router_rules import HAIRPIN_IN_PORT, QUOTED_BYTES
+from plait.apps.tracking import ZONE_OF_NAT
+from plait.flows.actions import DESTINATION_AS_NEXT_HOP, set_next_hop, to_agent
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow
 from plait.flows.matches import ADVERTISEMENT, ANY_SOLICITATION, ARP, ETH_TYPES, IP_TYPES, NEW
@@ -48,7 +48,7 @@ The connection's `ct_label` holds that host's underlay address.
 """
 PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
 """The destination MAC that marks a tunnelled packet as a reply from a published port."""
-_CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.EXIT_NEW)
+_CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_NAT, table=Table.EXIT_NEW)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -85,10 +85,12 @@ def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> 
     for its datagram during the first translation.
     """
     to_address = match(**NETWORK.is_(external.vni), **destination)
-    return OutsideTable.HAIRPIN.flow(to_address, back_in(mac))
+    return OutsideTable.HAIRPIN.flow(to_address, hairpin_instructions(mac))
 
 
-def from_beside(lens: Lens, external: Network, destination: dict[str, Value], mac: int) -> Iterator[Flow]:
+def on_link_hairpin_flows(
+    lens: Lens, external: Network, destination: dict[str, Value], mac: int
+) -> Iterator[Flow]:
     """Yield the flow by which endpoints on an external network reach an external address of their own host.
 
     It matches `mac` and `destination`, such as a floating IP, and sends the packet to ENTER as if it came
@@ -96,14 +98,14 @@ def from_beside(lens: Lens, external: Network, destination: dict[str, Value], ma
     """
     if lens.takes_part(external.id):
         to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **destination)
-        yield GatewayTable.LOCAL_EXTERNAL_ADDRESS.flow(to_address, back_in(mac))
+        yield GatewayTable.LOCAL_EXTERNAL_ADDRESS.flow(to_address, hairpin_instructions(mac))
 
 
-def back_in(mac: int) -> bytes:
+def hairpin_instructions(mac: int) -> bytes:
     """Return the instructions that send a local packet to ENTER, as if it came from the uplink for `mac`."""
     actions = (
         set_field("eth_dst", mac),
-        set_field("in_port", CAME_BACK_IN),
+        set_field("in_port", HAIRPIN_IN_PORT),
         NEEDS_REASSEMBLY.set(0),
         LINK.set(0),
         ct_clear(),
@@ -174,7 +176,7 @@ def _uplink_ingress_flows(external: Network, uplink: int) -> Iterator[Flow]:
 def _subnet_route_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
     """Yield the routes of an external subnet in OUTSIDE: its on-link prefix, and the default route."""
     in_network = NETWORK.is_(external.vni)
-    destination_as_next_hop = TO_DESTINATION[subnet.version]
+    destination_as_next_hop = DESTINATION_AS_NEXT_HOP[subnet.version]
     on_link = match(**in_network, **prefix_match(subnet.prefix, "dst"))
     priority = OutsideTable.PREFIX.at(span(subnet.prefix).bits)
     yield priority.flow(on_link, instructions(apply(destination_as_next_hop), goto(Table.UPLINK)))
@@ -215,7 +217,7 @@ def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield ExitNewTable.FORBIDDEN.flow(match(**in_network, **NEW, **forbidden), b"")
 
 
-def is_guarded(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
+def is_forbidden(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
     """Return whether the host uplink forbids a connection to this address and port.
 
     Forbidden are this host's tunnel and BGP ports, and the private link's addresses except its gateway. Flows

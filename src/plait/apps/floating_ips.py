@@ -26,14 +26,21 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from plait.apps import nat_exceptions
-from plait.apps.egress import outside
-from plait.apps.external import from_beside, hairpin_flow
-from plait.apps.floating_relay import RELAYED_MAC, is_first_relay, relayed_here, relaying_routers
-from plait.apps.gateway_hosts import hairpin, is_active_gateway_host
-from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, going_into, inside
-from plait.apps.qos import through
-from plait.apps.router_rules import CAME_BACK_IN
-from plait.apps.snat import answered, leaving, shared
+from plait.apps.egress import local_uplink
+from plait.apps.external import hairpin_flow, on_link_hairpin_flows
+from plait.apps.floating_relay import RELAYED_MAC, is_first_relay, relayed_floating_ip, relaying_routers
+from plait.apps.gateway_hosts import hairpin_snat_flows, is_active_gateway_host
+from plait.apps.ingress import (
+    IngressTarget,
+    delivery_instructions,
+    egress_gateways,
+    enter_actions,
+    enter_instructions,
+    ingress_target,
+)
+from plait.apps.qos import floating_ip_rate_limit
+from plait.apps.router_rules import HAIRPIN_IN_PORT
+from plait.apps.snat import address_responder_flows, egress_flow, shared_address_flows
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow
 from plait.flows.matches import NEW
@@ -51,7 +58,7 @@ from plait.wire.openflow.actions import apply, ct, goto, instructions, nat, outp
 from plait.wire.openflow.oxm import match
 
 
-class FloatingHere(NamedTuple):
+class LocalFloatingIp(NamedTuple):
     """A floating IP whose endpoint is on this host."""
 
     floating: FloatingAddress
@@ -63,7 +70,7 @@ class FloatingHere(NamedTuple):
     """The routers whose gateway hosts relay the floating IP; empty if it uses this host's uplink."""
 
 
-def floating_here(lens: Lens, id: str) -> FloatingHere | None:
+def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
     """Return a floating IP with its endpoint and relays, if that endpoint is on this host.
 
     Return None, too, if no router connects the endpoint to the external network, or if this host has neither
@@ -75,24 +82,24 @@ def floating_here(lens: Lens, id: str) -> FloatingHere | None:
     external, endpoint = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
     if external is None or endpoint is None:
         return None
-    target = inside(lens, endpoint, floating.inside, external)
+    target = ingress_target(lens, endpoint, floating.inside, external)
     routers = relaying_routers(lens, floating, external)
     if target is None or (lens.uplink(external) is None and not routers):
         return None
-    return FloatingHere(floating, external, floating.inside, target, routers)
+    return LocalFloatingIp(floating, external, floating.inside, target, routers)
 
 
-def is_answered_here(lens: Lens, floating: FloatingAddress) -> bool:
+def is_responder(lens: Lens, floating: FloatingAddress) -> bool:
     """Return whether this host answers ARP or ND for a floating IP."""
-    if (local := floating_here(lens, floating.id)) is not None:
+    if (local := local_floating_ip(lens, floating.id)) is not None:
         return not local.relayed_by
-    relayed = relayed_here(lens, floating.id)
+    relayed = relayed_floating_ip(lens, floating.id)
     return is_active_gateway(lens, floating) if relayed is None else is_first_relay(lens, relayed)
 
 
 def _is_routed_ipv6(lens: Lens, target: IngressTarget, address: str) -> bool:
     """Return whether an endpoint's address is routed IPv6, which the outside reaches without NAT."""
-    gateways = gateways_on(lens, target.network.id)
+    gateways = egress_gateways(lens, target.network.id)
     return ":" in address and any(egress.gateway.is_routed(address) for egress in gateways)
 
 
@@ -102,38 +109,40 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     Ingress gets DNAT to the endpoint's address and egress gets SNAT to the floating IP, each within its rate
     limit. Egress leaves by the uplink, or by a relaying gateway host if this host has no working uplink.
     """
-    local = floating_here(lens, id)
+    local = local_floating_ip(lens, id)
     if local is None:
         return
     floating, external, fixed_ip, target, relayed_by = local
     mac = mac_number(floating.mac)
     in_external, zone = NETWORK.is_(external.vni), nat_zone(target.ofport)
     if not relayed_by:
-        yield from answered(external.vni, floating.address, mac)
+        yield from address_responder_flows(external.vni, floating.address, mac)
     yield hairpin_flow(external, prefix_match(floating.address, "dst"), mac)
-    yield from from_beside(lens, external, prefix_match(floating.address, "dst"), mac)
+    yield from on_link_hairpin_flows(lens, external, prefix_match(floating.address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(floating.address, "dst")}
-    yield EnterTable.FLOATING_IP.flow(match(**in_external, **receiver), entered(lens, target.network))
-    yield from nat_exceptions.mtu_entering(
-        {**in_external, **receiver}, zone, going_into(lens, target.network)
+    yield EnterTable.FLOATING_IP.flow(
+        match(**in_external, **receiver), enter_instructions(lens, target.network)
+    )
+    yield from nat_exceptions.ingress_too_big_flows(
+        {**in_external, **receiver}, zone, enter_actions(lens, target.network)
     )
     dnat = nat("dst", first=packed(fixed_ip))
     in_endpoint_network = NETWORK.is_(target.network.vni)
-    deliver = through(lens, id, TrafficDirection.INGRESS) + delivered(target, dnat)
+    deliver = floating_ip_rate_limit(lens, id, TrafficDirection.INGRESS) + delivery_instructions(target, dnat)
     yield EnterFitTable.FLOATING_IP.flow(match(**in_endpoint_network, **receiver), deliver)
     if _is_routed_ipv6(lens, target, fixed_ip):
         # Commit connections to the endpoint's own address, or their replies would get SNAT as new ones.
         to_fixed_ip = match(**in_endpoint_network, **prefix_match(fixed_ip, "dst"))
-        yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_fixed_ip, delivered(target, b""))
+        yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_fixed_ip, delivery_instructions(target, b""))
     from_port = {**in_external, "in_port": target.ofport}
     new_connection = match(**from_port, **prefix_match(fixed_ip, "src"), **NEW)
     snat = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
     yield ExitNewTable.FLOATING_NEW.flow(new_connection, apply(snat))
     sender = {**from_port, **prefix_match(floating.address, "src")}
     yield ExitNewTable.FLOATING_ESTABLISHED.flow(match(**sender), goto(Table.LEAVE))
-    meter = through(lens, id, TrafficDirection.EGRESS)
+    meter = floating_ip_rate_limit(lens, id, TrafficDirection.EGRESS)
     if not relayed_by:
-        yield leaving(sender, mac, meter=meter)
+        yield egress_flow(sender, mac, meter=meter)
     for router in relayed_by:
         to_relay = apply(ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC))
         # The first router's relays also take the packets of routers that have no relay.
@@ -155,7 +164,7 @@ def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if floating is None or external is None or (uplink := lens.uplink(external)) is None:
         return
     owning_router = None if floating.router is None else lens.router(floating.router)
-    port_gateways = () if floating.port_network is None else gateways_on(lens, floating.port_network)
+    port_gateways = () if floating.port_network is None else egress_gateways(lens, floating.port_network)
     for gateway in (
         {egress.gateway for egress in port_gateways}
         if owning_router is None
@@ -167,12 +176,12 @@ def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
         at_router_mac = match(
             **NETWORK.is_(external.vni), eth_dst=mac, **prefix_match(floating.address, "dst")
         )
-        if owning_router is not None or floating_here(lens, id) or relayed_here(lens, id):
+        if owning_router is not None or local_floating_ip(lens, id) or relayed_floating_ip(lens, id):
             yield EnterTable.FLOATING_BY_ROUTER.flow(
                 at_router_mac, apply(set_floating_mac, resubmit(Table.ENTER))
             )
         elif is_active_gateway_host(lens, gateway, external):
-            to_uplink = set_field("eth_src", mac) + set_field("in_port", CAME_BACK_IN) + output(uplink)
+            to_uplink = set_field("eth_src", mac) + set_field("in_port", HAIRPIN_IN_PORT) + output(uplink)
             yield EnterTable.FLOATING_BY_ROUTER.flow(at_router_mac, apply(set_floating_mac, to_uplink))
 
 
@@ -189,14 +198,14 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     Each gateway host treats the floating IP like a SNAT address. Only the active one answers ARP and ND.
     """
     floating = lens.floating(id)
-    external = None if floating is None else external_of(lens, floating)
+    external = None if floating is None else shared_floating_network(lens, floating)
     if floating is None or external is None:
         return
     mac = mac_number(floating.mac)
     if is_active_gateway(lens, floating):
-        yield from answered(external.vni, floating.address, mac)
+        yield from address_responder_flows(external.vni, floating.address, mac)
     zone = lens.shared_zone(f"router/{floating.router}")
-    yield from shared(lens, external, floating.address, mac, zone)
+    yield from shared_address_flows(lens, external, floating.address, mac, zone)
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -212,13 +221,13 @@ def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
         return
     served = () if floating.router is None else lens.served_by(floating.router)
     networks = {interface.network for interface in served} | {floating.port_network or ""}
-    yield from hairpin(lens, external, floating.address, networks)
+    yield from hairpin_snat_flows(lens, external, floating.address, networks)
 
 
 def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
     """Return whether this host is the active gateway host of the router that holds a shared floating IP."""
     router = None if floating.router is None else lens.router(floating.router)
-    external = external_of(lens, floating)
+    external = shared_floating_network(lens, floating)
     if router is None or router.gateway is None or external is None:
         return False
     return is_active_gateway_host(lens, router.gateway, external)
@@ -231,18 +240,18 @@ def public_address(lens: Lens, publication: Publication, version: int) -> Public
     """
     if publication.floating is not None:
         floating = lens.floating(publication.floating)
-        if floating is None or external_of(lens, floating) is None:
+        if floating is None or shared_floating_network(lens, floating) is None:
             return None
         has_version = (":" in floating.address) == (version == 6)
         return PublicAddress(floating.address, floating.mac) if has_version else None
-    uplink = outside(lens, publication.network)
+    uplink = local_uplink(lens, publication.network)
     address = None if uplink is None else uplink.exit.address(version)
     if uplink is None or address is None or publication.host not in (None, uplink.exit.host):
         return None
     return PublicAddress(address, uplink.exit.mac)
 
 
-def external_of(lens: Lens, floating: FloatingAddress) -> Network | None:
+def shared_floating_network(lens: Lens, floating: FloatingAddress) -> Network | None:
     """Return the external network of a shared floating IP, if this host can hold the address; else None.
 
     This host can if it is a gateway host of the floating IP's router, and has an uplink to that network.

@@ -12,10 +12,10 @@ The first live relay answers ARP and ND. A relay tracks no connection, so its fa
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.external import from_beside, hairpin_flow
-from plait.apps.gateway_hosts import bucket_to, is_first, live_hosts
-from plait.apps.ingress import gateways_on, going_into
-from plait.apps.snat import answered
+from plait.apps.external import hairpin_flow, on_link_hairpin_flows
+from plait.apps.gateway_hosts import is_first_live_host, live_hosts, tunnel_bucket
+from plait.apps.ingress import egress_gateways, enter_actions
+from plait.apps.snat import address_responder_flows
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Group
@@ -40,7 +40,7 @@ _GROUP_BASE = 0x86000000
 """The id of a router's failover group of relays, without its VNI. Those of `gateway_hosts.py` are lower."""
 
 
-class RelayedHere(NamedTuple):
+class RelayedFloatingIp(NamedTuple):
     """A floating IP that this host relays for an endpoint on `host`, as a gateway host of `routers`."""
 
     floating: FloatingAddress
@@ -58,7 +58,7 @@ def _gateway_routers(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
     """Yield the routers with gateway hosts that connect a floating IP's endpoint to its external network."""
     if floating.port_network is None or floating.inside is None:
         return
-    for interface, router, gateway in gateways_on(lens, floating.port_network):
+    for interface, router, gateway in egress_gateways(lens, floating.port_network):
         can_relay = gateway.hosts and gateway.network == floating.network
         if can_relay and span(interface.prefix).covers(span(floating.inside)):
             yield router
@@ -71,7 +71,7 @@ def relaying_routers(lens: Lens, floating: FloatingAddress, external: Network) -
     ]
 
 
-def relayed_here(lens: Lens, id: str) -> RelayedHere | None:
+def relayed_floating_ip(lens: Lens, id: str) -> RelayedFloatingIp | None:
     """Return a floating IP with its endpoint's host, if this host is its active or standby relay."""
     floating, local_host = lens.floating(id), lens.here_is()
     external = None if floating is None else lens.network(floating.network)
@@ -84,13 +84,13 @@ def relayed_here(lens: Lens, id: str) -> RelayedHere | None:
     if endpoint is None or endpoint.host is None or (host := lens.host(endpoint.host)) is None:
         return None
     routers = [router for router in local_routers if local_host in _relays(lens, host, router, external)]
-    return RelayedHere(floating, external, host, routers) if routers else None
+    return RelayedFloatingIp(floating, external, host, routers) if routers else None
 
 
-def is_first_relay(lens: Lens, relayed: RelayedHere) -> bool:
+def is_first_relay(lens: Lens, relayed: RelayedFloatingIp) -> bool:
     """Return whether this host is a floating IP's first live relay, which answers ARP and ND for it."""
     _, external, host, routers = relayed
-    return any(is_first(lens, _relays(lens, host, router, external)) for router in routers)
+    return any(is_first_live_host(lens, _relays(lens, host, router, external)) for router in routers)
 
 
 def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
@@ -106,7 +106,7 @@ def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     if external is None or not any(lens.takes_part(served.network) for served in lens.served_by(id)):
         return
     relays = _relays(lens, lens.here(), router, external)
-    if buckets := b"".join(bucket_to(lens, external, host, router.vni) or b"" for host in relays):
+    if buckets := b"".join(tunnel_bucket(lens, external, host, router.vni) or b"" for host in relays):
         yield Group(_GROUP_BASE | router.vni, GroupType.FAST_FAILOVER, buckets)
         relayed = match(**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), eth_dst=RELAYED_MAC)
         yield OutsideTable.TO_RELAY.flow(relayed, apply(group(_GROUP_BASE | router.vni)))
@@ -118,7 +118,7 @@ def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
     Ingress is tunnelled untranslated to the endpoint's host. Egress arrives translated by a tunnel, and
     leaves with the floating IP's MAC. The first live relay also answers ARP and ND.
     """
-    relayed = relayed_here(lens, id)
+    relayed = relayed_floating_ip(lens, id)
     network = None if relayed is None else lens.network(relayed.floating.port_network or "")
     if relayed is None or network is None:
         return
@@ -126,10 +126,10 @@ def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
     mac, destination = mac_number(floating.mac), prefix_match(floating.address, "dst")
     in_external, receiver = NETWORK.is_(external.vni), {"eth_dst": mac, **destination}
     if is_first_relay(lens, relayed):
-        yield from answered(external.vni, floating.address, mac)
+        yield from address_responder_flows(external.vni, floating.address, mac)
     yield hairpin_flow(external, destination, mac)
-    yield from from_beside(lens, external, destination, mac)
-    enter_network = apply(going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
+    yield from on_link_hairpin_flows(lens, external, destination, mac)
+    enter_network = apply(enter_actions(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external)))
     yield EnterTable.FLOATING_IP.flow(
         match(**in_external, **receiver), instructions(enter_network, goto(Table.ENTER_FIT))
     )

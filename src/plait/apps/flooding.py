@@ -14,8 +14,8 @@ On a physical network most MACs are unknown, so unicast is flooded only if it co
 
 from collections.abc import Iterator, Sequence
 
-from plait.apps.assignment import DATAGRAM_BYTES, DISCOVERY_BYTES
-from plait.apps.multicast import PacketCopy, apart, copies_to, fork_of, in_parts
+from plait.apps.assignment import DHCP_REQUEST_BYTES, DISCOVERY_BYTES
+from plait.apps.multicast import PacketCopy, batch_copies, copies_to, isolated_actions, network_fork_group
 from plait.apps.qos import rate_limit
 from plait.apps.tracking import PortFilter
 from plait.flows.actions import to_agent
@@ -23,10 +23,10 @@ from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number
 from plait.flows.flow import Flow, Group
 from plait.flows.matches import (
     ADVERTISEMENT,
+    ARP_REPLY,
+    ARP_REQUEST,
     IP_TYPES,
     MULTICAST,
-    REPLY,
-    REQUEST,
     ROUTER_SOLICITATION,
     SOLICITATION,
     TO_DHCP_SERVER,
@@ -62,7 +62,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     subscribers, uplink = dict(lens.subscribers(id)), lens.uplink(network)
     copies = list(copies_to(lens, network, subscribers.get(REQUESTS, ()), local_copy=_untracked_copy))
-    for request in (REQUEST, SOLICITATION):
+    for request in (ARP_REQUEST, SOLICITATION):
         frames = [(L2Table.FLOODED_REQUEST, MULTICAST)]
         yield from _flood_flows(network, copies, request, frames, CopiesTable.FLOODED_REQUEST)
     if FRAMES not in subscribers:
@@ -110,13 +110,13 @@ def _flood_flows(
     `l2_matches` has the priority and the further match fields of each flow in L2. If the copies are too many
     for one flow, their batches get flows in COPIES, with `batch_priority`.
     """
-    packets, fork = {**NETWORK.is_(network.vni), **protocol}, fork_of(network.vni)
-    l2_copies, batch_flows = in_parts(copies, packets, batch_priority, fork)
+    packets, fork = {**NETWORK.is_(network.vni), **protocol}, network_fork_group(network.vni)
+    l2_copies, batch_flows = batch_copies(copies, packets, batch_priority, fork)
     if batch_flows:
         yield fork
         yield from batch_flows
     for priority, fields in l2_matches if l2_copies else ():
-        yield priority.flow(match(**packets, **fields), apply(*map(apart, l2_copies)))
+        yield priority.flow(match(**packets, **fields), apply(*map(isolated_actions, l2_copies)))
 
 
 def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
@@ -126,7 +126,7 @@ def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
     """
     yield PortSecurityTable.UPLINK_OTHER.flow(match(in_port=uplink), _TO_L2)
     to_agent_and_l2 = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
-    for reply in (REPLY, ADVERTISEMENT | {"nw_ttl": 255}):
+    for reply in (ARP_REPLY, ADVERTISEMENT | {"nw_ttl": 255}):
         yield ResolveTable.UPLINK_TO_UNKNOWN_MAC.flow(
             match(**NETWORK.is_(network.vni), in_port=uplink, **reply), to_agent_and_l2
         )
@@ -148,11 +148,11 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     flood = instructions(agent_copy, _TO_L2) if network.physical is None else _TO_L2
     accepts_all_frames = FRAMES in endpoint.multicast
     for request in (
-        (REQUEST, SOLICITATION) if accepts_all_frames else map(_request_from, dict.fromkeys(endpoint.ips))
+        (ARP_REQUEST, SOLICITATION) if accepts_all_frames else map(_request_from, dict.fromkeys(endpoint.ips))
     ):
         yield ResolveTable.FLOODED.flow(match(in_port=ofport, **request), flood)
     if accepts_all_frames:
-        for packet in (REPLY, ROUTER_SOLICITATION):
+        for packet in (ARP_REPLY, ROUTER_SOLICITATION):
             yield ResolveTable.FLOODED.flow(match(in_port=ofport, **packet), _TO_L2)
         yield from _dhcp_flows(lens, endpoint, ofport)
 
@@ -161,7 +161,7 @@ def _request_from(address: str) -> Fields:
     """Return the match fields for ARP requests or neighbour solicitations whose source is `address`."""
     if ":" in address:
         return SOLICITATION | {"ipv6_src": ipv6_number(address)}
-    return REQUEST | {"arp_spa": ipv4_number(address)}
+    return ARP_REQUEST | {"arp_spa": ipv4_number(address)}
 
 
 def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
@@ -176,4 +176,4 @@ def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator
     port = lens.port(endpoint.id)
     if port is not None and any(address.subnet in dhcp_subnets for address in port.addresses):
         from_port_mac = match(in_port=ofport, eth_src=mac_number(endpoint.mac), **TO_DHCP_SERVER)
-        yield ResolveTable.OPEN_PORT_DHCP.flow(from_port_mac, to_agent(Punt.DHCP, DATAGRAM_BYTES))
+        yield ResolveTable.OPEN_PORT_DHCP.flow(from_port_mac, to_agent(Punt.DHCP, DHCP_REQUEST_BYTES))

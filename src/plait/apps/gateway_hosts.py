@@ -25,9 +25,9 @@ from collections.abc import Container, Iterator, Sequence
 from typing import NamedTuple
 
 from plait.apps import gateway_routes, nat_exceptions
-from plait.apps.external import from_beside, hairpin_flow
-from plait.apps.router_rules import CAME_BACK_IN
-from plait.apps.snat import answered, leaving
+from plait.apps.external import hairpin_flow, on_link_hairpin_flows
+from plait.apps.router_rules import HAIRPIN_IN_PORT
+from plait.apps.snat import address_responder_flows, egress_flow
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
@@ -99,7 +99,9 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
             yield from _gateway_host_flows(lens, router, gateway, external, version)
 
 
-def hairpin(lens: Lens, external: Network, address: str, networks: Container[str]) -> Iterator[Flow]:
+def hairpin_snat_flows(
+    lens: Lens, external: Network, address: str, networks: Container[str]
+) -> Iterator[Flow]:
     """Yield the flows that SNAT routed IPv4 senders whose connection to a floating IP leads back inside.
 
     `address` is the floating IP, and `networks` are those of its endpoints. The flows are for the routers
@@ -123,10 +125,12 @@ def hairpin(lens: Lens, external: Network, address: str, networks: Container[str
 
 def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network) -> bool:
     """Return whether this host is a router's first live gateway host, which holds its external addresses."""
-    return lens.uplink(external) is not None and is_first(lens, _hosts_by_preference(lens, gateway, external))
+    return lens.uplink(external) is not None and is_first_live_host(
+        lens, _hosts_by_preference(lens, gateway, external)
+    )
 
 
-def is_first(lens: Lens, hosts: Sequence[str]) -> bool:
+def is_first_live_host(lens: Lens, hosts: Sequence[str]) -> bool:
     """Return whether this host is the first live one of `hosts`, which are gateway hosts by preference."""
     states, local_host = lens.peer_states(), lens.here_is()
     # A standby whose BFD sessions are still starting must not draw the active host's traffic to itself.
@@ -203,10 +207,10 @@ def _egress_bucket(
     if host == lens.here_is():
         uplink = lens.uplink(external)
         return None if uplink is None or local_egress is None else bucket(local_egress, watch_port=uplink)
-    return bucket_to(lens, external, host, router.vni)
+    return tunnel_bucket(lens, external, host, router.vni)
 
 
-def bucket_to(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
+def tunnel_bucket(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
     """Return the fast-failover bucket that tunnels a packet to another gateway host while its BFD is up.
 
     `vni` selects how that host handles the packet. Return None if the host is not alive, or if its tunnel or
@@ -237,7 +241,7 @@ def _router_snat_action(
     return ct(snat, commit=True, zone=zone, table=next_table)
 
 
-def arrival(router: Router, external: Network) -> bytes:
+def arrival_instructions(router: Router, external: Network) -> bytes:
     """Return the instructions for egress that other hosts tunnel to a router's gateway host.
 
     They set the external NETWORK, ROUTER and FROM_TUNNEL, and go to EXIT.
@@ -251,7 +255,7 @@ def _tunnel_classifier_flows(lens: Lens, router: Router, external: Network) -> I
     for tunnel in lens.tunnels_in(external.transport):
         tunnelled = match(in_port=tunnel, tun_id=router.vni)
         # Other hosts' routed packets have this VNI too, but are addressed to this host's MAC (`route.py`).
-        yield ClassifyTable.TO_GATEWAY_HOST.flow(tunnelled, arrival(router, external))
+        yield ClassifyTable.TO_GATEWAY_HOST.flow(tunnelled, arrival_instructions(router, external))
 
 
 def _gateway_host_flows(
@@ -276,23 +280,23 @@ def _gateway_host_flows(
         priority = ExitTable.GATEWAY_UNIQUE_LOCAL if sources.is_unique_local else ExitTable.GATEWAY_EGRESS
         yield priority.flow(match(**tunnelled, **sources.fields), egress)
         if not sources.is_routed:
-            yield from nat_exceptions.pings_of_router(external, router, version)
-    yield from gateway_routes.routes(lens, router, external, mac, version)
+            yield from nat_exceptions.router_ping_flows(external, router, version)
+    yield from gateway_routes.inward_route_flows(lens, router, external, mac, version)
     if version == 6:
-        yield nat_exceptions.mtu_exiting(tunnelled)
-    yield leaving({**in_external, **prefix_match(address, "src")}, mac)
+        yield nat_exceptions.egress_too_big_flow(tunnelled)
+    yield egress_flow({**in_external, **prefix_match(address, "src")}, mac)
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     if is_active_gateway_host(lens, gateway, external):
-        yield from answered(external.vni, address, mac)
-        yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+        yield from address_responder_flows(external.vni, address, mac)
+        yield from on_link_hairpin_flows(lens, external, prefix_match(address, "dst"), mac)
     to_router = {**in_external, "eth_dst": mac, **prefix_match(address, "dst")}
     yield EnterTable.PING.flow(match(**to_router | ECHO_REQUESTS[version]), goto(Table.LOCAL))
     mtu_check = check_mtu(_smallest_mtu_bytes(lens, router, external))
     yield EnterTable.SNAT_ADDRESS.flow(
         match(**to_router), instructions(apply(mtu_check), goto(Table.ENTER_FIT))
     )
-    yield from nat_exceptions.mtu_entering(to_router, zone, mtu_check)
-    yield from nat_exceptions.fragments_entering(to_router, mtu_check)
+    yield from nat_exceptions.ingress_too_big_flows(to_router, zone, mtu_check)
+    yield from nat_exceptions.ingress_fragment_flows(to_router, mtu_check)
     reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     ingress = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), reverse_snat)
     yield EnterFitTable.SNAT_ADDRESS.flow(match(**to_router), ingress)
@@ -317,7 +321,7 @@ def _peer_handoff_flows(
     buckets = [
         peer_bucket
         for peer in peers
-        if (peer_bucket := bucket_to(lens, external, peer, external.vni)) is not None
+        if (peer_bucket := tunnel_bucket(lens, external, peer, external.vni)) is not None
     ]
     if zone is None or not buckets:
         return
@@ -328,7 +332,7 @@ def _peer_handoff_flows(
     no_connection = match(**to_router, **ROUTER.is_(router.vni), **FROM_TUNNEL.is_(0))
     yield EnterBackendTable.GATEWAY_HANDOFF.flow(no_connection, apply(group(group_id)))
     # Clear the input port, because the packet may have to return by the tunnel that it came from.
-    set_router = ROUTER.set(router.vni) + set_field("in_port", CAME_BACK_IN)
+    set_router = ROUTER.set(router.vni) + set_field("in_port", HAIRPIN_IN_PORT)
     reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     yield ExitTable.GATEWAY_HANDOFF.flow(
         match(**to_router, **FROM_TUNNEL.is_(1)), apply(set_router, reverse_snat)

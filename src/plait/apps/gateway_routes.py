@@ -17,9 +17,9 @@ marks them between hosts, because an external sender is a member of no security 
 from collections.abc import Iterator
 from functools import partial
 
-from plait.apps.external import back_in, from_beside
-from plait.apps.ingress import delivered, gateways_on, going_into, inside
-from plait.apps.route import by_links, links_of
+from plait.apps.external import hairpin_instructions, on_link_hairpin_flows
+from plait.apps.ingress import delivery_instructions, egress_gateways, enter_actions, ingress_target
+from plait.apps.route import ecmp_route_flows, route_links
 from plait.apps.router_rules import RoutePriorities
 from plait.flows.actions import LARGEST_MTU_BYTES
 from plait.flows.address_numbers import mac_number, prefix_match
@@ -44,7 +44,9 @@ FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
 """The source MAC that marks, between hosts, the ingress that a gateway host has routed without NAT."""
 
 
-def routes(lens: Lens, router: Router, external: Network, mac: int, version: int) -> Iterator[Flow]:
+def inward_route_flows(
+    lens: Lens, router: Router, external: Network, mac: int, version: int
+) -> Iterator[Flow]:
     """Yield the flows by which a gateway host routes one IP version's ingress to a router's networks.
 
     Replies to SNAT follow these routes after conntrack. A prefix that the router does not translate also gets
@@ -62,14 +64,14 @@ def routes(lens: Lens, router: Router, external: Network, mac: int, version: int
             yield from _routed_prefix_flows(lens, router, external, route, mac)
     if any(gateway.is_routed(route.prefix) for route in version_routes):
         yield from _router_ping_flows(lens, router, gateway, external, mac, version)
-        yield from from_beside(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
+        yield from on_link_hairpin_flows(lens, external, {"eth_type": ETH_TYPES[version]}, mac)
         # Another router on this host can't resolve this next hop: a switch does not answer its own ARP.
         yield UplinkTable.LOCAL_ROUTER.flow(
-            match(**NETWORK.is_(external.vni), **next_hop_is(address)), back_in(mac)
+            match(**NETWORK.is_(external.vni), **next_hop_is(address)), hairpin_instructions(mac)
         )
 
 
-def routed_in_mac(host: str, network: Network) -> int:
+def routed_ingress_mac(host: str, network: Network) -> int:
     """Return the source MAC that marks packets which a gateway host routes into `network` without NAT.
 
     On a physical network each host has its own marker, because physical switches must see a MAC at one host.
@@ -104,13 +106,13 @@ def _route_flows(
     next hop drops its packets.
     """
     to_prefix = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
-    source_mac = partial(routed_in_mac, lens.here_is()) if is_routed else None
-    links = [FROM_TUNNEL.set(0) + link for link in links_of(lens, route, mark=source_mac)]
+    source_mac = partial(routed_ingress_mac, lens.here_is()) if is_routed else None
+    links = [FROM_TUNNEL.set(0) + link for link in route_links(lens, route, mark=source_mac)]
     priorities = RoutePriorities(
         EnterBackendTable.INWARD_ROUTE.at(route.bits), EnterSlotTable.INWARD_ROUTE.at(route.bits)
     )
     if links:
-        yield from by_links(priorities, {**to_prefix, "eth_dst": mac}, links, goto(Table.NEIGHBOUR))
+        yield from ecmp_route_flows(priorities, {**to_prefix, "eth_dst": mac}, links, goto(Table.NEIGHBOUR))
     else:
         # Drop the packets, so that no shorter prefix routes them elsewhere.
         yield priorities.prefix.flow(match(**to_prefix, eth_dst=mac), b"")
@@ -135,7 +137,7 @@ def _routed_prefix_flows(
     )
     if smallest_mtu_network is None:
         return
-    enter_network = instructions(apply(going_into(lens, smallest_mtu_network)), goto(Table.ENTER_FIT))
+    enter_network = instructions(apply(enter_actions(lens, smallest_mtu_network)), goto(Table.ENTER_FIT))
     yield EnterTable.ROUTED_PREFIX.at(route.bits).flow(
         match(**in_external, eth_dst=mac, **destination), enter_network
     )
@@ -158,17 +160,19 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or endpoint.ofport is None:
         return
     instructions_by_match: dict[bytes, bytes] = {}
-    for interface, _, gateway in gateways_on(lens, endpoint.network):
+    for interface, _, gateway in egress_gateways(lens, endpoint.network):
         external = lens.network(gateway.network) if gateway.hosts else None
         if external is None or not gateway.routes_version(interface.version):
             continue
         for address in (ip for ip in endpoint.ips if span(interface.prefix).covers(span(ip))):
-            if (target := inside(lens, endpoint, address, external)) is not None:
+            if (target := ingress_target(lens, endpoint, address, external)) is not None:
                 receiver = {"eth_dst": mac_number(target.mac), "eth_type": ETH_TYPES[interface.version]}
-                for marker_mac in {routed_in_mac(host, target.network) for host in gateway.hosts}:
+                for marker_mac in {routed_ingress_mac(host, target.network) for host in gateway.hosts}:
                     routed_ingress = match(**NETWORK.is_(target.network.vni), **receiver, eth_src=marker_mac)
                     # Track the connection, or a floating IP would SNAT its replies as a new connection.
-                    instructions_by_match.setdefault(routed_ingress, delivered(target, b"", dec=False))
+                    instructions_by_match.setdefault(
+                        routed_ingress, delivery_instructions(target, b"", dec=False)
+                    )
     yield from (
         L2Table.ROUTED_INGRESS.flow(routed_ingress, deliver)
         for routed_ingress, deliver in instructions_by_match.items()

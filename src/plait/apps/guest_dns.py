@@ -14,12 +14,12 @@ UDP ports of that entry are `DETOUR_PORT`, so a guest causes only one entry for 
 
 from collections.abc import Iterator
 
-from plait.apps.host_services import aliases, meter_of_names, to_services
+from plait.apps.host_services import aliases, dns_meter_id, to_services_actions
 from plait.flows.actions import set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import DETOUR_PORT
 from plait.flows.flow import Flow
-from plait.flows.matches import CT_REPLY, UNFRAGMENTED, at_port, version_of
+from plait.flows.matches import CT_REPLY, UNFRAGMENTED, l4_port_match, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import DETOURED
 from plait.flows.tables.admission import HostTable
@@ -70,10 +70,14 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
         detour = apply(
             set_field("udp_dst", DETOUR_PORT),
             clone(set_address("src", alias) + set_field("udp_src", DETOUR_PORT) + save_next_hop),
-            to_services(services, alias),
+            to_services_actions(services, alias),
         )
-        to_resolver = instructions(meter(meter_of_names(lens, id)), detour, goto(Table.DELIVER))
-        query = {**prefix_match(address, "src"), **at_port(Protocol.UDP, "dst", _DNS_PORT), **UNFRAGMENTED}
+        to_resolver = instructions(meter(dns_meter_id(lens, id)), detour, goto(Table.DELIVER))
+        query = {
+            **prefix_match(address, "src"),
+            **l4_port_match(Protocol.UDP, "dst", _DNS_PORT),
+            **UNFRAGMENTED,
+        }
         for server in family_servers:
             query_match = match(
                 in_port=guest.ofport, **DETOURED.is_(0), **query | prefix_match(server, "dst")
@@ -99,7 +103,7 @@ def _returned_query_flows(ofport: int, mac: str, address: str, alias: str) -> It
     """
     returned_match = {
         **prefix_match(alias, "dst"),
-        **at_port(Protocol.UDP, "src", DETOUR_PORT),
+        **l4_port_match(Protocol.UDP, "src", DETOUR_PORT),
         **UNFRAGMENTED,
     }
     look_up = apply(

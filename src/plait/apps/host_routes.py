@@ -19,10 +19,15 @@ connection limits apply to them.
 
 from collections.abc import Iterator
 
-from plait.apps.egress import ExternalHere, outside
-from plait.apps.ingress import behind, delivered, entered, gateway_of
+from plait.apps.egress import LocalUplink, local_uplink
+from plait.apps.ingress import (
+    delivery_instructions,
+    enter_instructions,
+    ingress_target_via,
+    interface_towards,
+)
 from plait.apps.resolve import responder_flow
-from plait.apps.snat import leaving
+from plait.apps.snat import egress_flow
 from plait.flows.actions import responder_instructions
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
@@ -57,7 +62,9 @@ def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if interface is None or network is None or interface.version == 6:
         return
     router = lens.router(interface.router)
-    external = None if router is None or router.gateway is None else outside(lens, router.gateway.network)
+    external = (
+        None if router is None or router.gateway is None else local_uplink(lens, router.gateway.network)
+    )
     if external is not None and is_host_uplink(external.network):
         host_addresses = () if (host := lens.here()) is None else host.link_local
         for address in (*host_addresses, METADATA_V4) if network.reaches_metadata else host_addresses:
@@ -104,7 +111,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if endpoint is None or endpoint.ofport is None:
         return
     for address, subnet, external in routed_addresses(lens, endpoint):
-        if (target := behind(lens, endpoint, address, _host_as_interface(subnet))) is None:
+        if (target := ingress_target_via(lens, endpoint, address, _host_as_interface(subnet))) is None:
             continue
         on_uplink, mac = NETWORK.is_(external.network.vni), mac_number(external.exit.mac)
         yield responder_flow(external.network.vni, address, responder_instructions(mac))
@@ -118,25 +125,25 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
             # A connection to a service is committed already; a second entry would clash with its replies.
             yield ExitNewTable.HOST_ROUTED_NEW.flow(match(**egress_match, **NEW, **SERVICE.is_(0)), commit)
             yield ExitNewTable.HOST_ROUTED.flow(match(**egress_match), goto(Table.LEAVE))
-        yield leaving(egress_match, mac)
+        yield egress_flow(egress_match, mac)
         yield EnterTable.ROUTED_ADDRESS.flow(
-            match(**on_uplink, **ingress_match), entered(lens, target.network)
+            match(**on_uplink, **ingress_match), enter_instructions(lens, target.network)
         )
         # The host's kernel has already decremented the TTL.
         entered_match = match(**NETWORK.is_(target.network.vni), **ingress_match)
-        yield EnterFitTable.HOST_ROUTED.flow(entered_match, delivered(target, b"", dec=False))
+        yield EnterFitTable.HOST_ROUTED.flow(entered_match, delivery_instructions(target, b"", dec=False))
 
 
 def routed_addresses(
     lens: Lens, endpoint: ResolvedEndpoint
-) -> Iterator[tuple[str, RoutedSubnet, ExternalHere]]:
+) -> Iterator[tuple[str, RoutedSubnet, LocalUplink]]:
     """Yield each host-routed address of a local endpoint, with its subnet and the host uplink."""
     for subnet, external in _host_routed_subnets(lens, endpoint.network):
         addresses = (address for address in endpoint.ips if span(subnet.prefix).covers(span(address)))
         yield from ((address, subnet, external) for address in dict.fromkeys(addresses))
 
 
-def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, ExternalHere]]:
+def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, LocalUplink]]:
     """Yield the host-routed subnets of the network `id`, each with the host uplink.
 
     A subnet whose router is gone is left out at once, before the agent has removed its `RoutedSubnet`.
@@ -144,13 +151,16 @@ def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, Ex
     network = lens.network(id)
     for network_subnet in lens.subnets(id) if network is not None and network.is_host_routed else ():
         subnet = lens.get(RoutedSubnet, network_subnet.id)
-        if subnet is None or (external := outside(lens, subnet.uplink)) is None:
+        if subnet is None or (external := local_uplink(lens, subnet.uplink)) is None:
             continue
-        if subnet.router_mac is None or gateway_of(lens, id, subnet.gateway, external.network) is not None:
+        if (
+            subnet.router_mac is None
+            or interface_towards(lens, id, subnet.gateway, external.network) is not None
+        ):
             yield subnet, external
 
 
-def _route_to_host_flow(vni: int, source: str, destination: str, external: ExternalHere) -> Flow:
+def _route_to_host_flow(vni: int, source: str, destination: str, external: LocalUplink) -> Flow:
     """Return the ROUTE flow that sends packets from the prefix `source` to `destination` to the host uplink.
 
     The flow matches in the network `vni`, and continues in EXIT.

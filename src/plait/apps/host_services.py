@@ -22,14 +22,14 @@ from plait.apps.tracking import filter_of, ingress_policy_actions
 from plait.flows.actions import responder_instructions, set_address
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.alias import (
+    BRIDGE_CONTAINERS_ALIAS,
     CHECK_PORTS,
-    LINK_LOCAL,
-    OUTSIDERS_ALIAS,
+    LINK_LOCAL_INDEX,
     alias_v4,
     alias_v6,
 )
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import ECHO_REQUESTS, ICMPV4, at_port, request_for, version_of
+from plait.flows.matches import ECHO_REQUESTS, ICMPV4, l4_port_match, request_for, version_of
 from plait.flows.pipeline import Table
 from plait.flows.punt import (
     CHECK_METERS,
@@ -81,13 +81,18 @@ def _docker_bridge_dns_flows(services: HostServices, uplink: int) -> Iterator[Fl
     (`net/host_uplink/docker_dns.py`).
     """
     yield OUTSIDERS_NAMES_METER
-    client_match, rewrite = _source_match(uplink, DNS_CLIENT), apply(to_services(services, OUTSIDERS_ALIAS))
+    client_match, rewrite = (
+        _source_match(uplink, DNS_CLIENT),
+        apply(to_services_actions(services, BRIDGE_CONTAINERS_ALIAS)),
+    )
     yield PortSecurityTable.BRIDGE_CONTAINER.flow(match(**client_match), goto(Table.RESOLVE))
     to_resolver = instructions(meter(OUTSIDERS_NAMES_METER.id), rewrite, goto(Table.DELIVER))
     for protocol in (_DNS_OVER_UDP, _DNS_OVER_TCP):
         yield ResolveTable.BRIDGE_DNS_QUERY.flow(match(**client_match, **protocol), to_resolver)
     to_client = set_address("dst", DNS_CLIENT), set_field("eth_dst", mac_number(GATEWAY_MAC)), output(uplink)
-    yield HostTable.TO_BRIDGE_CONTAINER.flow(match(**prefix_match(OUTSIDERS_ALIAS, "dst")), apply(*to_client))
+    yield HostTable.TO_BRIDGE_CONTAINER.flow(
+        match(**prefix_match(BRIDGE_CONTAINERS_ALIAS, "dst")), apply(*to_client)
+    )
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -136,14 +141,14 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
             to_controller = apply(punt(Punt.NAME, _QUERY_BYTES, meter=meter_of_reader(endpoint.ofport)))
             yield from _dns_query_flows(lens, endpoint, address, to_controller, (_DNS_OVER_UDP,))
             continue
-        yield from_services(endpoint, endpoint.ofport, address, alias)
+        yield from_services_flow(endpoint, endpoint.ofport, address, alias)
         if services.has_names:
-            rewrite = apply(to_services(services, alias))
-            to_resolver = instructions(meter(meter_of_names(lens, id)), rewrite, goto(Table.DELIVER))
+            rewrite = apply(to_services_actions(services, alias))
+            to_resolver = instructions(meter(dns_meter_id(lens, id)), rewrite, goto(Table.DELIVER))
             yield from _dns_query_flows(lens, endpoint, address, to_resolver, (_DNS_OVER_UDP, _DNS_OVER_TCP))
 
 
-def meter_of_names(lens: Lens, port: str) -> int:
+def dns_meter_id(lens: Lens, port: str) -> int:
     """Return the meter id for a port's DNS queries: its own while it is throttled, or else the shared one."""
     throttle = lens.restraint(port)
     port_meters = () if throttle is None else throttle.meters
@@ -162,7 +167,7 @@ def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     endpoints = {lens.endpoint(id)}
     for backend in (backend for backend in lens.backends_at(id) if backend.port is None):
         if (service := lens.service(backend.service)) is not None and backend.check_in(service) is not None:
-            endpoints.update(address_backends.checked_holder(lens, service, ip) for ip in backend.ips)
+            endpoints.update(address_backends.checkable_owner(lens, service, ip) for ip in backend.ips)
     for endpoint in sorted(filter(None, endpoints), key=lambda endpoint: endpoint.id):
         yield from _health_check_flows(lens, endpoint)
 
@@ -179,7 +184,7 @@ def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow
     if services is None or not services.ofport or network is None:
         return
     yield (
-        reply_meter := meter_of_checks(
+        reply_meter := health_check_meter(
             CHECK_METERS[endpoint.ofport], (check for _, _, check in checked_backends)
         )
     )
@@ -193,7 +198,9 @@ def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow
         # Conntrack must see both directions, or the rules drop the check's later packets as invalid.
         track_reply = clone(ct(zone=endpoint.ofport)) if filtered_ports else b""
         to_checker = instructions(
-            meter(reply_meter.id), apply(track_reply, to_services(services, alias)), goto(Table.DELIVER)
+            meter(reply_meter.id),
+            apply(track_reply, to_services_actions(services, alias)),
+            goto(Table.DELIVER),
         )
         for source, protocol in sorted(check_sources):
             reply_match = {**_source_match(endpoint.ofport, address), **prefix_match(source, "dst")}
@@ -201,7 +208,7 @@ def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow
                 yield ResolveTable.HEALTH_CHECK_REPLY.flow(match(**reply_match, **protocol_match), to_checker)
         for protocol, port in filtered_ports:
             check_match = {
-                **at_port(protocol, "dst", port),
+                **l4_port_match(protocol, "dst", port),
                 f"{protocol}_src": CHECK_PORTS,
                 **prefix_match(alias, "dst"),
             }
@@ -239,7 +246,7 @@ def _checked_backends(
         service = lens.service(backend.service)
         if service is None or (check := backend.check_in(service)) is None:
             continue
-        if not address or address_backends.checked_holder(lens, service, address) == endpoint:
+        if not address or address_backends.checkable_owner(lens, service, address) == endpoint:
             yield backend, service, check
 
 
@@ -256,10 +263,12 @@ def _filtered_check_instructions(
     if (port_filter := filter_of(lens, endpoint)) is None:
         return b""
     to_endpoint_rules = ingress_policy_actions(endpoint.ofport, port_filter._replace(domain=0))
-    return apply(to_endpoint(endpoint, endpoint.ofport, address), NETWORK.set(network.vni), to_endpoint_rules)
+    return apply(
+        to_endpoint_actions(endpoint, endpoint.ofport, address), NETWORK.set(network.vni), to_endpoint_rules
+    )
 
 
-def meter_of_checks(id: int, checks: Iterable[HealthCheck]) -> Meter:
+def health_check_meter(id: int, checks: Iterable[HealthCheck]) -> Meter:
     """Return the meter `id`, with a packet rate that suffices for the replies to the given health checks."""
     checks_per_s = sum(1000 / check.interval_ms for check in checks)
     return packets_per_s(id, round(_PACKETS_PER_CHECK * max(checks_per_s, 1)))
@@ -273,11 +282,11 @@ def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
     assert endpoint.ofport is not None
     for version, alias in ((4, alias_v4), (6, alias_v6)):
         addresses = [ip for ip in dict.fromkeys(endpoint.ips) if (":" in ip) == (version == 6)]
-        for index, address in enumerate(addresses[:LINK_LOCAL]):
+        for index, address in enumerate(addresses[:LINK_LOCAL_INDEX]):
             yield address, str(alias(endpoint.ofport, index))
 
 
-def to_services(services: HostServices, alias: str) -> bytes:
+def to_services_actions(services: HostServices, alias: str) -> bytes:
     """Return the actions that address a packet to the host services, with `alias` as its source address.
 
     The actions set OUT_PORT; the caller sends the packet to DELIVER.
@@ -291,7 +300,7 @@ def _source_match(ofport: int, address: str) -> dict[str, Any]:
     return {"in_port": ofport, **prefix_match(address, "src")}
 
 
-def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
+def to_endpoint_actions(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
     """Return the actions that readdress a packet of the host services to an endpoint's real address and MAC.
 
     The actions set OUT_PORT; the caller sends the packet on.
@@ -300,9 +309,9 @@ def to_endpoint(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
     return set_address("dst", address) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
 
 
-def from_services(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
+def from_services_flow(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
     """Return the flow that delivers the host services' packets for `alias` to the endpoint, at `address`."""
-    rewrite = apply(to_endpoint(endpoint, ofport, address))
+    rewrite = apply(to_endpoint_actions(endpoint, ofport, address))
     return HostTable.TO_ENDPOINT.flow(
         match(**prefix_match(alias, "dst")), instructions(rewrite, goto(Table.DELIVER))
     )

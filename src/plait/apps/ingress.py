@@ -10,7 +10,7 @@ does not count as that member.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, ingress_policy_actions, receiver
+from plait.apps.tracking import UNFILTERED, PortFilter, filter_of, ingress_policy_actions, receiver_actions
 from plait.flows.actions import check_mtu
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
@@ -39,15 +39,19 @@ class IngressTarget(NamedTuple):
     filter: PortFilter
 
 
-def inside(lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network) -> IngressTarget | None:
+def ingress_target(
+    lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network
+) -> IngressTarget | None:
     """Return the target for ingress from `external` to an address of an endpoint.
 
     Return None unless the endpoint is plugged in on this host and a router connects its subnet to `external`.
     """
-    return behind(lens, endpoint, address, gateway_of(lens, endpoint.network, address, external))
+    return ingress_target_via(
+        lens, endpoint, address, interface_towards(lens, endpoint.network, address, external)
+    )
 
 
-def behind(
+def ingress_target_via(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, gateway: RouterInterface | None
 ) -> IngressTarget | None:
     """Return the target for external ingress to an address of an endpoint, through the interface `gateway`.
@@ -75,7 +79,7 @@ class Egress(NamedTuple):
     gateway: RouterGateway
 
 
-def gateways_on(lens: Lens, network: str) -> Iterator[Egress]:
+def egress_gateways(lens: Lens, network: str) -> Iterator[Egress]:
     """Yield the external gateways that a network's subnets use, those of directly attached routers first."""
     attached = ((interface, interface.router) for interface in lens.interfaces_on(network))
     seen: set[tuple[str, str]] = set()
@@ -86,21 +90,21 @@ def gateways_on(lens: Lens, network: str) -> Iterator[Egress]:
             yield Egress(interface, router, router.gateway)
 
 
-def gateway_of(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
+def interface_towards(lens: Lens, network: str, address: str, external: Network) -> RouterInterface | None:
     """Return the router interface by which an address in `network` reaches `external`; None if none does."""
     address_span = span(address)
-    for interface, _, gateway in gateways_on(lens, network):
+    for interface, _, gateway in egress_gateways(lens, network):
         if gateway.network == external.id and span(interface.prefix).covers(address_span):
             return interface
     return None
 
 
-def entered(lens: Lens, network: Network) -> bytes:
+def enter_instructions(lens: Lens, network: Network) -> bytes:
     """Return ENTER's instructions for ingress to `network`: set NETWORK, check the MTU, go to ENTER_FIT."""
-    return instructions(apply(going_into(lens, network)), goto(Table.ENTER_FIT))
+    return instructions(apply(enter_actions(lens, network)), goto(Table.ENTER_FIT))
 
 
-def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None) -> bytes:
+def enter_actions(lens: Lens, network: Network, *, at_most_bytes: int | None = None) -> bytes:
     """Return the actions that set NETWORK for an incoming packet, and mark it if it exceeds the MTU.
 
     `at_most_bytes` is a further limit on the size, such as the MTU of a tunnel.
@@ -112,7 +116,7 @@ def going_into(lens: Lens, network: Network, *, at_most_bytes: int | None = None
     return actions
 
 
-def delivered(
+def delivery_instructions(
     target: IngressTarget, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
 ) -> bytes:
     """Return the instructions that route ingress to a local endpoint, through its security groups.
@@ -131,7 +135,7 @@ def delivered(
         if translation:
             actions += ct(*translation, commit=commit, zone=zone)
         return apply(actions, ingress_policy_actions(target.ofport, target.filter))
-    actions += target.filter.marks + receiver(target.ofport)
+    actions += target.filter.marks + receiver_actions(target.ofport)
     next_table = Table.UNTRACKED if target.filter.policy else Table.RESTORE
     if not translation:
         return instructions(apply(actions), goto(next_table))

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import lru_cache
 from itertools import product
 
-from plait.apps.tracking import UNFILTERED, filter_of, ingress_policy_actions, receiver
+from plait.apps.tracking import UNFILTERED, filter_of, ingress_policy_actions, receiver_actions
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
@@ -47,10 +47,10 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 yield L2Table.ENDPOINT.flow(_destination_matcher(network.vni)(mac_number(mac)), forwarding)
         return
     destinations = [{**NETWORK.is_(network.vni), "eth_dst": mac_number(mac)} for mac in macs]
-    yield unknown_destination(endpoint.ofport)
+    yield unknown_mac_flow(endpoint.ofport)
     filter = filter_of(lens, endpoint)
     if filter == UNFILTERED:
-        forwarding = instructions(apply(receiver(endpoint.ofport)), _TO_RESTORE)
+        forwarding = instructions(apply(receiver_actions(endpoint.ofport)), _TO_RESTORE)
         yield from (L2Table.ENDPOINT.flow(match(**destination), forwarding) for destination in destinations)
     elif filter is not None:
         # FILTERED_ENDPOINT outranks ENDPOINT, because both flows may be installed for a moment.
@@ -72,7 +72,7 @@ def _tunnel_instructions(vtep: str) -> bytes:
     return instructions(apply(tunnel_to(vtep)), _TO_TRANSPORT)
 
 
-def ways(vni: int, mac: str) -> tuple[bytes, ...]:
+def forwarding_keys(vni: int, mac: str) -> tuple[bytes, ...]:
     """Return the keys of all L2 flows that could forward to a MAC of a network, whether local or remote."""
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
     filtered = (
@@ -81,6 +81,6 @@ def ways(vni: int, mac: str) -> tuple[bytes, ...]:
     return L2Table.ENDPOINT.key(match(**destination)), *filtered
 
 
-def unknown_destination(ofport: int) -> Flow:
+def unknown_mac_flow(ofport: int) -> Flow:
     """Return the flow that drops and counts a local port's unicast to unknown MACs."""
     return L2Table.UNKNOWN_MAC.flow(match(in_port=ofport, **UNICAST), b"")

@@ -20,11 +20,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.apps.address_backends import holder_of
-from plait.apps.balance import is_healthy, unchecked_of
+from plait.apps.address_backends import local_owner
+from plait.apps.balance import is_healthy, unchecked_backend_keys
 from plait.apps.host_routes import routed_addresses
-from plait.apps.ingress import gateways_on
-from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
+from plait.apps.ingress import egress_gateways
+from plait.flows.alias import SNAT_INDEX, alias_v4, alias_v6
 from plait.flows.zones import nat_zone
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
@@ -89,7 +89,7 @@ class Translations:
         return changed
 
 
-def owners(view: View) -> set[Key]:
+def mapping_owners(view: View) -> set[Key]:
     """Return the keys of all objects that may have NAT mappings.
 
     These are the floating IPs, published ports, hosts' SNAT addresses, routers and ports.
@@ -101,12 +101,12 @@ def owners(view: View) -> set[Key]:
     return keys | {Key("port", port.id) for port in view.all(Port)}
 
 
-def text_of(mapping: Mapping) -> str:
+def encode_mapping(mapping: Mapping) -> str:
     """Return a NAT mapping as JSON text, under which the agent stores it."""
     return msgspec.json.encode(mapping).decode()
 
 
-def mapping_of(text: str) -> Mapping:
+def decode_mapping(text: str) -> Mapping:
     """Return the NAT mapping that a stored JSON text describes. Raises msgspec.DecodeError."""
     return msgspec.json.decode(text.encode(), type=Mapping)
 
@@ -192,7 +192,7 @@ def _backend_zone(lens: Lens, publication: Publication, backend: Backend, addres
     if backend.port is not None:
         return None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
     service = lens.service(backend.service)
-    endpoint = None if service is None else holder_of(lens, service, address)
+    endpoint = None if service is None else local_owner(lens, service, address)
     if endpoint is None or endpoint.ofport is None:
         return lens.shared_zone(f"translated/{publication.network}")
     return nat_zone(endpoint.ofport)
@@ -232,10 +232,10 @@ def _port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
         return
-    for interface, _, gateway in gateways_on(lens, port.network):
+    for interface, _, gateway in egress_gateways(lens, port.network):
         external, is_translated = gateway.network, gateway.snat or interface.version == 6
         if is_translated and (zone := lens.shared_zone(f"exit/{external}")) is not None:
-            alias = str((alias_v6 if interface.version == 6 else alias_v4)(ofport, TRANSLATED))
+            alias = str((alias_v6 if interface.version == 6 else alias_v4)(ofport, SNAT_INDEX))
             in_snat_zone = _flush_requests(zone, original=OneWay(src=alias))
             in_port_zone = _flush_requests(nat_zone(ofport), reply=OneWay(dst=alias))
             yield Mapping(f"{id} to {external} as {alias}", (*in_port_zone, *in_snat_zone))
@@ -285,7 +285,7 @@ def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConn
         return frozenset()
     has_udp = any(port.protocol is Protocol.UDP for port in service.balanced_ports)
     backends = lens.backends(id) if has_udp else ()
-    unchecked = unchecked_of(lens, service, backends)
+    unchecked = unchecked_backend_keys(lens, service, backends)
     return frozenset(
         flush
         for backend in backends
@@ -313,13 +313,13 @@ class ServiceState(NamedTuple):
         )
 
 
-def served(lens: Lens, id: str) -> ServiceState | None:
+def service_snapshot(lens: Lens, id: str) -> ServiceState | None:
     """Return a snapshot of the service `id` and its backends; None if the service is unknown."""
     service = lens.service(id)
     return None if service is None else ServiceState(service, lens.backends(id))
 
 
-def ended(
+def removed_backend_connections(
     before: ServiceState, after: ServiceState | None, all_services: Iterable[ServiceState]
 ) -> Iterator[FlushConnections]:
     """Yield the flush requests for non-UDP connections to the backends that a service has lost.

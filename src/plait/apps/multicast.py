@@ -75,7 +75,7 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 
-COPIES_AT_ONCE = 100
+COPIES_PER_BATCH = 100
 """The most copies that one action list makes. A copy takes up to 300 bytes of the 64 KiB that Open vSwitch
 has for the actions of one packet."""
 _MULTICAST_PREFIXES = {4: "224.0.0.0/4", 6: "ff00::/8"}
@@ -109,7 +109,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         if group_id is None or address in RESERVED:
             continue
         destination = {**NETWORK.is_(network.vni), **prefix_match(address, "dst")}
-        l2_copies, batch_flows = in_parts(
+        l2_copies, batch_flows = batch_copies(
             copies_to(lens, network, members), destination, CopiesTable.MULTICAST_GROUP
         )
         yield from batch_flows
@@ -118,7 +118,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         yield L2Table.MULTICAST_GROUP.flow(group_match, apply(group(group_id)))
 
 
-def in_parts(
+def batch_copies(
     copies: Iterable[PacketCopy], destination: Mapping[str, Value], priority: Priority, fork: Group = FORK
 ) -> tuple[list[PacketCopy], list[Flow]]:
     """Return the copies that L2 makes, in their order, and the flows of COPIES for their batches.
@@ -127,12 +127,14 @@ def in_parts(
     batch.
     """
     ordered = sorted(copies, key=lambda copy: copy.is_last)
-    if len(ordered) <= COPIES_AT_ONCE:
+    if len(ordered) <= COPIES_PER_BATCH:
         return ordered, []
-    batches = [ordered[start : start + COPIES_AT_ONCE] for start in range(0, len(ordered), COPIES_AT_ONCE)]
-    forks = [PacketCopy(forked(number, fork), changes_packet=False) for number in range(len(batches))]
+    batches = [
+        ordered[start : start + COPIES_PER_BATCH] for start in range(0, len(ordered), COPIES_PER_BATCH)
+    ]
+    forks = [PacketCopy(fork_actions(number, fork), changes_packet=False) for number in range(len(batches))]
     return forks, [
-        priority.flow(match(**destination, **LINK.is_(number)), apply(*map(apart, batch)))
+        priority.flow(match(**destination, **LINK.is_(number)), apply(*map(isolated_actions, batch)))
         for number, batch in enumerate(batches)
     ]
 
@@ -184,7 +186,7 @@ def _local_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: Por
     return PacketCopy(actions + resubmit(next_table))
 
 
-def apart(copy: PacketCopy) -> bytes:
+def isolated_actions(copy: PacketCopy) -> bytes:
     """Return a packet copy's actions, inside a `clone` if they would modify the packet for later copies.
 
     Copies in the buckets of a group need no `clone`, because each bucket works on its own packet.
@@ -281,19 +283,21 @@ def _routed_copy_flows(
                 copies_by_group.setdefault(address, []).extend(
                     PacketCopy(routing + copy.actions, is_last=copy.is_last) for copy in copies
                 )
-    own_subscribers, fork = dict(lens.subscribers(network.id)), fork_of(network.vni)
+    own_subscribers, fork = dict(lens.subscribers(network.id)), network_fork_group(network.vni)
     for address, routed_copies in copies_by_group.items():
         destination = {**routed_fields, **prefix_match(address, "dst")}
         all_copies = (*copies_to(lens, network, own_subscribers.get(address, ())), *routed_copies)
-        l2_copies, batch_flows = in_parts(all_copies, destination, CopiesTable.ROUTED_MULTICAST, fork)
+        l2_copies, batch_flows = batch_copies(all_copies, destination, CopiesTable.ROUTED_MULTICAST, fork)
         if batch_flows:
             yield fork
             yield from batch_flows
         group_match = match(**destination, eth_dst=multicast_mac(address))
-        yield L2Table.ROUTED_MULTICAST.flow(group_match, apply(*map(apart, l2_copies)) if l2_copies else b"")
+        yield L2Table.ROUTED_MULTICAST.flow(
+            group_match, apply(*map(isolated_actions, l2_copies)) if l2_copies else b""
+        )
 
 
-def fork_of(vni: int) -> Group:
+def network_fork_group(vni: int) -> Group:
     """Return a network's OpenFlow group that wraps `FORK`, for flows that recirculate several packet copies.
 
     Recirculation by `FORK` cancels all later actions, even from inside a `clone`. Only a bucket confines this
@@ -302,6 +306,6 @@ def fork_of(vni: int) -> Group:
     return Group(_NETWORK_FORK_BASE | vni, GroupType.ALL, bucket(group(FORK.id)))
 
 
-def forked(batch: int, fork: Group = FORK) -> bytes:
+def fork_actions(batch: int, fork: Group = FORK) -> bytes:
     """Return the actions that recirculate a copy to the flows of COPIES for the batch with this number."""
     return LINK.set(batch) + group(fork.id)

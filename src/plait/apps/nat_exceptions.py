@@ -67,12 +67,12 @@ _TOO_BIG = ICMPV6 | {"icmpv6_type": TOO_BIG_V6}
 _SAVE_MTU = to_agent(Punt.MTU_NOTE)
 
 
-def link_of(protocol: int, port: int) -> int:
+def fragment_link(protocol: int, port: int) -> int:
     """Return the value of the register LINK that tells flows a fragment's protocol and destination port."""
     return protocol << 16 | port
 
 
-def fragments_entering(
+def ingress_fragment_flows(
     to_address: Mapping[str, Value], mtu_check: bytes, *, is_published: bool = False
 ) -> Iterator[Flow]:
     """Yield the flows that reassemble fragments to a shared external address, and dispatch new requests.
@@ -93,7 +93,7 @@ def fragments_entering(
         yield EnterBackendTable.FRAGMENTED_REQUEST.flow(match(**request, **FRAGMENT), punt)
 
 
-def pings_of_host(external: Network, version: int) -> Iterator[Flow]:
+def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
     """Yield the flows that let the agent change colliding ping identifiers at this host's SNAT address."""
     aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
     yield from _ping_collision_flows(
@@ -105,7 +105,7 @@ def pings_of_host(external: Network, version: int) -> Iterator[Flow]:
     )
 
 
-def pings_of_router(external: Network, router: Router, version: int) -> Iterator[Flow]:
+def router_ping_flows(external: Network, router: Router, version: int) -> Iterator[Flow]:
     """Yield the flows that let the agent change colliding ping identifiers at a router's SNAT address."""
     in_router = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
     yield from _ping_collision_flows(
@@ -143,13 +143,13 @@ def mtu_flows() -> Iterator[Flow]:
     Every host has these flows, because userspace conntrack can corrupt that MTU.
     """
     yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _SAVE_MTU)
-    yield mtu_exiting(FROM_TUNNEL.is_(0))
+    yield egress_too_big_flow(FROM_TUNNEL.is_(0))
     restore_mtu = to_agent(Punt.MTU_RESTORE)
     for priority in (OutsideTable.RESTORE_MTU, NeighbourTable.RESTORE_MTU, DeliverTable.RESTORE_MTU):
         yield priority.flow(match(metadata=(HAS_ICMP_MTU, HAS_ICMP_MTU)), restore_mtu)
 
 
-def mtu_exiting(sender: Mapping[str, Value]) -> Flow:
+def egress_too_big_flow(sender: Mapping[str, Value]) -> Flow:
     """Return the EXIT flow by which the agent saves the MTU of an outgoing "packet too big" before NAT.
 
     `sender` matches where the ICMPv6 error comes from: a local endpoint, or a tunnel to this gateway host.
@@ -157,7 +157,7 @@ def mtu_exiting(sender: Mapping[str, Value]) -> Flow:
     return ExitTable.SAVE_MTU.flow(match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _SAVE_MTU)
 
 
-def mtu_entering(
+def ingress_too_big_flows(
     receiver: Mapping[str, Value], zone: int, actions: bytes = b"", *, is_published: bool = False
 ) -> Iterator[Flow]:
     """Yield the ENTER flow that looks up an incoming ICMPv6 "packet too big" in conntrack, without NAT.

@@ -16,8 +16,8 @@ from enum import IntEnum
 from itertools import product
 from typing import Literal
 
-from plait.apps.security_groups import FIRST, LOGGED_BYTES
-from plait.apps.taps import Tap, number_of
+from plait.apps.security_groups import FIRST_PACKET, LOGGED_BYTES
+from plait.apps.taps import Tap, cause_digest
 from plait.flows.address_numbers import prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter
@@ -51,14 +51,14 @@ from plait.wire.openflow.oxm import match
 
 Side = Literal["src", "dst"]
 
-MAX_COUNTED = 1000
+MAX_COUNTED_CAUSES = 1000
 """The most drop causes that an observation counts separately on one host. Drops with further causes are
 added to the first counter."""
 _FIRST_METER, _METERS_EACH = 0x10000, 1024
 _SIDES: tuple[Side, ...] = ("src", "dst")
 
 
-class Lane(IntEnum):
+class SampleKind(IntEnum):
     """The kinds of packet samples that the switch sends to the agent.
 
     Each kind has its own meter, so that a flood of one kind does not hide the others.
@@ -74,12 +74,18 @@ class Lane(IntEnum):
     a sample, even during a flood of other drops."""
 
 
-_PACKETS_PER_S = {Lane.DROP: 100, Lane.OPENING: 150, Lane.STREAM: 20, Lane.DATAGRAM: 50, Lane.PROBE: 500}
+_PACKETS_PER_S = {
+    SampleKind.DROP: 100,
+    SampleKind.OPENING: 150,
+    SampleKind.STREAM: 20,
+    SampleKind.DATAGRAM: 50,
+    SampleKind.PROBE: 500,
+}
 
 
-def counter(observation: Observation, index: int) -> Meter:
+def drop_counter_meter(observation: Observation, index: int) -> Meter:
     """Return the meter that counts an observation's drops with the cause `Observed.counted[index]`."""
-    return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + Lane.COUNTER + index, 1)
+    return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + SampleKind.COUNTER + index, 1)
 
 
 def taps_wanted(observations: Iterable[Observation]) -> Tap:
@@ -92,7 +98,7 @@ def taps_wanted(observations: Iterable[Observation]) -> Tap:
     return wanted
 
 
-def concerned(view: View) -> Iterator[Key]:
+def affected_owners(view: View) -> Iterator[Key]:
     """Yield the keys of the entities whose flows must be recompiled when observations change.
 
     These are all owners of flows, except the remote endpoints that no observation's filter selects.
@@ -134,7 +140,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         observation = observed.observation
         if observation.probe is not None:
             yield from _pass_flows(observation, ObservedTrafficTable.MATCH, _probe_matches(observation.probe))
-            yield from _sample_flows(observation, Lane.PROBE, SampleTable.PROBE, [{}])
+            yield from _sample_flows(observation, SampleKind.PROBE, SampleTable.PROBE, [{}])
             continue
         for priority, selector, sides in _filter_stages(observation):
             yield from _pass_flows(
@@ -322,21 +328,21 @@ def _probe_matches(probe: LiveProbe) -> Iterator[Fields]:
 # -- counting and sampling
 
 
-def lane_meter(observation: Observation, lane: Lane) -> Meter:
+def sample_rate_meter(observation: Observation, lane: SampleKind) -> Meter:
     """Return the meter that limits the rate of an observation's samples of one kind."""
     return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + lane, _PACKETS_PER_S[lane])
 
 
-def _to_agent(observation: Observation, lane: Lane, meter: Meter) -> bytes:
+def _to_agent(observation: Observation, lane: SampleKind, meter: Meter) -> bytes:
     """Return the action that sends a packet sample to the agent, with its kind and its observation's id."""
     return punt(Punt.SAMPLE, LOGGED_BYTES, note=bytes((lane,)) + observation.id.encode(), meter=meter)
 
 
 def _sample_flows(
-    observation: Observation, lane: Lane, priority: Priority, matches: Iterable[Fields]
+    observation: Observation, lane: SampleKind, priority: Priority, matches: Iterable[Fields]
 ) -> Iterator[Flow | Meter]:
     """Yield the meter for one kind of samples, and the flows that sample packets with any of `matches`."""
-    yield (meter := lane_meter(observation, lane))
+    yield (meter := sample_rate_meter(observation, lane))
     yield from (
         _flow(observation, priority, fields, _to_agent(observation, lane, meter)) for fields in matches
     )
@@ -348,14 +354,14 @@ def _drop_counter_flows(observed: Observed) -> Iterator[Flow | Meter]:
     The first counter takes all drops whose cause has no counter of its own.
     """
     observation = observed.observation
-    yield (sample_meter := lane_meter(observation, Lane.DROP))
+    yield (sample_meter := sample_rate_meter(observation, SampleKind.DROP))
     for index, cause in enumerate(observed.counted):
-        yield (cause_meter := counter(observation, index))
-        high, low = divmod(number_of(cause), 1 << 32)
+        yield (cause_meter := drop_counter_meter(observation, index))
+        high, low = divmod(cause_digest(cause), 1 << 32)
         fields = _has(Tap.DROP) | ({"reg6": high, "reg7": low} if index else {})
         actions = (
-            _to_agent(observation, Lane.DROP, sample_meter),
-            _to_agent(observation, Lane.COUNTER, cause_meter),
+            _to_agent(observation, SampleKind.DROP, sample_meter),
+            _to_agent(observation, SampleKind.COUNTER, cause_meter),
         )
         yield _flow(
             observation, SampleTable.DROP_BY_CAUSE if index else SampleTable.OTHER_DROP, fields, *actions
@@ -373,7 +379,9 @@ def _allowed_sample_flows(observation: Observation) -> Iterator[Flow | Meter]:
     ]
     syn: list[Fields] = [fields | {"tcp_flags": (TCP_SYN, TCP_SYN | TCP_ACK)} for fields in tcp]
     yield _flow(observation, SampleTable.REPLY, allowed | CT_REPLY)
-    yield from _sample_flows(observation, Lane.OPENING, SampleTable.TCP_SYN, syn)
-    yield from _sample_flows(observation, Lane.STREAM, SampleTable.TCP_STREAM, tcp)
-    yield from _sample_flows(observation, Lane.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST])
-    yield from _sample_flows(observation, Lane.DATAGRAM, SampleTable.DATAGRAM, [allowed])
+    yield from _sample_flows(observation, SampleKind.OPENING, SampleTable.TCP_SYN, syn)
+    yield from _sample_flows(observation, SampleKind.STREAM, SampleTable.TCP_STREAM, tcp)
+    yield from _sample_flows(
+        observation, SampleKind.OPENING, SampleTable.NEW_CONNECTION, [allowed | FIRST_PACKET]
+    )
+    yield from _sample_flows(observation, SampleKind.DATAGRAM, SampleTable.DATAGRAM, [allowed])

@@ -32,9 +32,9 @@ from ipaddress import IPv4Address, IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.external import hairpin_flow
-from plait.apps.gateway_routes import routed_in_mac
-from plait.apps.resolve import watch_sender
-from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.apps.gateway_routes import routed_ingress_mac
+from plait.apps.resolve import address_conflict_flow
+from plait.apps.tracking import ZONE_OF_NAT
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow
@@ -42,14 +42,14 @@ from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
     ARP,
+    ARP_REPLY,
+    ARP_REQUEST,
     FROM_DHCP_SERVER,
     ICMPV6,
     IGMP,
     IP_TYPES,
     MEMBERSHIP_REPORTS,
     MULTICAST,
-    REPLY,
-    REQUEST,
     ROUTER_ADVERTISEMENT,
     ROUTER_SOLICITATION,
     SOLICITATION,
@@ -107,7 +107,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
         )
     for address in endpoint.ips:
         if ":" not in address and not endpoint.is_bare_metal:
-            yield watch_sender(network.vni, ipv4_number(address), in_port=uplink)
+            yield address_conflict_flow(network.vni, ipv4_number(address), in_port=uplink)
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
             yield hairpin_flow(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
@@ -133,7 +133,7 @@ def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
     routed = match(**in_network, eth_src=mac_number(interface.mac))
     host_mac = mac_number(mac_of(f"{lens.here_is()}/{network.id}"))
     yield L2Table.ROUTED_TO_UPLINK.flow(routed, apply(set_field("eth_src", host_mac), output(uplink)))
-    routed_in = match(**in_network, eth_src=routed_in_mac(lens.here_is(), network))
+    routed_in = match(**in_network, eth_src=routed_ingress_mac(lens.here_is(), network))
     yield L2Table.ROUTED_TO_UPLINK.flow(routed_in, apply(output(uplink)))
     link_local = str(IPv6Address(link_local_number(mac_number(interface.mac))))
     for address in (interface.address, link_local) if interface.version == 6 else (interface.address,):
@@ -142,7 +142,7 @@ def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
         )
 
 
-def to_all(lens: Lens, network: Network) -> bytes:
+def local_port_outputs(lens: Lens, network: Network) -> bytes:
     """Return the actions that copy a packet from the uplink to every local port of the network."""
     return b"".join(map(output, lens.ofports_on(network.id)))
 
@@ -174,7 +174,7 @@ def _to_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow
     for eth_type in IP_TYPES:
         # As before a tunnel, fragments that no rule could evaluate wait in conntrack for their whole
         # datagram (`tracking.py`).
-        reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=Table.L2))
+        reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_NAT, table=Table.L2))
         fragment = match(**in_network, **NEEDS_REASSEMBLY.is_(1), eth_type=eth_type)
         yield L2Table.REASSEMBLE_FOR_UPLINK.flow(fragment, reassemble)
 
@@ -186,14 +186,14 @@ def _from_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Fl
     replies, and IGMP and MLD queries are copied to all local ports. So are router advertisements if a subnet
     has an IPv6 mode, and broadcast DHCP replies unless Plait serves DHCP in the network.
     """
-    in_network, to_endpoints = NETWORK.is_(network.vni), apply(to_all(lens, network))
+    in_network, to_endpoints = NETWORK.is_(network.vni), apply(local_port_outputs(lens, network))
     from_uplink: dict[str, Value] = {"in_port": uplink}
     not_tunnelled = match(**in_network, **FROM_TUNNEL.is_(0))
     yield EnterTable.PHYSICAL_NETWORK.flow(not_tunnelled, goto(Table.L2))
     for request in (ARP, ANY_SOLICITATION):
         yield ResolveTable.UPLINK_UNANSWERED.flow(match(**in_network, **from_uplink, **request), to_endpoints)
-    to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
-    for reply in (REPLY, ADVERTISEMENT):
+    to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), local_port_outputs(lens, network))
+    for reply in (ARP_REPLY, ADVERTISEMENT):
         yield ResolveTable.UPLINK_TO_ALL.flow(
             match(**in_network, **from_uplink, **MULTICAST, **reply), to_agent_and_endpoints
         )
@@ -222,7 +222,7 @@ def announcement_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if network is None or (uplink := lens.uplink(network)) is None:
         return
     from_uplink = {**NETWORK.is_(network.vni), "in_port": uplink}
-    yield ResolveTable.UPLINK_REPLY.flow(match(**from_uplink, **REPLY), _TO_AGENT)
+    yield ResolveTable.UPLINK_REPLY.flow(match(**from_uplink, **ARP_REPLY), _TO_AGENT)
     # RFC 4861, 7.1.2: an advertisement with a hop limit below 255 came from off the link and MUST be ignored.
     yield ResolveTable.UPLINK_REPLY.flow(match(**from_uplink, **ADVERTISEMENT, nw_ttl=255), _TO_AGENT)
 
@@ -239,9 +239,9 @@ def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
         return
     if ":" not in neighbour.address:
         address = ipv4_number(neighbour.address)
-        gratuitous_arp = {**REQUEST, "arp_spa": address, "arp_tpa": address}
+        gratuitous_arp = {**ARP_REQUEST, "arp_spa": address, "arp_tpa": address}
         from_uplink = {**NETWORK.is_(network.vni), "in_port": uplink}
-        to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), to_all(lens, network))
+        to_agent_and_endpoints = apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET), local_port_outputs(lens, network))
         yield ResolveTable.UPLINK_GRATUITOUS_ARP.flow(
             match(**from_uplink, **gratuitous_arp), to_agent_and_endpoints
         )
@@ -251,7 +251,7 @@ def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
     )
 
 
-def neighbour_of(match: bytes) -> tuple[int, str] | None:
+def neighbour_from_match(match: bytes) -> tuple[int, str] | None:
     """Return the VNI and the next hop's address that a flow of the table UPLINK matches, or None."""
     fields = decode_match(match)
     vni, next_hop = fields.get(NETWORK.field), fields.get(NEXT_HOP.field)

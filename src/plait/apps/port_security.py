@@ -125,18 +125,18 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 ofport, mac_number(pair_mac), prefix, is_physical=network.physical is not None
             )
     yield from _admit_v6_pairs(endpoint, ofport)
-    yield refused(ofport)
+    yield spoofed_drop_flow(ofport)
     if not has_ipv6 and all(":" not in prefix for prefix, _ in endpoint.pairs):
-        yield without_ipv6(ofport)
+        yield no_ipv6_drop_flow(ofport)
 
 
-def refused(ofport: int) -> Flow:
+def spoofed_drop_flow(ofport: int) -> Flow:
     """Return the flow that drops and counts a port's spoofed packets, and reports them to the agent."""
     report = apply(punt(Punt.REFUSED, _SOURCE_HEADER_BYTES, meter=meter_of_asker(ofport)))
     return PortSecurityTable.SPOOFED.flow(match(in_port=ofport), report)
 
 
-def without_ipv6(ofport: int) -> Flow:
+def no_ipv6_drop_flow(ofport: int) -> Flow:
     """Return the flow that drops and counts IPv6 from a port that has no IPv6 address.
 
     The agent gets no copy: every kernel sends IPv6 when its link comes up, so this is no sign of spoofing.

@@ -53,27 +53,27 @@ from typing import NamedTuple
 
 from plait.apps import address_backends, nat_exceptions
 from plait.apps.affinity import ClientTable, client_table
-from plait.apps.backend_choice import Hashed, first_choice, hashed, select_group
+from plait.apps.backend_choice import HashFields, first_choice, hash_action, select_group
 from plait.apps.backend_failover import with_failover
 from plait.apps.balance import (
     Target,
     active_backends,
     is_healthy,
-    is_here,
+    is_local_backend,
     second_choice,
     target_of,
     targets_by_slot,
 )
-from plait.apps.external import CAME_BY_TUNNEL, PUBLISHED_REPLY_MAC, is_guarded
+from plait.apps.external import CAME_BY_TUNNEL, PUBLISHED_REPLY_MAC, is_forbidden
 from plait.apps.floating_ips import PublicAddress, public_address
-from plait.apps.ingress import delivered, going_into, inside
-from plait.apps.nat_exceptions import link_of
+from plait.apps.ingress import delivery_instructions, enter_actions, ingress_target
+from plait.apps.nat_exceptions import fragment_link
 from plait.apps.router_rules import NO_PORT
 from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import CT_REPLY, ETH_TYPES, FRAGMENT, ICMP, NEW, at_port, version_of
+from plait.flows.matches import CT_REPLY, ETH_TYPES, FRAGMENT, ICMP, NEW, l4_port_match, version_of
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.registers import FROM_TUNNEL, LINK, NETWORK, ROUTER, SERVICE
@@ -112,7 +112,7 @@ _BALANCED_MATCH = {"ct_mark": (BALANCED, BALANCED)}
 """The match for a connection that has a backend, whose slot is in the lower 16 bits of `ct_mark`."""
 _EXTERNAL_BACKEND_MARK = 1 << 19
 """The `ct_mark` of an SNAT connection from a published port to an external backend."""
-_FIRST_PACKETS: tuple[tuple[Mapping[str, Value], Hashed, Priority, Priority], ...] = (
+_FIRST_PACKETS: tuple[tuple[Mapping[str, Value], HashFields, Priority, Priority], ...] = (
     ({}, "connection", EnterBackendTable.NEW, EnterSlotTable.INACTIVE_SLOT),
     (FRAGMENT, "source", EnterBackendTable.NEW_FRAGMENT, EnterSlotTable.INACTIVE_SLOT_FRAGMENT),
 )
@@ -142,7 +142,7 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
     external = lens.network(publication.network)
     if external is None or external.physical is None:
         return
-    marker, target_port, local_host = mark_of(publication.id), publication.target_port, lens.here()
+    marker, target_port, local_host = marker_mac(publication.id), publication.target_port, lens.here()
     for target in publication.inside:
         port = lens.receiver(publication, target)
         if port is None or (endpoint := lens.endpoint(port)) is None or target not in endpoint.ips:
@@ -155,7 +155,7 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
         if public is not None and network is not None and (forward := receiver.path(lens)) is not None:
             # The packet must fit both the tunnel's MTU and that of the endpoint's network.
             tunnel_bytes = lens.tunnel_mtu_bytes(external) if endpoint.ofport is None else None
-            mtu_check = going_into(lens, network, at_most_bytes=tunnel_bytes)
+            mtu_check = enter_actions(lens, network, at_most_bytes=tunnel_bytes)
             yield from _port_match_flows(
                 publication, public, mtu_check, forward, external=external, network=network
             )
@@ -163,7 +163,7 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield from receiver.tunnel_ingress_flows(lens, publication.protocol, only_errors=is_single_host)
 
 
-def mark_of(publication: str) -> int:
+def marker_mac(publication: str) -> int:
     """Return the source MAC that identifies a published port in tunnels between hosts.
 
     The MAC is a locally administered address, made from a digest of the id `publication`. For a service,
@@ -195,8 +195,8 @@ class _EndpointReceiver(NamedTuple):
         The actions in `commit` run first. Return None while this host can't reach the endpoint.
         """
         if self.endpoint.ofport is not None:
-            local = inside(lens, self.endpoint, self.address, self.external)
-            return None if local is None else delivered(local, self._dnat, before=commit)
+            local = ingress_target(lens, self.endpoint, self.address, self.external)
+            return None if local is None else delivery_instructions(local, self._dnat, before=commit)
         host = lens.host(self.endpoint.host or "")
         if host is None or lens.is_confined():
             return None
@@ -217,7 +217,7 @@ class _EndpointReceiver(NamedTuple):
         The flows match the marker in the source MAC. They also deliver ICMP errors about the endpoint's
         replies; with `only_errors`, they deliver nothing else.
         """
-        local, local_host = inside(lens, self.endpoint, self.address, self.external), lens.here()
+        local, local_host = ingress_target(lens, self.endpoint, self.address, self.external), lens.here()
         if local is None or local_host is None:
             return
         version, marked = local.gateway.version, {**NETWORK.is_(self.external.vni), "eth_src": self.marker}
@@ -225,15 +225,15 @@ class _EndpointReceiver(NamedTuple):
             request = match(**marked, **FROM_TUNNEL.is_(1), eth_type=ETH_TYPES[version])
             yield EnterTable.FORWARDED_REQUEST.flow(request, goto(Table.ENTER_FIT))
             yield EnterFitTable.FORWARDED_REQUEST.flow(
-                request, delivered(local, self._dnat, _record_ingress_host(local_host))
+                request, delivery_instructions(local, self._dnat, _record_ingress_host(local_host))
             )
         # ICMP errors about the endpoint's replies. The host that received an error has set the marker.
         error = match(**marked, **ICMP[version])
         yield EnterTable.FORWARDED_ERROR.flow(error, goto(Table.ENTER_FIT))
         if version == 6 and protocol is Protocol.UDP:
-            yield from nat_exceptions.mtu_entering(marked, nat_zone(local.ofport), is_published=True)
+            yield from nat_exceptions.ingress_too_big_flows(marked, nat_zone(local.ofport), is_published=True)
         # Linux translates an ICMP error about a reply only with `commit`. An error opens no connection.
-        yield EnterFitTable.FORWARDED_ERROR.flow(error, delivered(local, nat()))
+        yield EnterFitTable.FORWARDED_ERROR.flow(error, delivery_instructions(local, nat()))
 
 
 def _record_ingress_host(local_host: LiveHost) -> bytes:
@@ -266,7 +266,7 @@ def _port_match_flows(
     priority = (
         EnterFitTable.PUBLISHED_PORT if publication.service is None else EnterFitTable.PUBLISHED_SERVICE
     )
-    for to_port in (at_port(protocol, "dst", number), LINK.is_(link_of(protocol.number, number))):
+    for to_port in (l4_port_match(protocol, "dst", number), LINK.is_(fragment_link(protocol.number, number))):
         ingress_match = match(**NETWORK.is_(external.vni), **to_public, **to_port)
         yield EnterTable.PUBLISHED_PORT.flow(
             ingress_match, instructions(apply(mtu_check), goto(Table.ENTER_FIT))
@@ -326,7 +326,9 @@ class _PublishedService(NamedTuple):
             self.publication,
             address_backends.endpoint_for(lens, self.service, backend, target.address),
         )
-        marker = mark_of(f"{self.service.id}/{publication.protocol}/{publication.target_port}/{backend.key}")
+        marker = marker_mac(
+            f"{self.service.id}/{publication.protocol}/{publication.target_port}/{backend.key}"
+        )
         return (
             None
             if endpoint is None
@@ -345,10 +347,10 @@ class _PublishedService(NamedTuple):
             f"exit/{external.id}" if floating_ip is None else f"router/{floating_ip.router}"
         )
         dnat_zone = lens.shared_zone(f"translated/{external.id}")
-        router = address_backends.leaves_by(lens, self.service, target.address, external)
+        router = address_backends.egress_router(lens, self.service, target.address, external)
         if router is None or dnat_zone is None or snat_zone is None:
             return None
-        if is_guarded(lens, external, self.port.protocol, target.address, target.port):
+        if is_forbidden(lens, external, self.port.protocol, target.address, target.port):
             return None
         first_port, last_port = lens.snat_ports(external.id, floating)
         snat = nat("src", first=packed(source), first_port=first_port, last_port=last_port)
@@ -409,11 +411,11 @@ def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) 
     if public is None or zone is None or network is None:
         return
     in_external = NETWORK.is_(external.vni)
-    mtu_check = going_into(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
+    mtu_check = enter_actions(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
     lookup = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
     yield from _port_match_flows(publication, public, mtu_check, lookup, external=external, network=network)
     # Replies pass conntrack, too. So do all fragments, because conntrack must see the whole datagram.
-    from_port = at_port(publication.protocol, "src", publication.number)
+    from_port = l4_port_match(publication.protocol, "src", publication.number)
     track_reply = apply(ct(zone=zone, table=Table.LEAVE))
     from_tunnel = {**in_external, **FROM_TUNNEL.is_(1), "eth_dst": PUBLISHED_REPLY_MAC}
     replies = ExitTable.PUBLISHED_SERVICE_REPLY, ExitNewTable.PUBLISHED_SERVICE_REPLY
@@ -493,7 +495,7 @@ def _backend_choice_flows(
     for backend, target, receiver in receivers:
         # Store the backend's first slot, not the hashed one, which may be lent to other backends for a while.
         record_backend = set_field("ct_mark", BALANCED | target.slot, BALANCED | 0xFFFF)
-        record_backend += set_field("ct_label", label := mark_of(backend.key))
+        record_backend += set_field("ct_label", label := marker_mac(backend.key))
         commit = clients.remember(target.slot) + ct(record_backend, commit=True, zone=zone)
         if receiver and target in by_slot and (path := receiver.path(lens, commit)) is not None:
             paths[target.slot] = path
@@ -523,7 +525,7 @@ def _backend_choice_flows(
     if by_slot:
         fallbacks = second_choice(published.service, published.port, by_slot)
         for packet_fields, fields, _, priority in _FIRST_PACKETS:
-            choice = hashed(published.service, published.port, len(fallbacks), basis=1, fields=fields)
+            choice = hash_action(published.service, published.port, len(fallbacks), basis=1, fields=fields)
             rehash = instructions(apply(choice, clients.enable_learning()), goto(Table.ENTER_OTHER_SLOT))
             yield priority.flow(match(**service_match, **packet_fields), rehash)
         for slot, target in enumerate(fallbacks):
@@ -537,7 +539,7 @@ def _preferred_backends(lens: Lens, service: Service, active: list[Backend]) -> 
     """Return the local backends among `active` if the service prefers them and has any; else all `active`."""
     if service.orchestration is None or not service.orchestration.prefers_local:
         return active
-    return [backend for backend in active if is_here(lens, service, backend)] or active
+    return [backend for backend in active if is_local_backend(lens, service, backend)] or active
 
 
 def _new_connection_flows(

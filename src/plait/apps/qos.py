@@ -66,7 +66,7 @@ def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirecti
     return b"" if meter is None else actions.meter(meter.id)
 
 
-def through(lens: Lens, floating: str, direction: TrafficDirection) -> bytes:
+def floating_ip_rate_limit(lens: Lens, floating: str, direction: TrafficDirection) -> bytes:
     """Return the meter instruction for a floating IP's rate limit in one direction; empty without a limit."""
     meter = _floating_ip_meter(lens, floating, direction)
     return b"" if meter is None else actions.meter(meter.id)

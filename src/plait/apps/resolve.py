@@ -16,7 +16,7 @@ from functools import lru_cache
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
 from plait.flows.flow import Flow
-from plait.flows.matches import REQUEST, SOLICITATION, request_for
+from plait.flows.matches import ARP_REQUEST, SOLICITATION, request_for
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt
@@ -82,7 +82,7 @@ def _resolve_v4(vni: int, address: int, mac: int, reply: bytes, *, is_local: boo
     """
     yield ResolveTable.KNOWN_ADDRESS.flow(_arp_request_matcher(vni)(address), reply)
     if is_local:
-        probe = match(**NETWORK.is_(vni), **REQUEST, arp_tpa=address, arp_sha=mac)
+        probe = match(**NETWORK.is_(vni), **ARP_REQUEST, arp_tpa=address, arp_sha=mac)
         yield ResolveTable.OWN_ADDRESS.flow(probe, b"")
 
 
@@ -107,12 +107,12 @@ def responder_flow(
     return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), reply)
 
 
-def watch_sender(vni: int, address: int, **fields: int) -> Flow:
+def address_conflict_flow(vni: int, address: int, **fields: int) -> Flow:
     """Return the flow that sends ARP requests whose sender claims one of this host's addresses to the agent.
 
     On a physical network, such a request shows that another machine uses the address (RFC 5227, section 2.4).
     """
-    request = match(**NETWORK.is_(vni), **REQUEST, arp_spa=address, **fields)
+    request = match(**NETWORK.is_(vni), **ARP_REQUEST, arp_spa=address, **fields)
     return ResolveTable.ADDRESS_CONFLICT.flow(request, to_agent(Punt.NEIGHBOUR))
 
 
@@ -128,7 +128,7 @@ def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
 @lru_cache(maxsize=4096)
 def _arp_request_matcher(vni: int) -> Callable[[int], bytes]:
     """Return a function that encodes the match for ARP requests for an address in the network `vni`."""
-    return match_by("arp_tpa", **NETWORK.is_(vni), **REQUEST)
+    return match_by("arp_tpa", **NETWORK.is_(vni), **ARP_REQUEST)
 
 
 @lru_cache(maxsize=4096)

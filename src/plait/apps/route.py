@@ -46,8 +46,14 @@ from ipaddress import IPv6Address
 from plait.apps import egress
 from plait.apps.resolve import responder_flow
 from plait.apps.router_rules import NO_HOST, NO_ROUTE, RoutePriorities, route_priorities
-from plait.apps.transport import into_tunnel
-from plait.flows.actions import TO_DESTINATION, check_mtu, responder_instructions, set_next_hop, tunnel_to
+from plait.apps.transport import tunnel_egress_flows
+from plait.flows.actions import (
+    DESTINATION_AS_NEXT_HOP,
+    check_mtu,
+    responder_instructions,
+    set_next_hop,
+    tunnel_to,
+)
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.alias import SERVICES_MAC
 from plait.flows.flow import Flow
@@ -66,7 +72,7 @@ from plait.wire.internet import PROTO_FRAGMENT
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, move, multipath, set_field
 from plait.wire.openflow.oxm import Value, match
 
-Mark = Callable[[Network], int]
+SourceMacOf = Callable[[Network], int]
 """A function that returns the source MAC for packets that are routed into a given network."""
 LINKS_PER_HOP = 4
 """The number of ECMP hash buckets (links) for each next hop. With several, the traffic of a failed next hop
@@ -99,9 +105,9 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
             largest_bytes = max(largest_bytes, lens.mtu_bytes(network) or 0)
     routes = lens.routes(id)
     for route in routes:
-        egress_flows = list(egress.by_other(lens, router, route, largest_bytes))
+        egress_flows = list(egress.transit_route_flows(lens, router, route, largest_bytes))
         yield from egress_flows or _route_flows(lens, router_match, route, largest_bytes)
-    yield from egress.routes(lens, router, {route.prefix for route in routes}, largest_bytes)
+    yield from egress.egress_route_flows(lens, router, {route.prefix for route in routes}, largest_bytes)
 
 
 def _route_flows(
@@ -115,8 +121,8 @@ def _route_flows(
     priorities = route_priorities(route.bits)
     destination = prefix_match(route.prefix, "dst")
     route_match = match(**router_match, **destination)
-    if links := links_of(lens, route, largest_bytes=largest_bytes):
-        yield from by_links(priorities, {**router_match, **destination}, links, goto(Table.NEIGHBOUR))
+    if links := route_links(lens, route, largest_bytes=largest_bytes):
+        yield from ecmp_route_flows(priorities, {**router_match, **destination}, links, goto(Table.NEIGHBOUR))
     elif not route.hops:
         yield priorities.prefix.flow(route_match, NO_ROUTE)
     elif any(lens.network(hop.interface.network) for hop in route.hops):
@@ -126,7 +132,9 @@ def _route_flows(
         yield priorities.prefix.flow(route_match, b"")
 
 
-def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | None = None) -> list[bytes]:
+def route_links(
+    lens: Lens, route: Route, *, largest_bytes: int = 0, mark: SourceMacOf | None = None
+) -> list[bytes]:
     """Return the next-hop actions for each ECMP hash bucket (link) of a route.
 
     The list has one entry if only one next hop is usable, and none if none is. `largest_bytes` is the size of
@@ -142,7 +150,7 @@ def links_of(lens: Lens, route: Route, *, largest_bytes: int = 0, mark: Mark | N
     return usable if len(usable) <= 1 else _actions_by_link(hop_actions, usable)
 
 
-def by_links(
+def ecmp_route_flows(
     priorities: RoutePriorities, route_match: Mapping[str, Value], links: Sequence[bytes], goto_next: bytes
 ) -> Iterator[Flow]:
     """Yield the flows that forward a route's packets to its next hop, or by ECMP to one of several.
@@ -180,12 +188,16 @@ def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> li
     return [actions or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for actions in hop_actions]
 
 
-def _next_hop_actions(lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: Mark | None) -> bytes:
+def _next_hop_actions(
+    lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: SourceMacOf | None
+) -> bytes:
     """Return the actions that route a packet into a next hop's network.
 
     They set the next hop's address, NETWORK and the source MAC, and check the MTU if a packet can exceed it.
     """
-    next_hop = TO_DESTINATION[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
+    next_hop = (
+        DESTINATION_AS_NEXT_HOP[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
+    )
     source = mac_number(hop.interface.mac) if mark is None else mark(network)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", source)
     mtu_bytes = lens.mtu_bytes(network)
@@ -261,7 +273,7 @@ def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
             yield ClassifyTable.REMOTE_ROUTER.flow(
                 match(in_port=tunnel_port, **tunnel_match, eth_type=eth_type), to_route
             )
-    yield from into_tunnel(lens, segment, tunnel)
+    yield from tunnel_egress_flows(lens, segment, tunnel)
 
 
 def remote_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -281,4 +293,4 @@ def remote_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     ]
     priorities = route_priorities(span(learned.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(learned.prefix, "dst")}
-    yield from by_links(priorities, destination, links, goto(Table.TRANSPORT))
+    yield from ecmp_route_flows(priorities, destination, links, goto(Table.TRANSPORT))

@@ -39,7 +39,7 @@ from plait.wire.offender import QUOTED_V4_BYTES, QUOTED_V6_BYTES
 from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, resubmit, set_field
 from plait.wire.openflow.oxm import match
 
-CAME_BACK_IN = 0
+HAIRPIN_IN_PORT = 0
 """The `in_port` of hairpinned packets, which this host has sent to one of its own external addresses."""
 
 QUOTED_BYTES = {
@@ -92,7 +92,7 @@ NO_ROUTE, NO_HOST, NO_PORT = (
 """The instructions that make the agent send an ICMP error: no route, host unreachable, or port closed."""
 
 
-def flows() -> Iterator[Flow]:
+def shared_router_flows() -> Iterator[Flow]:
     """Yield the flows that all routers share: drops of unroutable addresses, ICMP errors and echo replies."""
     yield from _unroutable_flows()
     yield from _icmp_error_flows()
@@ -153,7 +153,7 @@ def _echo_reply_flows(version: int) -> Iterator[Flow]:
     # A hairpinned request has no input port, so its reply goes to OUTSIDE, like any outgoing packet.
     to_outside = resubmit(Table.OUTSIDE)
     hairpin_reply = apply(*swap_addresses, set_field(f"icmpv{version}_type", reply_type), to_outside)
-    yield LocalTable.HAIRPIN_PING.flow(match(**request, in_port=CAME_BACK_IN), hairpin_reply)
+    yield LocalTable.HAIRPIN_PING.flow(match(**request, in_port=HAIRPIN_IN_PORT), hairpin_reply)
     yield LocalTable.HAIRPIN_LATER_FRAGMENT.flow(
-        match(**later_fragment, in_port=CAME_BACK_IN), apply(*swap_addresses, to_outside)
+        match(**later_fragment, in_port=HAIRPIN_IN_PORT), apply(*swap_addresses, to_outside)
     )

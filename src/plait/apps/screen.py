@@ -24,8 +24,8 @@ from plait.apps.address_backends import network_for
 from plait.apps.assignment import DHCPV6
 from plait.apps.external import PUBLISHED_REPLY_MAC
 from plait.apps.floating_ips import public_address
-from plait.apps.floating_relay import RELAYED_MAC, relayed_here
-from plait.apps.switch import OF_ROUTERS_ONLY
+from plait.apps.floating_relay import RELAYED_MAC, relayed_floating_ip
+from plait.apps.switch import ROUTER_ONLY_MATCHES
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import (
@@ -36,8 +36,8 @@ from plait.flows.matches import (
     ROUTER_SOLICITATION,
     TO_DHCP_SERVER,
     Fields,
-    at_port,
     from_vtep,
+    l4_port_match,
     version_of,
 )
 from plait.flows.pipeline import Table
@@ -54,7 +54,7 @@ from plait.wire.openflow.actions import apply, goto, move
 from plait.wire.openflow.oxm import match
 
 _REPORTED_BYTES = ETHERNET_HEADER_BYTES + 40
-_NEVER_TUNNELLED = (*OF_ROUTERS_ONLY, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6)
+_NEVER_TUNNELLED = (*ROUTER_ONLY_MATCHES, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6)
 """Matches for the ND, DHCP and ICMP redirects that a correct host drops or answers, and never tunnels."""
 
 
@@ -124,7 +124,7 @@ def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_Permitt
             endpoint = lens.endpoint_at(network.id, address) if ":" in address else None
             if endpoint is not None and endpoint.host == confinement.host:
                 link_local = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
-                yield network.vni, link_local, {}, transport.arrival(network)
+                yield network.vni, link_local, {}, transport.tunnel_ingress_instructions(network)
 
 
 def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
@@ -135,12 +135,12 @@ def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
     """
     for network in filter(None, map(lens.network, lens.joined(id))):
         if network.physical is None:
-            yield network.vni, transport.arrival(network)
+            yield network.vni, transport.tunnel_ingress_instructions(network)
     for external in lens.external_networks():
         for router in lens.gateways_to(external.id):
             is_gateway_host = router.enabled and router.gateway and lens.here_is() in router.gateway.hosts
             if is_gateway_host and any(interface.network == id for interface in lens.served_by(router.id)):
-                yield router.vni, gateway_hosts.arrival(router, external)
+                yield router.vni, gateway_hosts.arrival_instructions(router, external)
 
 
 def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
@@ -150,10 +150,10 @@ def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_Perm
     """
     for network in sorted(confinement.networks):
         for id in sorted(lens.members("floating of network", network)):
-            if (relayed := relayed_here(lens, id)) is None or relayed.host.name != confinement.host:
+            if (relayed := relayed_floating_ip(lens, id)) is None or relayed.host.name != confinement.host:
                 continue
             for router in relayed.routers:
-                ingress = gateway_hosts.arrival(router, relayed.external)
+                ingress = gateway_hosts.arrival_instructions(router, relayed.external)
                 yield router.vni, relayed.floating.address, {"eth_dst": RELAYED_MAC}, ingress
 
 
@@ -171,7 +171,7 @@ def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_P
                     continue
                 for fields in _reply_matches(publication, version):
                     reply = fields | {"eth_dst": PUBLISHED_REPLY_MAC}
-                    yield external.vni, public.address, reply, transport.arrival(external)
+                    yield external.vni, public.address, reply, transport.tunnel_ingress_instructions(external)
 
 
 def _granted_targets(lens: Lens, confinement: Confinement, publication: Publication) -> Iterator[str]:
@@ -194,7 +194,7 @@ def _reply_matches(publication: Publication, version: int) -> list[Fields]:
     A TCP packet must have ACK or lack SYN, so that it can't open a connection. For other protocols, fragments
     and ICMP "destination unreachable" errors match, too.
     """
-    from_port = at_port(publication.protocol, "src", publication.number)
+    from_port = l4_port_match(publication.protocol, "src", publication.number)
     if publication.protocol is Protocol.TCP:
         return [from_port | {"tcp_flags": flags} for flags in ((TCP_ACK, TCP_ACK), (0, TCP_SYN))]
     # The switch can't match the ports of a fragment, nor the protocol of a later IPv6 fragment.

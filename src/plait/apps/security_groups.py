@@ -47,7 +47,7 @@ from functools import lru_cache
 import msgspec
 
 from plait.flows.address_numbers import ipv4_number, ipv6_number, mac_number, prefix_match
-from plait.flows.clauses import apart, in_parts
+from plait.flows.clauses import split_clauses, with_distinct_matches
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Meter
 from plait.flows.matches import CT_REPLY, ETH_TYPES, IP_TYPES, Fields
@@ -69,11 +69,11 @@ from plait.wire.openflow.oxm import match, match_by
 _ICMP_REPLY_TYPES = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
 """The ICMP reply type for each request type, by IP version (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
 
-ONWARD: Fields = {"ct_state": (0, State.REPLY)}
+ORIGINAL_DIRECTION: Fields = {"ct_state": (0, State.REPLY)}
 """The match for packets in their connection's original direction, and for packets without conntrack state."""
-FIRST: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.REPLY | State.NEW)}
+FIRST_PACKET: Fields = {"ct_state": (State.TRACKED | State.NEW, State.TRACKED | State.REPLY | State.NEW)}
 """The match for the first packet of a connection: conntrack reports it as new, and not as a reply."""
-NOT_FIRST: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
+LATER_PACKET: Fields = {"ct_state": (State.TRACKED, State.TRACKED | State.REPLY | State.NEW)}
 """The match for the later packets of a connection in its original direction."""
 
 RulesTable = type[EgressRulesTable] | type[IngressRulesTable]
@@ -106,7 +106,7 @@ class RuleSide(msgspec.Struct, frozen=True):
     @property
     def ct_match(self) -> Fields:
         """Return the `ct_state` match that selects either original packets or replies."""
-        return ONWARD if self.is_original else CT_REPLY
+        return ORIGINAL_DIRECTION if self.is_original else CT_REPLY
 
 
 _SIDES = {
@@ -117,7 +117,7 @@ _SIDES = {
 matches its replies."""
 
 
-def traffic(slot: Slot, side: RuleSide) -> Fields | None:
+def traffic_match(slot: Slot, side: RuleSide) -> Fields | None:
     """Return the match for the protocol and the ports or ICMP type of a security group rule's slot.
 
     For replies, the rule's port is matched as the source port. Return None for replies to an ICMP message
@@ -156,7 +156,7 @@ def _icmp_match(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
     return fields
 
 
-def from_or_to(table: Table, prefix: str) -> Fields:
+def remote_address_match(table: Table, prefix: str) -> Fields:
     """Return the match for packets whose remote address is in `prefix`, which may be a single address.
 
     The remote address is the destination in EGRESS_RULES, and the source in INGRESS_RULES.
@@ -190,7 +190,7 @@ def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: P
 
     The remote side is matched by a prefix, or by the `conj_id` of the rule's security group or address group.
     """
-    traffic_fields = traffic(slot, side)
+    traffic_fields = traffic_match(slot, side)
     if traffic_fields is None:
         return
     remote_fields: Fields = {}
@@ -200,11 +200,13 @@ def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: P
             return
         remote_fields = {"conj_id": conj_id}
     elif (prefix := other_side(rule)) is not None:
-        remote_fields = from_or_to(side.table, prefix)
-    is_logged = rule.log or logs(lens, policy.groups, rule.action)
-    log_actions = to_log(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
+        remote_fields = remote_address_match(side.table, prefix)
+    is_logged = rule.log or is_verdict_logged(lens, policy.groups, rule.action)
+    log_actions = log_action(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
     is_tracked = is_stateful(lens, policy.groups)
-    for ct_match, verdict in verdicts(side, rule.action, punt_actions=log_actions, is_tracked=is_tracked):
+    for ct_match, verdict in verdict_branches(
+        side, rule.action, punt_actions=log_actions, is_tracked=is_tracked
+    ):
         fields = {**POLICY.is_(policy.number), **ct_match, **traffic_fields, **remote_fields}
         yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields), verdict)
 
@@ -231,13 +233,13 @@ def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 if conj_id is not None:
                     conj_ids_by_policy.setdefault(policy.number, set()).add(conj_id)
     for side in _SIDES[slot.direction]:
-        traffic_fields = traffic(slot, side)
+        traffic_fields = traffic_match(slot, side)
         if traffic_fields is None:
             continue
         for policy_number in sorted(conj_ids_by_policy.keys() - wildcard_policies):
             fields = {**POLICY.is_(policy_number), **side.ct_match, **traffic_fields}
             clauses = [conjunction(conj_id, 2, 2) for conj_id in sorted(conj_ids_by_policy[policy_number])]
-            for spare_match, part_instructions in apart(in_parts(clauses), DOMAIN):
+            for spare_match, part_instructions in with_distinct_matches(split_clauses(clauses), DOMAIN):
                 yield (
                     _TABLES[side.table]
                     .RULE.at(slot.rank)
@@ -297,10 +299,10 @@ def _addresses_in_vrf(
 
 def address_group_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the address clauses by which rules match the prefix `id` as a member of its address groups."""
-    return prefix_clauses(lens, lens.address_groups_with(id), id)
+    return prefix_clause_flows(lens, lens.address_groups_with(id), id)
 
 
-def prefix_clauses(
+def prefix_clause_flows(
     lens: Lens, set_ids: Iterable[str], prefix: str, *, tcp_port: int | None = None
 ) -> Iterator[Flow]:
     """Yield the conjunction clauses that make a prefix or an address a member of the address sets `set_ids`.
@@ -326,7 +328,7 @@ def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _ClausesByRank:
     for rank, conj_id in uses:
         by_rank.setdefault(rank, []).append(conj_id)
     return tuple(
-        (rank, in_parts([conjunction(conj_id, 1, 2) for conj_id in sorted(conj_ids)]))
+        (rank, split_clauses([conjunction(conj_id, 1, 2) for conj_id in sorted(conj_ids)]))
         for rank, conj_ids in sorted(by_rank.items())
     )
 
@@ -350,7 +352,7 @@ def _clause_templates(
         )
         for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src"))
         for rank, parts in clauses_by_rank
-        for spare_match, clauses in apart(parts, POLICY)
+        for spare_match, clauses in with_distinct_matches(parts, POLICY)
     ]
 
 
@@ -367,12 +369,16 @@ def _address_clause_flows(
     `scope` holds further match fields, such as the network. `mac` and `tcp_port` restrict the remote end.
     """
     for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src")):
-        fields = {**scope, **from_or_to(table, prefix), **({} if mac is None else {f"eth_{end}": mac})}
+        fields = {
+            **scope,
+            **remote_address_match(table, prefix),
+            **({} if mac is None else {f"eth_{end}": mac}),
+        }
         if tcp_port is not None:
             fields |= {"ip_proto": Protocol.TCP.number, f"tcp_{end}": tcp_port}
         encoded_match = match(**fields)
         for rank, parts in clauses_by_rank:
-            for spare_match, clauses in apart(parts, POLICY):
+            for spare_match, clauses in with_distinct_matches(parts, POLICY):
                 yield (
                     _TABLES[table]
                     .RULE.at(rank)
@@ -401,22 +407,26 @@ def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 match(**POLICY.is_(policy_number), eth_type=eth_type), skip_conntrack
             )
     for direction in Direction:
-        action, deciding_group = decision(groups, direction)
+        action, deciding_group = default_verdict(groups, direction)
         log_actions = (
-            to_log(lens, group_ids, f"{deciding_group}/{action}") if logs(lens, group_ids, action) else b""
+            log_action(lens, group_ids, f"{deciding_group}/{action}")
+            if is_verdict_logged(lens, group_ids, action)
+            else b""
         )
         for side in _SIDES[direction]:
             is_reported = (
                 action is Action.DENY and side.is_original and lens.members("ports of applications", id)
             )
             punt_actions = log_actions + (punt(Punt.DROPPED, LOGGED_BYTES) if is_reported else b"")
-            for ct_match, verdict in verdicts(side, action, punt_actions=punt_actions, is_tracked=is_tracked):
+            for ct_match, verdict in verdict_branches(
+                side, action, punt_actions=punt_actions, is_tracked=is_tracked
+            ):
                 yield _TABLES[side.table].DEFAULT.flow(
                     match(**POLICY.is_(policy_number), **ct_match), verdict
                 )
 
 
-def decision(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:
+def default_verdict(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:
     """Return the default action for a port in the given security groups, and the id of a group that sets it.
 
     The default is to allow only if all groups allow. A group that is not known yet (None) denies. The id is
@@ -434,7 +444,7 @@ def is_stateful(lens: Lens, groups: Iterable[str]) -> bool:
     return all(group is None or group.stateful for group in map(lens.group, groups))
 
 
-def logs(lens: Lens, groups: Iterable[str], action: Action) -> bool:
+def is_verdict_logged(lens: Lens, groups: Iterable[str], action: Action) -> bool:
     """Return whether any of the security groups logs all packets with the verdict `action`, from any rule."""
     log_settings = (group.log for group in map(lens.group, groups) if group is not None)
     return any(setting is not None and setting.covers(action) for setting in log_settings)
@@ -445,7 +455,7 @@ def log_meters(lens: Lens, id: str) -> Iterator[Meter]:
     return map(meter_of_logs, lens.log_numbers())
 
 
-def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
+def log_action(lens: Lens, groups: Iterable[str], note: str) -> bytes:
     """Return the action that sends a copy of a packet to the agent, for the security group log.
 
     `note` identifies the rule or default that decided. The copy passes the log meter of the first of the
@@ -456,7 +466,7 @@ def to_log(lens: Lens, groups: Iterable[str], note: str) -> bytes:
     return punt(Punt.LOG, LOGGED_BYTES, note=note.encode(), meter=meter)
 
 
-def verdicts(
+def verdict_branches(
     side: RuleSide, action: Action, *, punt_actions: bytes, is_tracked: bool
 ) -> Iterator[tuple[Fields, bytes]]:
     """Yield pairs of a `ct_state` match and the instructions that allow or drop a packet, and log it.
@@ -470,7 +480,7 @@ def verdicts(
     elif not punt_actions or not side.is_original:
         yield side.ct_match, ADMIT[side.table]
     elif is_tracked:
-        yield FIRST, instructions(apply(punt_actions), ADMIT[side.table])
-        yield NOT_FIRST, ADMIT[side.table]
+        yield FIRST_PACKET, instructions(apply(punt_actions), ADMIT[side.table])
+        yield LATER_PACKET, ADMIT[side.table]
     else:
         yield side.ct_match, instructions(apply(punt_actions), ADMIT[side.table])

@@ -39,8 +39,8 @@ from collections.abc import Iterator
 from itertools import product
 
 from plait.apps.address_backends import network_for
-from plait.apps.direct_connections import UNTRACKED_TO_EGRESS, after_the_tracker, to_backend
-from plait.apps.tracking import ZONE_OF_TRANSLATED
+from plait.apps.direct_connections import UNTRACKED_TO_EGRESS, direct_connection_flows, direct_hairpin_flows
+from plait.apps.tracking import ZONE_OF_NAT
 from plait.flows.actions import SWAP_MACS, to_agent
 from plait.flows.address_numbers import packed, prefix_match
 from plait.flows.connection import State
@@ -53,9 +53,9 @@ from plait.flows.matches import (
     NEW,
     SYN,
     UNFRAGMENTED,
-    at_balanced_port,
-    at_port,
+    balanced_port_match,
     in_state,
+    l4_port_match,
     version_of,
 )
 from plait.flows.pipeline import Table
@@ -92,7 +92,7 @@ _TRANSLATED = State.SOURCE_TRANSLATED | State.DESTINATION_TRANSLATED
 _UNTRANSLATED_ERROR = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
 """The `ct_state` of a client's ICMP error about a reply, which Linux translates only with `commit`."""
 
-TURNED: tuple[bytes, ...] = (
+HAIRPIN_ACTIONS: tuple[bytes, ...] = (
     SWAP_MACS,
     move("in_port", OUT_PORT.field, 16),
     # A switch sends no packet back out of its in_port, so clear that.
@@ -102,8 +102,8 @@ TURNED: tuple[bytes, ...] = (
 )
 """The actions that prepare a packet to return by its input port, after a second conntrack lookup."""
 
-_RESTORE = ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER)
-RESTORED = apply(_RESTORE)
+_RESTORE = ct(nat(), zone=ZONE_OF_NAT, table=Table.DELIVER)
+REVERSE_DNAT = apply(_RESTORE)
 """The instructions that reverse a service's DNAT by conntrack in the client's NAT zone, and go to DELIVER."""
 BALANCED = 1 << 16
 """A flag in `ct_mark`: the connection to a published service has been assigned a backend."""
@@ -136,21 +136,21 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     connections without a backend. In HAIRPIN they finish the tracking of direct connections to backends. In
     RESTORE they reverse DNAT for ICMP errors.
     """
-    hairpin_reply = apply(*TURNED, ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+    hairpin_reply = apply(*HAIRPIN_ACTIONS, ct(nat(), zone=ZONE_OF_NAT, table=Table.DELIVER))
     for eth_type in IP_TYPES:
         ip = {"eth_type": eth_type}
         yield BackendTable.HAIRPIN_REPLY.flow(match(**ip, **CT_REPLY), hairpin_reply)
-        translate_error = apply(ct(nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.HAIRPIN))
+        translate_error = apply(ct(nat(), commit=True, zone=ZONE_OF_NAT, table=Table.HAIRPIN))
         yield BackendTable.ICMP_ERROR.flow(match(**ip, ct_state=_UNTRANSLATED_ERROR), translate_error)
         for state in _KNOWN_STATES:
             yield BackendTable.ESTABLISHED.flow(match(**ip, **in_state(state)), goto(Table.HAIRPIN))
         yield BackendTable.NO_BACKEND.flow(match(**ip, **NEW), goto(Table.LOCAL))
-    yield from after_the_tracker(lens)
+    yield from direct_hairpin_flows(lens)
     for error in (*ICMP_ERRORS[4], *ICMP_ERRORS[6]):
-        yield RestoreTable.ICMP_ERROR.flow(match(**error), RESTORED)
+        yield RestoreTable.ICMP_ERROR.flow(match(**error), REVERSE_DNAT)
 
 
-def networks_of_clients(lens: Lens, service: Service) -> Iterator[int]:
+def client_vnis(lens: Lens, service: Service) -> Iterator[int]:
     """Yield the VNI of each network with a local port that reaches the service, directly or by routers."""
     for id in lens.joined(service.network):
         network = lens.network(id) if lens.takes_part(id) else None
@@ -170,7 +170,7 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
         service = lens.service(backend.service)
         if service is None:
             continue
-        vnis.update(networks_of_clients(lens, service))
+        vnis.update(client_vnis(lens, service))
         versions = {":" in address for address in service.ips}
         # A container keeps its open connections when a newer one has moved the service to other targets.
         declared = () if backend.declared is None else backend.declared.ports
@@ -187,7 +187,7 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
     for address, ports in ports_by_ip.items():
         source = prefix_match(address, "src")
         for protocol, target in ports:
-            reply = match(**source, **at_balanced_port(protocol, "src", target))
+            reply = match(**source, **balanced_port_match(protocol, "src", target))
             onward = handshake if protocol is Protocol.TCP else reverse_dnat
             yield (any_port if target == ANY_PORT else one_port).flow(reply, onward)
         yield fragment.flow(match(**source, **FRAGMENT), reverse_dnat)
@@ -199,7 +199,7 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 yield RestoreTable.ADDRESS_BACKEND_ERROR.flow(match(**error), reverse_dnat)
             yield from _direct_address_flows(lens, address)
         elif ports:
-            yield from to_backend(lens, address, ports, vnis)
+            yield from direct_connection_flows(lens, address, ports, vnis)
 
 
 def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
@@ -214,20 +214,22 @@ def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
         service, version = lens.service(backend.service), version_of(address)
         if service is None or not (vips := [vip for vip in service.ips if version_of(vip) == version]):
             continue
-        vnis, served = set(networks_of_clients(lens, service)), backend.served(service)
+        vnis, served = set(client_vnis(lens, service)), backend.served(service)
         if network_for(lens, service, address) is not None:
-            yield from to_backend(lens, address, {(port.protocol, port.target) for port in served}, vnis)
+            yield from direct_connection_flows(
+                lens, address, {(port.protocol, port.target) for port in served}, vnis
+            )
             continue
         to_service = set_field(f"ipv{version}_dst", int.from_bytes(packed(vips[0])))
         for vni, port in product(vnis, (port for port in served if port.protocol is Protocol.TCP)):
             # Conntrack removes a closed connection at a new SYN, and ignores the SYN of an open one.
-            copy = clone(to_service, set_field("tcp_dst", port.number), ct(zone=ZONE_OF_TRANSLATED))
+            copy = clone(to_service, set_field("tcp_dst", port.number), ct(zone=ZONE_OF_NAT))
             copies.setdefault((vni, port.target), set()).add(copy)
     for (vni, target), actions in copies.items():
         to_port = {
             **NETWORK.is_(vni),
             **prefix_match(address, "dst"),
-            **at_port(Protocol.TCP, "dst", target),
+            **l4_port_match(Protocol.TCP, "dst", target),
         }
         onward = instructions(apply(*sorted(actions)[:_MAX_COPIES]), goto(Table.EGRESS))
         yield ServiceTable.DIRECT_EXTERNAL_SYN.flow(match(**to_port, **UNFRAGMENTED, **SYN), onward)
@@ -239,13 +241,13 @@ def refusal_flows(lens: Lens, id: str) -> Iterator[Flow]:
     A SYN-ACK marks its connection as accepted, and only an RST-ACK of an unmarked connection counts as a
     refusal. The flows are the same on every host.
     """
-    accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
-    track_reset = apply(ct(nat(), zone=ZONE_OF_TRANSLATED, table=Table.REFUSAL))
+    accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_NAT, table=Table.DELIVER))
+    track_reset = apply(ct(nat(), zone=ZONE_OF_NAT, table=Table.REFUSAL))
     refusal = to_agent(Punt.BACKEND_REFUSAL)
     for eth_type in IP_TYPES:
         yield HandshakeTable.SYN_ACK.flow(match(eth_type=eth_type, **SYN_ACK), accepted)
         yield HandshakeTable.RST_ACK.flow(match(eth_type=eth_type, **_RST_ACK), track_reset)
-        yield HandshakeTable.OTHER.flow(match(eth_type=eth_type), RESTORED)
+        yield HandshakeTable.OTHER.flow(match(eth_type=eth_type), REVERSE_DNAT)
         published = match(eth_type=eth_type, **_RST_ACK, ct_mark=(BALANCED, BALANCED | _ACCEPTED))
         yield LeaveTable.BACKEND_REFUSAL.flow(published, refusal)
     refused = match(**in_state(State.REPLY | State.SOURCE_TRANSLATED), ct_mark=(0, _ACCEPTED))

@@ -25,13 +25,19 @@ from collections.abc import Iterator, Mapping
 from itertools import chain
 
 from plait.apps import nat_exceptions
-from plait.apps.egress import ExternalHere, outside
-from plait.apps.external import from_beside, hairpin_flow, smallest_mtu_bytes
-from plait.apps.ingress import IngressTarget, delivered, entered, gateways_on, inside
-from plait.apps.resolve import responder_flow, watch_sender
+from plait.apps.egress import LocalUplink, local_uplink
+from plait.apps.external import hairpin_flow, on_link_hairpin_flows, smallest_mtu_bytes
+from plait.apps.ingress import (
+    IngressTarget,
+    delivery_instructions,
+    egress_gateways,
+    enter_instructions,
+    ingress_target,
+)
+from plait.apps.resolve import address_conflict_flow, responder_flow
 from plait.flows.actions import check_mtu, responder_instructions, to_agent
 from plait.flows.address_numbers import ipv4_number, mac_number, packed, prefix_match
-from plait.flows.alias import TRANSLATED, alias_v4, alias_v6
+from plait.flows.alias import SNAT_INDEX, alias_v4, alias_v6
 from plait.flows.connection import State
 from plait.flows.flow import Flow
 from plait.flows.matches import CT_REPLY, ECHO_REQUESTS, ETH_TYPES, ICMP_ERRORS, INVALID, NEW, version_of
@@ -58,19 +64,21 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     They answer ARP, ND and pings, reverse SNAT for replies, and let translated packets leave. `id` begins
     with the network's id and a slash.
     """
-    uplink = outside(lens, id.partition("/")[0])
+    uplink = local_uplink(lens, id.partition("/")[0])
     if uplink is None:
         return
     external, mac = uplink.network, mac_number(uplink.exit.mac)
     zone = lens.shared_zone(f"exit/{external.id}")
     for snat_address in uplink.exit.addresses:
-        yield from answered(external.vni, snat_address.address, mac)
-        yield from shared(lens, external, snat_address.address, mac, zone)
+        yield from address_responder_flows(external.vni, snat_address.address, mac)
+        yield from shared_address_flows(lens, external, snat_address.address, mac, zone)
         if zone is not None:
-            yield from nat_exceptions.pings_of_host(external, version_of(snat_address.address))
+            yield from nat_exceptions.host_ping_flows(external, version_of(snat_address.address))
 
 
-def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | None) -> Iterator[Flow]:
+def shared_address_flows(
+    lens: Lens, external: Network, address: str, mac: int, zone: int | None
+) -> Iterator[Flow]:
     """Yield the flows of an address that many endpoints share: a SNAT address or a shared floating IP.
 
     Pings of the address go to LOCAL, and other ingress passes conntrack in `zone`, which reverses SNAT.
@@ -82,18 +90,18 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
     to_address = {**NETWORK.is_(external.vni), "eth_dst": mac, **prefix_match(address, "dst")}
     from_address = {**NETWORK.is_(external.vni), **prefix_match(address, "src")}
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
-    yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+    yield from on_link_hairpin_flows(lens, external, prefix_match(address, "dst"), mac)
     version = version_of(address)
     yield EnterTable.PING.flow(match(**to_address | ECHO_REQUESTS[version]), goto(Table.LOCAL))
     yield EnterTable.SNAT_ADDRESS.flow(
         match(**to_address), instructions(apply(mtu_check), goto(Table.ENTER_FIT))
     )
     if zone is not None:
-        yield from nat_exceptions.mtu_entering(to_address, zone, mtu_check)
+        yield from nat_exceptions.ingress_too_big_flows(to_address, zone, mtu_check)
         # Check fragments against the smallest MTU of any path: their network is known only once their port
         # is, and then it is too late for an ICMP error.
         fragment_mtu_check = check_mtu(min(mtu_bytes, lens.tunnel_mtu_bytes(external) or mtu_bytes))
-        yield from nat_exceptions.fragments_entering(
+        yield from nat_exceptions.ingress_fragment_flows(
             to_address, fragment_mtu_check, is_published=lens.publishes(external.id)
         )
         reverse_snat = apply(dec_ttl(), ct(nat(), zone=zone, table=Table.ENTER_BACKEND))
@@ -103,10 +111,10 @@ def shared(lens: Lens, external: Network, address: str, mac: int, zone: int | No
             unknown_error = match(**to_address | error, **INVALID)
             yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown_error, to_agent(Punt.PUBLISHED_ERROR))
     yield ExitNewTable.PUBLISHED_REPLY.flow(match(**from_address, **CT_REPLY), goto(Table.LEAVE))
-    yield leaving(from_address, mac)
+    yield egress_flow(from_address, mac)
 
 
-def leaving(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
+def egress_flow(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
     """Return the LEAVE flow that gives packets from an external address its MAC, and sends them to OUTSIDE.
 
     `source` matches the packets. `meter` is the instruction that applies their rate limit (`qos.py`), if any.
@@ -115,14 +123,14 @@ def leaving(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
     return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
 
 
-def answered(vni: int, address: str, mac: int) -> Iterator[Flow]:
+def address_responder_flows(vni: int, address: str, mac: int) -> Iterator[Flow]:
     """Yield the flows that answer ARP or ND for an external address of this host with `mac`.
 
     For IPv4, another machine's ARP request from that address goes to the agent as an address conflict.
     """
     yield responder_flow(vni, address, responder_instructions(mac))
     if ":" not in address:
-        yield watch_sender(vni, ipv4_number(address))
+        yield address_conflict_flow(vni, ipv4_number(address))
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -133,13 +141,13 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
         return
-    gateways = list(gateways_on(lens, endpoint.network))
+    gateways = list(egress_gateways(lens, endpoint.network))
     for interface, router, gateway in gateways:
-        uplink = outside(lens, gateway.network)
+        uplink = local_uplink(lens, gateway.network)
         if uplink is None:
             continue
         addresses = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
-        target = inside(lens, endpoint, addresses[0], uplink.network) if addresses else None
+        target = ingress_target(lens, endpoint, addresses[0], uplink.network) if addresses else None
         if target is None:
             continue
         if interface.version == 6 and gateway.is_routed(interface.prefix):
@@ -155,7 +163,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 def _snat_flows(
     lens: Lens,
-    uplink: ExternalHere,
+    uplink: LocalUplink,
     target: IngressTarget,
     router: Router,
     extra_match: Mapping[str, Value] = {},
@@ -170,7 +178,7 @@ def _snat_flows(
     zone = lens.shared_zone(f"exit/{uplink.network.id}")
     if address is None or zone is None:
         return
-    alias = (alias_v6 if version == 6 else alias_v4)(target.ofport, TRANSLATED)
+    alias = (alias_v6 if version == 6 else alias_v4)(target.ofport, SNAT_INDEX)
     first_port, last_port = lens.snat_ports(uplink.network.id)
     snat_to_host = ct(
         nat("src", first=packed(address), first_port=first_port, last_port=last_port),
@@ -189,11 +197,13 @@ def _snat_flows(
     yield ExitNewTable.SNAT_ESTABLISHED.flow(established, apply(snat_to_host))
     reply = match(**in_external, **prefix_match(str(alias), "dst"))
     # ENTER_FIT has already decremented the reply's TTL.
-    yield EnterBackendTable.SNAT_REPLY.flow(reply, delivered(target, nat(), commit=False, dec=False))
+    yield EnterBackendTable.SNAT_REPLY.flow(
+        reply, delivery_instructions(target, nat(), commit=False, dec=False)
+    )
 
 
 def _routed_ipv6_flows(
-    lens: Lens, uplink: ExternalHere, target: IngressTarget, address: str, only_router: Router | None
+    lens: Lens, uplink: LocalUplink, target: IngressTarget, address: str, only_router: Router | None
 ) -> Iterator[Flow]:
     """Yield the flows that route a local endpoint's IPv6 address to and from the outside, without NAT.
 
@@ -202,23 +212,24 @@ def _routed_ipv6_flows(
     untranslated, and ingress is committed to conntrack.
     """
     external, mac = uplink.network, mac_number(uplink.exit.mac)
-    yield from answered(external.vni, address, mac)
+    yield from address_responder_flows(external.vni, address, mac)
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
-    yield from from_beside(lens, external, prefix_match(address, "dst"), mac)
+    yield from on_link_hairpin_flows(lens, external, prefix_match(address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
     yield EnterTable.ROUTED_ADDRESS.flow(
-        match(**NETWORK.is_(external.vni), **receiver), entered(lens, target.network)
+        match(**NETWORK.is_(external.vni), **receiver), enter_instructions(lens, target.network)
     )
     to_endpoint = {**NETWORK.is_(target.network.vni), **receiver}
     yield EnterFitTable.ROUTED_IPV6.flow(
-        match(**to_endpoint), delivered(target) if only_router is None else delivered(target, b"")
+        match(**to_endpoint),
+        delivery_instructions(target) if only_router is None else delivery_instructions(target, b""),
     )
     # Commit connections from Plait's pool, or their replies would get SNAT as new connections.
     external_v6_subnets = (subnet for subnet in lens.subnets(external.id) if subnet.version == 6)
     for prefix in chain.from_iterable(map(ours, external_v6_subnets)):
         from_pool = match(**{**to_endpoint, **prefix_match(prefix, "src")})
-        yield EnterFitTable.ROUTED_FROM_POOL.flow(from_pool, delivered(target, b""))
+        yield EnterFitTable.ROUTED_FROM_POOL.flow(from_pool, delivery_instructions(target, b""))
     sender = {**NETWORK.is_(external.vni), "in_port": target.ofport, **prefix_match(address, "src")}
     for selector in ({},) if only_router is None else (ROUTER.is_(only_router.vni), _ESTABLISHED):
         yield ExitNewTable.ROUTED_IPV6.flow(match(**sender, **selector), goto(Table.LEAVE))
-    yield leaving(sender, mac)
+    yield egress_flow(sender, mac)

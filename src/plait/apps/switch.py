@@ -15,11 +15,11 @@ from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
     ARP,
+    ARP_REQUEST,
     FROM_DHCP_SERVER,
     ICMPV4,
     ICMPV6,
     MEMBERSHIP_REPORTS,
-    REQUEST,
     ROUTER_ADVERTISEMENT,
     ROUTER_SOLICITATION,
     SOLICITATION,
@@ -96,7 +96,7 @@ def _table_miss_flows() -> Iterator[Flow]:
             yield flow(table, MISS, match(), miss_instructions.get(table, b""))
 
 
-OF_ROUTERS_ONLY: tuple[Fields, ...] = (
+ROUTER_ONLY_MATCHES: tuple[Fields, ...] = (
     ICMPV4 | {"icmpv4_type": REDIRECT},
     ICMPV6 | {"icmpv6_type": ND_REDIRECT},
     ROUTER_ADVERTISEMENT,
@@ -115,7 +115,7 @@ def _router_guard_flows() -> Iterator[Flow]:
     answered on its sender's host. Redirects are dropped because an address pair may cover the gateway's
     address, and other endpoints would follow them (RFC 1122, 3.3.1.2).
     """
-    for fields in OF_ROUTERS_ONLY:
+    for fields in ROUTER_ONLY_MATCHES:
         yield PortSecurityTable.ROUTER_ONLY.flow(match(**fields), b"")
 
 
@@ -131,12 +131,12 @@ def _unanswered_request_flows() -> Iterator[Flow]:
     for port, meter in enumerate(METERS_OF_ASKERS, start=1):
         from_local_ports = NAT_ZONE.is_(nat_zone(port), zone_mask)
         report = apply(punt(Punt.UNANSWERED, DISCOVERY_BYTES, meter=meter))
-        for request in (REQUEST, SOLICITATION):
+        for request in (ARP_REQUEST, SOLICITATION):
             yield ResolveTable.UNANSWERED.flow(match(**from_local_ports, **request), report)
     for request in (ARP, ANY_SOLICITATION, ROUTER_SOLICITATION):
         yield ResolveTable.OTHER_DISCOVERY.flow(match(**request), b"")
     # Docker 28 announces each container of a plugin's network as 0.0.0.0, which needs no reply.
-    yield ResolveTable.REQUEST_FOR_ZERO.flow(match(**REQUEST, arp_tpa=0), b"")
+    yield ResolveTable.REQUEST_FOR_ZERO.flow(match(**ARP_REQUEST, arp_tpa=0), b"")
 
 
 def _arp_reply_flow() -> Flow:
@@ -239,6 +239,6 @@ _STATIC_FLOWS: tuple[Flow, ...] = (
     *_nd_reply_flows(),
     *_advertisement_flag_flows(),
     *_tunnel_guard_flows(),
-    *router_rules.flows(),
+    *router_rules.shared_router_flows(),
     *nat_exceptions.mtu_flows(),
 )

@@ -12,7 +12,7 @@ from hashlib import blake2b
 
 import msgspec
 
-from plait.apps.security_groups import decision
+from plait.apps.security_groups import default_verdict
 from plait.flows.connection import State
 from plait.flows.flow import Flow
 from plait.flows.pipeline import UNFOLLOWED, Table
@@ -93,7 +93,7 @@ _OUTPUT_REASON_BY_TABLE: dict[int, Reason] = {
 _RULE_TABLES = (Table.EGRESS_RULES, Table.INGRESS_RULES)
 _RECEIVER_TABLES = (Table.INGRESS_RULES, Table.RESTORE, Table.DELIVER, Table.PLUGIN_INGRESS)
 
-DROPS: tuple[Cause, ...] = tuple(
+DROP_CAUSES: tuple[Cause, ...] = tuple(
     map(
         Cause,
         (Reason.OTHER, *_TABLES_BY_DROP_REASON, Reason.NO_IPV6_ADDRESS, Reason.TOO_BIG, Reason.TTL_EXPIRED),
@@ -102,17 +102,17 @@ DROPS: tuple[Cause, ...] = tuple(
 """All causes of drops other than the rules and default actions of security groups."""
 
 
-def cause_of(rule: Rule) -> Cause:
+def rule_cause(rule: Rule) -> Cause:
     """Return the cause that observations report for packets that a security group rule allows or drops."""
     return Cause(Reason.RULE, rule.direction, rule.group, rule.name)
 
 
-def number_of(cause: Cause) -> int:
+def cause_digest(cause: Cause) -> int:
     """Return the value of the register CAUSE for `cause`: a 64-bit digest, so that no number is allocated."""
     return int.from_bytes(blake2b(msgspec.json.encode(cause), digest_size=8).digest(), "big")
 
 
-def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
+def tapped_instructions(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
     """Return a flow's instructions, with a first action that copies the packet to the table OBSERVE.
 
     The instructions stay unchanged unless the flow makes a `wanted` kind of decision: drop, allow or step.
@@ -125,7 +125,7 @@ def tapped(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
         bits |= Tap.AT_RECEIVER
     if flow.table > Table.L2:
         bits |= Tap.COPIED
-    tap = clone(TAP.set(int(bits) | flow.table), CAUSE.set(number_of(cause)), resubmit(Table.OBSERVE))
+    tap = clone(TAP.set(int(bits) | flow.table), CAUSE.set(cause_digest(cause)), resubmit(Table.OBSERVE))
     return with_first_action(tap, flow.instructions)
 
 
@@ -171,13 +171,13 @@ def _last_action(instructions: bytes) -> Action | GotoTable | None:
 def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
     """Return the security group rule or default action that a flow of the rule tables implements, or None."""
     if owner.kind == "rule" and (rule := lens.rule(owner.id)) is not None:
-        return cause_of(rule)
+        return rule_cause(rule)
     if owner.kind != "policy":
         return None
     state = decode_match(flow.match)["ct_state"]
     is_reply = isinstance(state, tuple) and bool(state[0] & State.REPLY)
     direction = Direction.INGRESS if (flow.table == Table.INGRESS_RULES) != is_reply else Direction.EGRESS
-    _, group = decision([lens.group(id) for id in owner.id.split(",")], direction)
+    _, group = default_verdict([lens.group(id) for id in owner.id.split(",")], direction)
     return Cause(Reason.DEFAULT, direction, group)
 
 

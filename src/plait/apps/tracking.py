@@ -51,12 +51,12 @@ ZONE_OF_SENDER = Bits("in_port", 0, 16)
 """The conntrack zone for the sender's security groups: the OpenFlow number of the input port."""
 ZONE_OF_RECEIVER = Bits(OUT_PORT.field, 0, 16)
 """The conntrack zone for the receiver's security groups: the OpenFlow port number in OUT_PORT."""
-ZONE_OF_TRANSLATED = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
+ZONE_OF_NAT = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
 """The conntrack zone for NAT, read from NAT_ZONE: the sender's until a local receiver is chosen, and then the
 receiver's."""
 
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
-OVERDUE = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
+EXPIRED_FRAGMENT_MATCH = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
 """The match for expired fragments that conntrack releases: only they are invalid without being tracked."""
 _AdmitTable = type[EgressAdmitTable] | type[IngressAdmitTable]
 _FILTER_STAGES: tuple[tuple[RulesTable, _AdmitTable, Table, Bits], ...] = (
@@ -85,7 +85,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     for eth_type in IP_TYPES:
         yield EgressTable.STATEFUL.flow(match(eth_type=eth_type), to_rules)
     for priority in _EXPIRED_FRAGMENT_PRIORITIES:
-        yield priority.flow(match(**OVERDUE), b"")
+        yield priority.flow(match(**EXPIRED_FRAGMENT_MATCH), b"")
     for rules, admit, next_table, zone in _FILTER_STAGES:
         commit = clone(ct(commit=True, zone=zone))
         yield rules.INVALID.flow(match(**INVALID), b"")
@@ -119,10 +119,10 @@ def _reassembly_flows() -> Iterator[Flow]:
             (TransportTable.REASSEMBLE, {}),
             (LocalTable.REASSEMBLE, {}),
         ):
-            reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_TRANSLATED, table=priority.table))
+            reassemble = apply(NEEDS_REASSEMBLY.set(0), ct(zone=ZONE_OF_NAT, table=priority.table))
             yield priority.flow(match(**needs_reassembly, **destination), reassemble)
         # This priority is below those for a backend's replies, which pass conntrack anyway.
-        reassemble = apply(ct(zone=ZONE_OF_TRANSLATED, table=Table.DELIVER))
+        reassemble = apply(ct(zone=ZONE_OF_NAT, table=Table.DELIVER))
         yield RestoreTable.REASSEMBLE.flow(match(**needs_reassembly), reassemble)
 
 
@@ -162,7 +162,7 @@ def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
     return PortFilter(policy_number, domain, is_stateful(lens, endpoint.groups))
 
 
-def receiver(ofport: int) -> bytes:
+def receiver_actions(ofport: int) -> bytes:
     """Return the actions that set OUT_PORT and NAT_ZONE for the local port that will receive a packet."""
     return OUT_PORT.set(ofport) + NAT_ZONE.set(nat_zone(ofport))
 
@@ -176,6 +176,6 @@ def ingress_policy_actions(ofport: int, port_filter: PortFilter) -> bytes:
     to_conntrack = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
     return (
         port_filter.marks
-        + receiver(ofport)
+        + receiver_actions(ofport)
         + (to_conntrack if port_filter.is_stateful else resubmit(Table.UNTRACKED))
     )

@@ -57,11 +57,13 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if tunnel is None:
         return
     for in_port in lens.tunnels_in(network.transport):
-        yield ClassifyTable.TUNNEL.flow(match(in_port=in_port, tun_id=network.vni), arrival(network))
-    yield from into_tunnel(lens, network, tunnel)
+        yield ClassifyTable.TUNNEL.flow(
+            match(in_port=in_port, tun_id=network.vni), tunnel_ingress_instructions(network)
+        )
+    yield from tunnel_egress_flows(lens, network, tunnel)
 
 
-def arrival(network: Network) -> bytes:
+def tunnel_ingress_instructions(network: Network) -> bytes:
     """Return the instructions for a network's packet that has arrived by a tunnel.
 
     They set NETWORK and FROM_TUNNEL, and send the packet to L2, or to EXIT if the network is a physical one.
@@ -97,7 +99,7 @@ def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
             )
 
 
-def into_tunnel(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
+def tunnel_egress_flows(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
     """Yield the TRANSPORT flows for a network's packets to other hosts, which leave by the port `tunnel`.
 
     They set `tun_id` and TUNNEL_PORT, set OVERSIZE if the packet exceeds the tunnel's MTU, and continue to
@@ -151,7 +153,7 @@ def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
         if transport is None or tunnel is None:
             continue
         tunnels.update(lens.tunnels_in(transport))
-        to_peer = way_to(peer.vtep, tunnel)
+        to_peer = control_tunnel_actions(peer.vtep, tunnel)
         yield ClassifyTable.BFD_OUT.flow(match(in_port=session_port), apply(to_peer))
         for vtep in peer.vteps:
             yield PeersTable.BFD.flow(match(**from_vtep(vtep)), apply(output(session_port)))
@@ -177,6 +179,6 @@ def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
             yield ClassifyTable.TUNNEL_ECHO.flow(match(in_port=tunnel, tun_id=0, eth_dst=ECHO_MAC), reflect)
 
 
-def way_to(vtep: str, tunnel: int) -> bytes:
+def control_tunnel_actions(vtep: str, tunnel: int) -> bytes:
     """Return the actions that send a probe or a BFD packet to `vtep`, with VNI 0, by the port `tunnel`."""
     return tunnel_to(vtep) + set_field("tun_id", 0) + output(tunnel)

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Literal, NamedTuple
 
-from plait.apps.transport import way_to
+from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.tunnels import Tunnel
@@ -166,7 +166,9 @@ class Prober:
         async with self._sending:
             await asyncio.sleep(PAUSE_S)
             self._waiting[number] = time.time(), answer
-            await self._switch.packet_out(encode_probe(probe, trip.there_bytes), way_to(host.vtep, tunnel))
+            await self._switch.packet_out(
+                encode_probe(probe, trip.there_bytes), control_tunnel_actions(host.vtep, tunnel)
+            )
         return answer
 
     async def _receive(self) -> None:

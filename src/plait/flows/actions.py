@@ -27,7 +27,10 @@ SWAP_MACS = (
     + move(SCRATCH_MAC.field, "eth_dst", 48)
 )
 """The actions that swap a frame's source and destination MAC."""
-TO_DESTINATION = {4: move("ipv4_dst", NEXT_HOP.field, 32), 6: move("ipv6_dst", NEXT_HOP_V6.field, 128)}
+DESTINATION_AS_NEXT_HOP = {
+    4: move("ipv4_dst", NEXT_HOP.field, 32),
+    6: move("ipv6_dst", NEXT_HOP_V6.field, 128),
+}
 """By IP version, the action that copies a packet's destination address to the next hop's register."""
 
 
@@ -68,7 +71,7 @@ def to_agent(reason: Punt, size_bytes: int = WHOLE_PACKET) -> bytes:
     return apply(punt(reason, size_bytes))
 
 
-def swap_ends(version: int, protocol: Protocol) -> bytes:
+def swap_addresses_and_ports(version: int, protocol: Protocol) -> bytes:
     """Return the actions that swap a packet's source and destination IP addresses and L4 ports."""
     ip = f"ipv{version}"
     words = ((ip, 32, offset) for offset in range(0, 32 if version == 4 else 128, 32))

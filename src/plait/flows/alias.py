@@ -15,12 +15,12 @@ ALIASES_V4 = IPv4Network("100.64.0.0/10")
 """The prefix of the ports' IPv4 aliases: the shared address space of RFC 6598."""
 ALIASES_V6 = IPv6Network("fd70:6c61:6974::/96")
 INDEX_BITS = 8
-TRANSLATED = (1 << INDEX_BITS) - 1
+SNAT_INDEX = (1 << INDEX_BITS) - 1
 """The index of the alias that a port's connections have during SNAT. Lower indexes number the port's
 addresses of one IP version."""
-LINK_LOCAL = TRANSLATED - 1
+LINK_LOCAL_INDEX = SNAT_INDEX - 1
 """The index of the alias for the IPv6 link-local address that is derived from a port's MAC."""
-OUTSIDERS_ALIAS = str(ALIASES_V4[2])
+BRIDGE_CONTAINERS_ALIAS = str(ALIASES_V4[2])
 """The alias of `host_uplink.DNS_CLIENT`, the source of DNS queries from containers outside Plait's networks.
 Its OpenFlow port number is 0, which no port has."""
 SERVICES_OFPORT = 65010
@@ -60,7 +60,7 @@ def alias_v6(ofport: int, index: int) -> IPv6Address:
     return ALIASES_V6[_offset(ofport, index)]
 
 
-def outside_alias(version: int) -> str:
+def external_check_alias(version: int) -> str:
     """Return the one address to which the host sends all health checks of external backends.
 
     The switch replaces it by the backend's address. As an alias it has the OpenFlow port number 0, which no
@@ -74,7 +74,7 @@ def check_source(number: int, version: int) -> str:
     return str((_SOURCES_V6 if version == 6 else _SOURCES_V4)[number])
 
 
-def port_of(address: str) -> int | None:
+def ofport_of_alias(address: str) -> int | None:
     """Return the OpenFlow port number that an alias encodes; None if the address is no port's alias."""
     alias = ip_address(address)
     aliases = ALIASES_V6 if isinstance(alias, IPv6Address) else ALIASES_V4
@@ -83,8 +83,8 @@ def port_of(address: str) -> int | None:
 
 
 def _offset(ofport: int, index: int) -> int:
-    if not 1 <= ofport <= LAST_PORT or not 0 <= index <= TRANSLATED:
+    if not 1 <= ofport <= LAST_PORT or not 0 <= index <= SNAT_INDEX:
         raise ValueError(
-            f"address {index} of port {ofport} has no alias: 1 to {LAST_PORT}, 0 to {TRANSLATED}"
+            f"address {index} of port {ofport} has no alias: 1 to {LAST_PORT}, 0 to {SNAT_INDEX}"
         )
     return ofport << INDEX_BITS | index

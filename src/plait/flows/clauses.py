@@ -18,13 +18,15 @@ SPARE_BITS = 8
 _FLOW_CAPACITY = 4080
 
 
-def in_parts(conjunctions: Sequence[bytes]) -> tuple[bytes, ...]:
+def split_clauses(conjunctions: Sequence[bytes]) -> tuple[bytes, ...]:
     """Return the instructions of one flow for each batch of at most CLAUSES_MAX `conjunction` actions."""
     starts = range(0, len(conjunctions), CLAUSES_MAX)
     return tuple(apply(*conjunctions[start : start + CLAUSES_MAX]) for start in starts)
 
 
-def apart(parts: Iterable[bytes], spare: Register) -> Iterator[tuple[dict[str, tuple[int, int]], bytes]]:
+def with_distinct_matches(
+    parts: Iterable[bytes], spare: Register
+) -> Iterator[tuple[dict[str, tuple[int, int]], bytes]]:
     """Yield each batch of conjunction clauses with extra match fields that make its flow distinct.
 
     Each batch after the first matches a different high bit of `spare` as zero, so all flows match the same
@@ -49,7 +51,7 @@ def clauses(instructions: bytes) -> tuple[Conjunction, ...]:
     return tuple(action for action in actions if isinstance(action, Conjunction))
 
 
-def together(flow_instructions: Iterable[bytes]) -> bytes | None:
+def merge_clauses(flow_instructions: Iterable[bytes]) -> bytes | None:
     """Return the instructions of one flow that has the `conjunction` actions of several flows.
 
     Return None if one of the flows has no such action, or if the actions are too many for one flow.

@@ -41,8 +41,8 @@ ICMP_ERRORS = {
 in IPv6 also packet too big (RFC 792; RFC 4443, section 2.1)."""
 
 ARP: Fields = {"eth_type": internet.ETH_ARP}
-REQUEST = ARP | {"arp_op": internet.ARP_REQUEST}
-REPLY = ARP | {"arp_op": internet.ARP_REPLY}
+ARP_REQUEST = ARP | {"arp_op": internet.ARP_REQUEST}
+ARP_REPLY = ARP | {"arp_op": internet.ARP_REPLY}
 ANY_SOLICITATION = ICMPV6 | {"icmpv6_type": internet.ND_NEIGHBOUR_SOLICITATION}
 SOLICITATION = ANY_SOLICITATION | {"icmpv6_code": 0, "nw_ttl": 255}
 """The match for valid neighbour solicitations. A solicitation with a hop limit other than 255 came from off
@@ -75,22 +75,22 @@ def version_of(address: str) -> int:
     return 6 if ":" in address else 4
 
 
-def at_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
+def l4_port_match(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
     """Return the match for packets with this TCP, UDP or SCTP source or destination port."""
     return {"ip_proto": protocol.number, f"{protocol}_{end}": number}
 
 
-def at_balanced_port(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
+def balanced_port_match(protocol: Protocol, end: Literal["src", "dst"], number: int) -> Fields:
     """Return the match for a load balancer's L4 port as source or destination; `ANY_PORT` matches all ports
     of the protocol."""
-    return {"ip_proto": protocol.number} if number == ANY_PORT else at_port(protocol, end, number)
+    return {"ip_proto": protocol.number} if number == ANY_PORT else l4_port_match(protocol, end, number)
 
 
 def request_for(address: str) -> Fields:
     """Return the match for ARP requests or neighbour solicitations for an IP address."""
     if ":" in address:
         return SOLICITATION | {"nd_target": ipv6_number(address)}
-    return REQUEST | {"arp_tpa": ipv4_number(address)}
+    return ARP_REQUEST | {"arp_tpa": ipv4_number(address)}
 
 
 def next_hop_is(address: str) -> Fields:

@@ -19,7 +19,7 @@ ARP for the host services or for a physical network, work only once the last flo
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.catalogue import ENDPOINT_FORWARDING
 from plait.compile import app_of
-from plait.flows.matches import REQUEST, SOLICITATION
+from plait.flows.matches import ARP_REQUEST, SOLICITATION
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, packets_per_s, punt
 from plait.flows.registers import FROM_TUNNEL
@@ -32,16 +32,16 @@ from plait.reconcile.switch import CanWait
 from plait.wire.openflow.actions import apply
 from plait.wire.openflow.oxm import match
 
-SCAFFOLD_METER = packets_per_s(Punt.MISSED, 2000, burst=500)
+REFILL_METER = packets_per_s(Punt.MISSED, 2000, burst=500)
 """The meter for the packets that miss a postponed flow, and go to the agent.
 
 If it drops a packet, the packet's flows are still installed, only not early.
 """
 
-_REPORT_MISS = apply(punt(Punt.MISSED, DISCOVERY_BYTES, meter=SCAFFOLD_METER))
+_REPORT_MISS = apply(punt(Punt.MISSED, DISCOVERY_BYTES, meter=REFILL_METER))
 
-SCAFFOLD = (
-    ResolveTable.REFILL.flow(match(**REQUEST), _REPORT_MISS),
+REFILL_FLOWS = (
+    ResolveTable.REFILL.flow(match(**ARP_REQUEST), _REPORT_MISS),
     ResolveTable.REFILL.flow(match(**SOLICITATION), _REPORT_MISS),
     NeighbourTable.REFILL.flow(match(), _REPORT_MISS),
     L2Table.REFILL.flow(match(**FROM_TUNNEL.is_(0)), _REPORT_MISS),

@@ -24,7 +24,7 @@ from tests.lab.outside.north_south import (
 from tests.lab.outside.ways import exit_of
 from tests.lab.policy.conftest import MakeGroup, MakeRule, addresses, group, rule
 
-from plait.flows.alias import TRANSLATED, alias_v4
+from plait.flows.alias import SNAT_INDEX, alias_v4
 from plait.flows.zones import nat_zone
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
@@ -283,7 +283,7 @@ def test_an_endpoint_that_is_gone_leaves_no_connection(
     for version in VERSIONS:
         wait_until(lambda version=version: end.ping(FAR[version], count=1).lost == 0, "the way is open")
         assert udp_passes(end.namespace, lab.outside.far, FAR[version], behind=(FAR[version], 5002))
-    alias = str(alias_v4(ofport(end), TRANSLATED))
+    alias = str(alias_v4(ofport(end), SNAT_INDEX))
     assert any(alias in each for each in tracked(host))
     end.delete()
     wait_until(

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from plait.agent.health.echoes import answer_probe
-from plait.apps.transport import way_to
+from plait.apps.transport import control_tunnel_actions
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels
 from plait.model.view.view import View
@@ -24,7 +24,7 @@ def view() -> View:
 
 def test_the_answer_has_the_size_and_the_transport_that_were_asked_for(view: View) -> None:
     answer = answer_probe(encode_probe(QUESTION, MIN_BYTES), view, now=1.5)
-    assert (len(answer.frame), answer.actions) == (14 + 1450, way_to("192.0.2.2", 2))
+    assert (len(answer.frame), answer.actions) == (14 + 1450, control_tunnel_actions("192.0.2.2", 2))
     assert decode_probe(answer.frame) == replace(QUESTION, is_answer=True, clock_us=1_500_000)
 
 

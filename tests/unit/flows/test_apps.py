@@ -22,7 +22,7 @@ def test_every_table_behind_a_tracker_drops_expired_fragments() -> None:
     """Open vSwitch appends them to the next packet that passes a tracker, from whichever network."""
     source = "".join(file.read_text() for file in Path(plait.apps.__file__).parent.glob("*.py"))
     named = set(re.findall(r"\btable=Table\.(\w+)", source)) | set(
-        re.findall(r"following = Table\.(\w+)", source)
+        re.findall(r"next_table = Table\.(\w+)", source)
     )
     behind = {Table[name] for name in named} - {Table.AFFINITY}  # `learn` names it, and no tracker.
     drops = {each.table for each in switch_flows(Lens(View("h1")), "") if each.priority == EXPIRED_FRAGMENTS}

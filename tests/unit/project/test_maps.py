@@ -9,7 +9,7 @@ import pytest
 SOURCE = Path(__file__).parents[3] / "src" / "plait"
 
 
-@pytest.mark.parametrize("package", ["frontends", "net"])
+@pytest.mark.parametrize("package", ["apps", "frontends", "net"])
 def test_the_map_of_a_package_names_each_module_once(package: str) -> None:
     folder = SOURCE / package
     docstring = ast.get_docstring(ast.parse((folder / "__init__.py").read_text()), clean=False) or ""

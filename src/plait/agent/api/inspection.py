@@ -10,8 +10,8 @@ from plait.agent.engine import PORTION, Engine
 from plait.agent.part import Part
 from plait.agent.switch.flows import FlowProgramming, actual, groups_and_meters, unlearned
 from plait.apps.catalogue import APP_NAMES, DEFAULTS, RULES
-from plait.apps.l2 import unknown_destination
-from plait.apps.port_security import refused, without_ipv6
+from plait.apps.l2 import unknown_mac_flow
+from plait.apps.port_security import no_ipv6_drop_flow, spoofed_drop_flow
 from plait.apps.security_groups import ADMIT
 from plait.compile import Compiler, EntryKey, FlowEntry, app_of, compile_all, cookie, cookies_of
 from plait.flows.connection import FIRST, state_text
@@ -40,9 +40,9 @@ _TRACKERS_MAX = 8
 JsonObject = dict[str, Any]
 _WHOLE_COOKIE = (1 << 64) - 1
 OF_PORT = {
-    "port_security": refused,
-    "no_ipv6_address": without_ipv6,
-    "unknown_destination": unknown_destination,
+    "port_security": spoofed_drop_flow,
+    "no_ipv6_address": no_ipv6_drop_flow,
+    "unknown_destination": unknown_mac_flow,
 }
 """The reasons that each port has a flow for."""
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.switch.access import SwitchLink
-from plait.apps.transport import way_to
+from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.lens import Lens
@@ -95,7 +95,7 @@ class Echoes(Part):
                 lens.tunnel_to(host, transport) for transport in Transport if transport in host.transports
             )
             if (tunnel := next(filter(None, tunnels), None)) is not None:
-                await switch.packet_out(encode_echo(host.name), way_to(host.vtep, tunnel))
+                await switch.packet_out(encode_echo(host.name), control_tunnel_actions(host.vtep, tunnel))
 
 
 @lru_cache(maxsize=16)  # The same few echoes return in each round.
@@ -121,4 +121,4 @@ def answer_probe(frame: bytes, view: View, *, now: float) -> Onward | None:
     if tunnel is None:
         return None
     answer = replace(probe, is_answer=True, clock_us=round(now * 1e6))
-    return Onward(encode_probe(answer, probe.answer_bytes), way_to(asker.vtep, tunnel))
+    return Onward(encode_probe(answer, probe.answer_bytes), control_tunnel_actions(asker.vtep, tunnel))

@@ -17,7 +17,7 @@ from plait.agent.health.echoes import echo_in
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.switch.access import SwitchLink
-from plait.apps.transport import way_to
+from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
@@ -110,7 +110,10 @@ class PathProbes(Part):
             for transport in (transport for transport in sizes if transport in host.transports):
                 if (tunnel := Lens(view).tunnel_to(host, transport)) is not None:
                     for size_bytes in (MIN_BYTES, sizes[transport]):
-                        yield _Echo(host.name, transport, size_bytes), way_to(host.vtep, tunnel)
+                        yield (
+                            _Echo(host.name, transport, size_bytes),
+                            control_tunnel_actions(host.vtep, tunnel),
+                        )
 
     def _plan_rounds(self) -> tuple[list[str], list[str], dict[Transport, int]]:
         """Return the hosts of the ring, those that take turns, and the largest packet of each transport."""

@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from plait.apps.address_backends import checked_holder
-from plait.apps.address_checks import path_to
+from plait.apps.address_backends import checkable_owner
+from plait.apps.address_checks import external_check_path
 from plait.apps.host_services import aliases
-from plait.flows.alias import check_source, outside_alias
+from plait.flows.alias import check_source, external_check_alias
 from plait.flows.matches import version_of
 from plait.model.host_address import checked_from
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, HealthCheck, Service
@@ -222,7 +222,7 @@ def _checked_backend(lens: Lens, backend: Backend) -> CheckedBackend | None:
 
 
 class _Path(NamedTuple):
-    """The path of checks to an address: at a local `port`, or outside. `is_shared`: see `OutsidePath`."""
+    """The path of checks to an address: a local `port`, or outside. `is_shared`: see `ExternalCheckPath`."""
 
     address: str
     alias: str
@@ -232,18 +232,20 @@ class _Path(NamedTuple):
 
 
 def _path_to(lens: Lens, service: Service, backend: Backend, address: str) -> _Path | None:
-    endpoint = checked_holder(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
+    endpoint = (
+        checkable_owner(lens, service, address) if backend.port is None else lens.endpoint(backend.port)
+    )
     if endpoint is not None and endpoint.ofport is not None:
         alias, network = dict(aliases(endpoint)).get(address), lens.network(endpoint.network)
         if alias is None or network is None:
             return None
         source = checked_from(address, network, lens.subnets(network.id), service)
         return _Path(address, alias, source, endpoint.id)
-    if backend.port is not None or (outside := path_to(lens, service, backend, address)) is None:
+    if backend.port is not None or (outside := external_check_path(lens, service, backend, address)) is None:
         return None
     version = version_of(address)
     return _Path(
-        address, outside_alias(version), check_source(outside.number, version), None, outside.is_shared
+        address, external_check_alias(version), check_source(outside.number, version), None, outside.is_shared
     )
 
 

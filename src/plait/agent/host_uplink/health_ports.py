@@ -10,7 +10,7 @@ import msgspec
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.apps.balance import active_backends, is_here
+from plait.apps.balance import active_backends, is_local_backend
 from plait.model import fault_kinds
 from plait.model.services import Service
 from plait.model.view.lens import Lens
@@ -69,7 +69,7 @@ class HealthPorts(Part):
         lens, count = Lens(self._engine.view), 0
         if (service := lens.service(id)) is not None:
             count = sum(
-                is_here(lens, service, backend)
+                is_local_backend(lens, service, backend)
                 for backend in active_backends(lens, service, lens.backends(id))
             )
         body = msgspec.json.encode({"localEndpoints": count})

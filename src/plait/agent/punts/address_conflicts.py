@@ -26,8 +26,8 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.uplink_announcements import uplink_to
 from plait.agent.switch.access import SwitchLink
-from plait.apps.floating_ips import external_of, floating_here
-from plait.apps.floating_relay import relayed_here
+from plait.apps.floating_ips import local_floating_ip, shared_floating_network
+from plait.apps.floating_relay import relayed_floating_ip
 from plait.flows.punt import Punt
 from plait.model import host_uplink
 from plait.model.addresses import mac_of
@@ -208,7 +208,11 @@ def _snat_addresses(lens: Lens, id: str) -> _Addresses:
 
 def _floating_addresses(lens: Lens, id: str) -> _Addresses:
     floating = lens.floating(id)
-    if floating and (floating_here(lens, id) or relayed_here(lens, id) or external_of(lens, floating)):
+    if floating and (
+        local_floating_ip(lens, id)
+        or relayed_floating_ip(lens, id)
+        or shared_floating_network(lens, floating)
+    ):
         yield floating.network, floating.address, floating.mac
 
 

@@ -11,9 +11,9 @@ from ipaddress import IPv6Address, ip_address
 from msgspec.structs import replace
 
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps.balance import OF_ITS_FIRST_PORT
+from plait.apps.balance import PORT_UNKNOWN
 from plait.apps.external import smallest_mtu_bytes
-from plait.apps.router_rules import CAME_BACK_IN
+from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import ipv4_number, mac_number
 from plait.flows.pipeline import Table
@@ -159,7 +159,7 @@ def _last_address(prefix: str) -> int | None:
 
 def came_from_outside(view: View, ofport: int) -> bool:
     """Whether that is the switch's port to a physical network, or that of what came in again."""
-    return ofport == CAME_BACK_IN or _segment_at(view, ofport) is not None
+    return ofport == HAIRPIN_IN_PORT or _segment_at(view, ofport) is not None
 
 
 def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | Onward | None:
@@ -191,14 +191,14 @@ def error_to_outside(view: View, error: IcmpError, punted: Punted) -> bytes | On
         to_mac=about.source_mac,
         mtu_bytes=_inbound_mtu_bytes(view, external, punted.vni) if error is IcmpError.TOO_BIG else 0,
     )
-    if punted.ofport != CAME_BACK_IN:
+    if punted.ofport != HAIRPIN_IN_PORT:
         return frame
     return Onward(frame, NETWORK.set(external.vni) + resubmit(Table.ENTER))
 
 
 def _external_network(view: View, punted: Punted, about: Offender) -> Network | None:
     """The external network that the packet came in from."""
-    if punted.ofport == CAME_BACK_IN:
+    if punted.ofport == HAIRPIN_IN_PORT:
         # It has the MAC that it would have had outside.
         mac = about.source_mac.hex(":")
         owners: tuple[HostSnatAddresses | FloatingAddress, ...] = (
@@ -237,12 +237,12 @@ def as_sent(view: View, punted: Punted) -> Punted:
     # One register has the number of the service, and after routing the next hop of an IPv4 packet.
     if len(frame) < _PORT_AT + 2 or int.from_bytes(frame[12:14], "big") != ETH_IPV6 or not punted.next_hop:
         return punted
-    numbered = _service_by_number(view, punted.next_hop & ~OF_ITS_FIRST_PORT)
+    numbered = _service_by_number(view, punted.next_hop & ~PORT_UNKNOWN)
     address = None if numbered is None else next((ip for ip in numbered[0].ips if ":" in ip), None)
     if numbered is None or address is None:
         return punted
     sent = frame[:_TARGET_AT] + IPv6Address(address).packed + frame[_TARGET_AT + 16 :]
-    if not punted.next_hop & OF_ITS_FIRST_PORT and frame[_PROTOCOL_AT] in _WITH_PORTS:
+    if not punted.next_hop & PORT_UNKNOWN and frame[_PROTOCOL_AT] in _WITH_PORTS:
         sent = sent[:_PORT_AT] + numbered[1].to_bytes(2, "big") + sent[_PORT_AT + 2 :]
     return replace(punted, frame=sent)
 

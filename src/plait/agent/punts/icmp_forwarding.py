@@ -16,7 +16,7 @@ from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.apps.floating_ips import public_address
 from plait.apps.nat_exceptions import RENUMBERED
-from plait.apps.published import mark_of
+from plait.apps.published import marker_mac
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import (
@@ -82,7 +82,7 @@ def _is_published_at(view: View, publication: Publication, address: bytes) -> bo
 def _to_endpoint(
     view: View, punted: Punted, publication: Publication, endpoint: ResolvedEndpoint
 ) -> Onward | None:
-    as_published = NETWORK.set(punted.vni) + set_field("eth_src", mark_of(publication.id))
+    as_published = NETWORK.set(punted.vni) + set_field("eth_src", marker_mac(publication.id))
     if endpoint.ofport is not None:
         return Onward(punted.frame, as_published + resubmit(Table.ENTER))
     host = view.get(LiveHost, endpoint.host or "")

@@ -32,7 +32,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.endpoint_announcements import holder_of
-from plait.apps.l2 import ways
+from plait.apps.l2 import forwarding_keys
 from plait.apps.resolve import responder_keys
 from plait.model.entities import Endpoint, Network, Port, Subnet
 from plait.model.flooding import REQUESTS, is_within_pair, reserved_groups
@@ -274,7 +274,7 @@ class Learning(Part):
             return True
         flows = self._engine.compiler.flows
         holders = {flows[key].owner for key in responder_keys(network.vni, address) if key in flows}
-        owners = {flows[key].owner for key in ways(network.vni, mac) if key in flows}
+        owners = {flows[key].owner for key in forwarding_keys(network.vni, mac) if key in flows}
         if network.physical is not None and port.has_unknown_addresses:
             # Endpoints of other hosts have no flows there.
             for id, endpoint in self._engine.view.members("endpoints", network.id).items():

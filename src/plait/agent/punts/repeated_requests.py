@@ -82,7 +82,7 @@ def _missed_key(punted: Punted) -> bytes:
     if punted.table == Table.RESOLVE:
         return resolve.responder_keys(punted.vni, decode_question(punted.frame))[0]
     if punted.table == Table.L2:
-        return l2.ways(punted.vni, punted.frame[:6].hex(":"))[0]
+        return l2.forwarding_keys(punted.vni, punted.frame[:6].hex(":"))[0]
     if int.from_bytes(punted.frame[12:14], "big") == ETH_IPV6:
         return resolve.next_hop_key(punted.vni, 6, punted.next_hop_v6)
     return resolve.next_hop_key(punted.vni, 4, punted.next_hop)

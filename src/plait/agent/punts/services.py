@@ -4,7 +4,7 @@ from collections import OrderedDict
 from collections.abc import Hashable
 
 from plait.agent.punts.dispatch import Onward, Punted
-from plait.apps.nat_exceptions import link_of
+from plait.apps.nat_exceptions import fragment_link
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, OUT_PORT, ROUTER
 from plait.wire.conversation import decode_conversation, decode_tcp_numbers
@@ -65,7 +65,7 @@ class Fragments:
         if fragment.port is not None:
             if len(self._links) >= REMEMBERED_MAX:
                 del self._links[next(iter(self._links))]
-            self._links[fragment.datagram] = link_of(fragment.protocol, fragment.port)
+            self._links[fragment.datagram] = fragment_link(fragment.protocol, fragment.port)
         link = self._links.get(fragment.datagram)
         if fragment.is_last:
             self._links.pop(fragment.datagram, None)

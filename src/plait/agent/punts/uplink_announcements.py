@@ -19,10 +19,10 @@ from typing import NamedTuple
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import Send
-from plait.apps.egress import outside
-from plait.apps.floating_ips import is_answered_here
+from plait.apps.egress import local_uplink
+from plait.apps.floating_ips import is_responder
 from plait.apps.gateway_hosts import is_active_gateway_host
-from plait.apps.ingress import gateways_on, inside
+from plait.apps.ingress import egress_gateways, ingress_target
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, HostSnatAddresses
 from plait.model.routers import Router
@@ -156,14 +156,14 @@ def uplink_to(view: View, network: str) -> int | None:
 
 def _snat_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     network = id.partition("/")[0]
-    here = outside(lens, network)
+    here = local_uplink(lens, network)
     if here is not None and here.exit.id == id:
         yield from (AddressBinding(network, snat.address, here.exit.mac) for snat in here.exit.addresses)
 
 
 def _floating_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     floating = lens.floating(id)
-    if floating is not None and is_answered_here(lens, floating):
+    if floating is not None and is_responder(lens, floating):
         yield AddressBinding(floating.network, floating.address, floating.mac)
 
 
@@ -175,14 +175,14 @@ def _endpoint_bindings(lens: Lens, id: str) -> Iterator[AddressBinding]:
     network = lens.network(endpoint.network)
     if network is not None and lens.uplink(network) is not None and not endpoint.is_bare_metal:
         yield from (AddressBinding(network.id, address, endpoint.mac_of(address)) for address in endpoint.ips)
-    for interface, _, gateway in gateways_on(lens, endpoint.network):
+    for interface, _, gateway in egress_gateways(lens, endpoint.network):
         is_routed = interface.version == 6 and gateway.is_routed(interface.prefix)
-        here = outside(lens, gateway.network) if is_routed else None
+        here = local_uplink(lens, gateway.network) if is_routed else None
         if here is None:
             continue
         for address in endpoint.ips:
             is_own = span(interface.prefix).covers(span(address))
-            if is_own and inside(lens, endpoint, address, here.network) is not None:
+            if is_own and ingress_target(lens, endpoint, address, here.network) is not None:
                 yield AddressBinding(here.network.id, address, here.exit.mac)
 
 

@@ -25,7 +25,7 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.agent.punts.uplink_announcements import uplink_to
 from plait.agent.switch.access import SwitchLink
-from plait.apps.physical import neighbour_of
+from plait.apps.physical import neighbour_from_match
 from plait.flows.address_numbers import link_local_number, mac_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
@@ -266,5 +266,7 @@ async def packets_to_neighbours(switch: SwitchLink) -> dict[tuple[int, str], int
     if switch.connection is not None:
         with suppress(SwitchUnavailable, SwitchRefused):
             flows = await switch.connection.dump_flows(table=Table.UPLINK)
-            return {to: flow.n_packets for flow in flows if (to := neighbour_of(flow.match)) is not None}
+            return {
+                to: flow.n_packets for flow in flows if (to := neighbour_from_match(flow.match)) is not None
+            }
     return {}

@@ -28,7 +28,7 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.vlans import Vlans
 from plait.agent.switch.zones import Zones
 from plait.flows.alias import SERVICES_MAC
-from plait.flows.zones import SPARE
+from plait.flows.zones import SPARE_ZONES
 from plait.model import fault_kinds
 from plait.model.entities import Port
 from plait.model.libvirt import port_in
@@ -547,12 +547,12 @@ def _with_index(request: PlugRequest) -> PlugRequest:
 
 
 def _warn_of_shared_zones(vswitch: Vswitch, faults: Faults) -> None:
-    shared = [name for name, zones in vswitch.zones_of_others().items() if not zones <= {*SPARE}]
+    shared = [name for name, zones in vswitch.zones_of_others().items() if not zones <= {*SPARE_ZONES}]
     if not shared:
         faults.clear("zones")
         return
     remedy = (
-        f"ovs-vsctl set open_vswitch . external_ids:ct-zone-range={SPARE[0]}-{SPARE[-1]}, and "
+        f"ovs-vsctl set open_vswitch . external_ids:ct-zone-range={SPARE_ZONES[0]}-{SPARE_ZONES[-1]}, and "
         "restart ovn-controller"
     )
     log.warning(

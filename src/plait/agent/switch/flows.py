@@ -25,7 +25,7 @@ from plait.flows.pipeline import Table, table_name
 from plait.intent.errors import counted
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import EventsLost, SwitchRefused, SwitchUnavailable
-from plait.reconcile.refill import SCAFFOLD, SCAFFOLD_METER, can_wait
+from plait.reconcile.refill import REFILL_FLOWS, REFILL_METER, can_wait
 from plait.reconcile.switch import (
     ActualFlow,
     DeleteFlow,
@@ -182,10 +182,12 @@ class FlowProgramming(Part):
         self, connection: OpenFlowConnection, groups: list[Group], meters: list[Meter]
     ) -> Touched:
         """Put the scaffold into an empty switch, and postpone the flows that can wait."""
-        refusals = await carry_out(connection, [PutMeter(SCAFFOLD_METER)])
-        refusals = refusals or await carry_out(connection, [PutFlow(flow, COOKIE_MARK) for flow in SCAFFOLD])
-        scaffold = [ActualFlow(flow.key, flow.instructions, COOKIE_MARK) for flow in SCAFFOLD]
-        dumped = partial(self._engine.switch.dumped, scaffold, groups, [*meters, SCAFFOLD_METER])
+        refusals = await carry_out(connection, [PutMeter(REFILL_METER)])
+        refusals = refusals or await carry_out(
+            connection, [PutFlow(flow, COOKIE_MARK) for flow in REFILL_FLOWS]
+        )
+        scaffold = [ActualFlow(flow.key, flow.instructions, COOKIE_MARK) for flow in REFILL_FLOWS]
+        dumped = partial(self._engine.switch.dumped, scaffold, groups, [*meters, REFILL_METER])
         return dumped() if refusals else dumped(can_wait=can_wait(self._engine.view))
 
     async def _commit(self, connection: OpenFlowConnection, mods: Sequence[Mod]) -> None:
@@ -198,7 +200,7 @@ class FlowProgramming(Part):
                 packet for part in self._parts.of(ConnectionPart) for packet in part.answerable()
             ]:
                 await connection.packet_out(question.frame, question.actions, question.in_port)
-            if self._engine.switch.in_step(flow.key for flow in SCAFFOLD):
+            if self._engine.switch.in_step(flow.key for flow in REFILL_FLOWS):
                 self._notify_confirmed()
             return
         for index, reason in list(reasons.items())[:SHOWN]:

@@ -17,14 +17,14 @@ from plait.apps.mappings import (
     Mapping,
     ServiceState,
     Translations,
-    ended,
-    mapping_of,
-    owners,
-    served,
-    text_of,
+    decode_mapping,
+    encode_mapping,
+    mapping_owners,
+    removed_backend_connections,
+    service_snapshot,
     udp_connections,
 )
-from plait.flows.zones import FIRST_SHARED, LAST_PORT, nat_zone
+from plait.flows.zones import FIRST_SHARED_ZONE, LAST_PORT, nat_zone
 from plait.model import fault_kinds
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
@@ -110,7 +110,7 @@ class Mappings(Part):
     def _compare_with_saved(self) -> None:
         """Compare all translations with the saved ones, and watch the view from now on."""
         self._engine.on_dirty(self._on_dirty)
-        now = self._translations.update(owners(self._engine.view))
+        now = self._translations.update(mapping_owners(self._engine.view))
         kept = self._saved_mappings()
         self._gone = set(kept - now)
         self._new = now - kept
@@ -131,14 +131,14 @@ class Mappings(Part):
             for attachment in self._engine.view.all(Attachment)
             if attachment.ofport <= LAST_PORT
         )
-        return flush.zone is None or flush.zone >= FIRST_SHARED or flush.zone in map(nat_zone, held)
+        return flush.zone is None or flush.zone >= FIRST_SHARED_ZONE or flush.zone in map(nat_zone, held)
 
     def _saved_mappings(self) -> frozenset[Mapping]:
         texts = (number.owner for number in self._engine.view.numbers(MAPPING))
         return frozenset(mapping for text in texts if (mapping := _decode_mapping(text)) is not None)
 
     def _save_new_mappings(self) -> None:
-        numbers, self._new = [Number(MAPPING, text_of(mapping), 0) for mapping in self._new], set()
+        numbers, self._new = [Number(MAPPING, encode_mapping(mapping), 0) for mapping in self._new], set()
         if numbers:
             self._engine.change(Change(Number, number.id, number) for number in numbers)
 
@@ -166,12 +166,14 @@ class Mappings(Part):
         forgotten = [
             mapping for mapping in gone if mapping not in self._translations and mapping not in self._gone
         ]
-        self._engine.change(Change(Number, f"{MAPPING}/{text_of(mapping)}", None) for mapping in forgotten)
+        self._engine.change(
+            Change(Number, f"{MAPPING}/{encode_mapping(mapping)}", None) for mapping in forgotten
+        )
 
 
 def _decode_mapping(text: str) -> Mapping | None:
     try:
-        return mapping_of(text)
+        return decode_mapping(text)
     except msgspec.DecodeError as error:
         log.warning("saved NAT mapping is unreadable, skipping it", reason=str(error))
         return None
@@ -249,13 +251,13 @@ class RemovedBackends(Part):
 
     def _note_backends(self, id: str) -> None:
         """Note the connections to removed backends, and drop those to backends that were added again."""
-        was, is_now = self._served.pop(id, None), served(Lens(self._engine.view), id)
+        was, is_now = self._served.pop(id, None), service_snapshot(Lens(self._engine.view), id)
         if is_now is not None:
             self._served[id] = is_now
         if was is not None:
-            self._gone.update(ended(was, is_now, self._served.values()))
+            self._gone.update(removed_backend_connections(was, is_now, self._served.values()))
         if (self._gone or self._flushing) and is_now is not None:
-            self._keep(set(ended(is_now, was, ())))
+            self._keep(set(removed_backend_connections(is_now, was, ())))
 
     def _note_dead_backends(self, ids: Iterable[str]) -> None:
         """Note the connections to backends that have died, and drop those to backends that live again."""

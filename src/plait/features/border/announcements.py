@@ -14,7 +14,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
-from plait.features.border.flows import to_foreign_vteps
+from plait.features.border.flows import foreign_flood_actions
 from plait.features.border.view import HOLDERS, foreign_holders, network_with_vni, own_addresses
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
@@ -67,7 +67,7 @@ class BorderAnnouncements(Part):
     def _send_outward(self, vni: int, addresses: set[str]) -> None:
         view = self._engine.view
         lens, network = Lens(view), network_with_vni(view, vni)
-        if network is None or not (copies := to_foreign_vteps(lens, network.id)):
+        if network is None or not (copies := foreign_flood_actions(lens, network.id)):
             return
         for own in own_addresses(view, network.id):
             if own.ip in addresses and not foreign_holders(lens, network.id, own.ip):

@@ -26,9 +26,9 @@ from ipaddress import IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
 from plait.apps.resolve import responder_flow
-from plait.apps.route import by_links
+from plait.apps.route import ecmp_route_flows
 from plait.apps.router_rules import QUOTED_BYTES, route_priorities
-from plait.apps.switch import OF_ROUTERS_ONLY
+from plait.apps.switch import ROUTER_ONLY_MATCHES
 from plait.features.border.model import Border
 from plait.features.border.priorities import (
     InBorder,
@@ -64,9 +64,9 @@ from plait.flows.matches import (
     ADVERTISEMENT,
     ANY_SOLICITATION,
     ARP,
+    ARP_REPLY,
+    ARP_REQUEST,
     IP_TYPES,
-    REPLY,
-    REQUEST,
     SOLICITATION,
     Fields,
     from_vtep,
@@ -107,7 +107,7 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.instructions import meter
 from plait.wire.openflow.oxm import Value, match
 
-_REPLIES = (REPLY, ADVERTISEMENT)
+_REPLIES = (ARP_REPLY, ADVERTISEMENT)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -131,13 +131,15 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 network.vni, (subnet.prefix for subnet in lens.subnets(joined_id))
             )
     for interface in lens.interfaces_on(id):
-        yield from forged(lens, network, [interface.mac], [interface.address, link_local(interface.mac)])
+        yield from spoofing_guard_flows(
+            lens, network, [interface.mac], [interface.address, link_local_address(interface.mac)]
+        )
     resolvers = (resolver_of(network, subnet) for subnet in lens.subnets(id))
-    yield from forged(lens, network, [], filter(None, resolvers))
+    yield from spoofing_guard_flows(lens, network, [], filter(None, resolvers))
     in_network = NETWORK.is_(network.vni)
     report = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
-    yield InBorder.OTHER_REQUEST.flow(match(**in_network, **REQUEST), report)
-    yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **REPLY, eth_dst=BROADCAST_MAC), report)
+    yield InBorder.OTHER_REQUEST.flow(match(**in_network, **ARP_REQUEST), report)
+    yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ARP_REPLY, eth_dst=BROADCAST_MAC), report)
     yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), report)
 
 
@@ -157,11 +159,11 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
         subnet.prefix for subnet in subnets_around(lens, id) if subnet.network not in stretched
     )
     yield from _spoofed_prefix_flows(router.vni, internal_prefixes)
-    yield too_big(NETWORK.is_(router.vni))
-    yield from into_router(lens, id, NETWORK.is_(router.vni), ROUTER.set(router.vni))
+    yield oversize_flow(NETWORK.is_(router.vni))
+    yield from router_ingress_flows(lens, id, NETWORK.is_(router.vni), ROUTER.set(router.vni))
 
 
-def into_router(
+def router_ingress_flows(
     lens: Lens, router: str, ingress_match: Mapping[str, Value], actions: bytes
 ) -> Iterator[Flow]:
     """Yield the BORDER_TO flows that send foreign packets to ROUTE, one for each route of a shared router.
@@ -179,7 +181,7 @@ def into_router(
             )
 
 
-def too_big(receiver_match: Mapping[str, Value]) -> Flow:
+def oversize_flow(receiver_match: Mapping[str, Value]) -> Flow:
     """Return the flow that sends an oversized foreign packet to the agent, which replies with an ICMP error.
 
     `receiver_match` limits the flow to one receiver on this host, because a leaf switch also floods packets
@@ -210,16 +212,16 @@ def _tunnel_flows(lens: Lens, border: Border, segment: Network) -> Iterator[Flow
         yield priority.flow(match(**in_segment), goto(Table.L2) if border.is_of_plane else b"")
     if border.is_of_plane:
         return
-    for fields in (*OF_ROUTERS_ONLY, ANY_SOLICITATION):
+    for fields in (*ROUTER_ONLY_MATCHES, ANY_SOLICITATION):
         yield InBorder.ROUTER_ONLY.flow(match(**in_segment, **fields), b"")
     check_and_continue = instructions(apply(_check_size(lens, segment)), goto(Table.BORDER_TO))
     for eth_type in IP_TYPES:
         yield InBorder.IP.flow(match(**in_segment, eth_type=eth_type), check_and_continue)
-    encapsulate = instructions(apply(into_tunnel(lens, segment)), goto(Table.ENCAPSULATE))
+    encapsulate = instructions(apply(encapsulation_actions(lens, segment)), goto(Table.ENCAPSULATE))
     yield InTransport.TO_BORDER.flow(match(**in_segment, **TUNNEL_PORT.is_(border.ofport)), encapsulate)
 
 
-def into_tunnel(lens: Lens, segment: Network) -> bytes:
+def encapsulation_actions(lens: Lens, segment: Network) -> bytes:
     """Return the actions that set a segment's VNI in `tun_id` and check a packet's size, for ENCAPSULATE."""
     return set_field("tun_id", segment.vni) + _check_size(lens, segment)
 
@@ -229,7 +231,7 @@ def _check_size(lens: Lens, segment: Network) -> bytes:
     return check_mtu(min(lens.tunnel_mtu_bytes(segment) or LARGEST_MTU_BYTES, LARGEST_MTU_BYTES))
 
 
-def to_foreign_vteps(lens: Lens, id: str) -> bytes:
+def foreign_flood_actions(lens: Lens, id: str) -> bytes:
     """Return the actions that flood a packet of the shared network `id` to its foreign VTEPs.
 
     Each VTEP with an EVPN type 3 (inclusive multicast) route gets a copy. Without such a VTEP, the result is
@@ -250,7 +252,9 @@ def _spoofed_prefix_flows(vni: int, prefixes: Iterable[str]) -> Iterator[Flow]:
         yield InBorder.FORGED.flow(match(**NETWORK.is_(vni), **prefix_match(prefix, "src")), b"")
 
 
-def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterable[str]) -> Iterator[Flow]:
+def spoofing_guard_flows(
+    lens: Lens, network: Network, macs: Iterable[str], addresses: Iterable[str]
+) -> Iterator[Flow]:
     """Yield the flows that drop foreign packets whose source is one of the cluster's `macs` or `addresses`.
 
     ARP packets and neighbour advertisements that claim one of the addresses are dropped, too. IP sources are
@@ -269,7 +273,7 @@ def forged(lens: Lens, network: Network, macs: Iterable[str], addresses: Iterabl
         yield InBorder.FORGED.flow(match(**NETWORK.is_(network.vni), **source), b"")
 
 
-def answer(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
+def border_responder_flow(vni: int, address: str, mac: str, *actions: bytes) -> Flow:
     """Return the flow that answers a foreign machine's ARP or ND request for `address` with `mac`.
 
     `actions` are applied before the request goes to ANSWER.
@@ -295,19 +299,19 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     mac_by_address = {address: endpoint.mac_of(address) for address in endpoint.ips}
     macs = sorted({endpoint.mac, *mac_by_address.values()})
     if any(":" in address for address in endpoint.ips):
-        mac_by_address |= {link_local(mac): mac for mac in macs}
+        mac_by_address |= {link_local_address(mac): mac for mac in macs}
     if not border.is_of_plane:
-        yield from forged(lens, network, macs, mac_by_address)
+        yield from spoofing_guard_flows(lens, network, macs, mac_by_address)
     if endpoint.ofport is None:
         return
     for address, mac in mac_by_address.items():
-        yield answer(vni, address, mac)
+        yield border_responder_flow(vni, address, mac)
     deliver_unfiltered = instructions(apply(OUT_PORT.set(endpoint.ofport)), goto(Table.DELIVER))
     for mac in macs:
         to_endpoint = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
         yield InBorderTo.ENDPOINT.flow(match(**to_endpoint), goto(Table.L2))
         if not border.is_of_plane:
-            yield too_big(to_endpoint)
+            yield oversize_flow(to_endpoint)
         for reply in _REPLIES:
             yield InBorderTo.REPLY_TO_ENDPOINT.flow(match(**to_endpoint, **reply), deliver_unfiltered)
     yield from _request_flood_flows(lens, endpoint)
@@ -319,7 +323,7 @@ def _request_flood_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flo
     The flooding is rate limited. The agent gets a copy of each request, and so do the network's ports with
     unknown addresses.
     """
-    flood = to_foreign_vteps(lens, endpoint.network)
+    flood = foreign_flood_actions(lens, endpoint.network)
     if not flood or endpoint.ofport is None:
         return
     request_meter = meter_of_asker(endpoint.ofport)
@@ -328,7 +332,7 @@ def _request_flood_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flo
     if lens.group_number(endpoint.network, REQUESTS) is not None:
         cluster_copies += clone(resubmit(Table.L2))
     unanswered = instructions(apply(cluster_copies), goto(Table.BORDER_FLOOD))
-    for request in (REQUEST, SOLICITATION):
+    for request in (ARP_REQUEST, SOLICITATION):
         yield InResolve.UNANSWERED.flow(match(in_port=endpoint.ofport, **request), unanswered)
     yield InBorderFlood.REQUEST.flow(
         match(in_port=endpoint.ofport), instructions(meter(request_meter.id), apply(flood))
@@ -356,10 +360,14 @@ def foreign_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
     yield InL2.FOREIGN_MAC.flow(match(**in_network, eth_dst=mac), to_vtep)
     for address in foreign.ips:
         yield responder_flow(network.vni, address, responder_instructions(mac), InResolve.FOREIGN_ADDRESS)
-        yield from next_hops(lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED)
+        yield from foreign_next_hop_flows(
+            lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED
+        )
 
 
-def next_hops(lens: Lens, id: str, address: str, *, mac: str, priority: Priority) -> Iterator[Flow]:
+def foreign_next_hop_flows(
+    lens: Lens, id: str, address: str, *, mac: str, priority: Priority
+) -> Iterator[Flow]:
     """Yield the NEIGHBOUR flows that resolve the foreign next hop `address` to `mac`, and continue to L2.
 
     There is one flow for each shared router that routes for the foreign machines of the network `id`.
@@ -392,9 +400,9 @@ def foreign_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     ]
     priorities = route_priorities(span(foreign.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(foreign.prefix, "dst")}
-    yield from by_links(priorities, destination, next_hop_actions, goto(Table.TRANSPORT))
+    yield from ecmp_route_flows(priorities, destination, next_hop_actions, goto(Table.TRANSPORT))
 
 
-def link_local(mac: str) -> str:
+def link_local_address(mac: str) -> str:
     """Return the IPv6 link-local address that is derived from a MAC (modified EUI-64)."""
     return str(IPv6Address(link_local_number(mac_number(mac))))

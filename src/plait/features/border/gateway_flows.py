@@ -14,14 +14,19 @@ The flows in NEIGHBOUR match the shared router, so no other router can send a pa
 
 from collections.abc import Iterator
 
-from plait.features.border.flows import answer, into_router, next_hops, too_big
+from plait.features.border.flows import (
+    border_responder_flow,
+    foreign_next_hop_flows,
+    oversize_flow,
+    router_ingress_flows,
+)
 from plait.features.border.model import Border, ForeignNeighbour
 from plait.features.border.priorities import InBorderTo, InEncapsulate, InExit, InNeighbour
 from plait.features.border.view import fabric_is_gateway, probe_mac, shared_network, stretching_routers
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import ADVERTISEMENT, ETH_TYPES, REPLY
+from plait.flows.matches import ADVERTISEMENT, ARP_REPLY, ETH_TYPES
 from plait.flows.pipeline import Table
 from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
@@ -49,7 +54,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     border, vni = shared[0], shared[1].vni
     to_probe_mac = {**NETWORK.is_(vni), "eth_dst": mac_number(probe_mac(lens.here_is(), id))}
     report = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
-    for reply in (REPLY, ADVERTISEMENT):
+    for reply in (ARP_REPLY, ADVERTISEMENT):
         yield InBorderTo.REPLY_TO_PROBE.flow(match(**to_probe_mac, **reply), report)
     # A packet that is routed between foreign machines of two networks leaves by its input port.
     hairpin = match(in_port=border.ofport, **TUNNEL_PORT.is_(border.ofport))
@@ -76,13 +81,13 @@ def _interface_flows(
     resolve = apply(punt(Punt.FOREIGN_HOP, WHOLE_PACKET, meter=FOREIGN_HOPS_METER))
     yield InNeighbour.UNKNOWN.flow(match(**routed, **FROM_TUNNEL.is_(0)), resolve)
     if not fabric_is_gateway(lens, interface):
-        yield answer(vni, interface.address, interface.mac, ROUTER.set(router_vni))
+        yield border_responder_flow(vni, interface.address, interface.mac, ROUTER.set(router_vni))
     to_gateway = {
         **NETWORK.is_(vni),
         "eth_dst": mac_number(interface.mac),
         **prefix_match(interface.prefix, "src"),
     }
-    yield too_big(to_gateway)
+    yield oversize_flow(to_gateway)
     # These packets skip ROUTE, which would send those for a host-routed subnet's gateway to the host.
     to_local = instructions(apply(ROUTER.set(router_vni)), goto(Table.LOCAL))
     for candidate in lens.answers_for(interface.router):
@@ -94,12 +99,12 @@ def _interface_flows(
     as_local_packet = (
         ROUTER.set(router_vni) + FROM_TUNNEL.set(0) + tunnel_to("::" if ":" in border.vtep else "0.0.0.0")
     )
-    yield from into_router(lens, interface.router, to_gateway, as_local_packet)
+    yield from router_ingress_flows(lens, interface.router, to_gateway, as_local_packet)
 
 
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the NEIGHBOUR flows for one foreign next hop that this host has resolved by ARP or ND."""
     if (neighbour := lens.get(ForeignNeighbour, id)) is not None:
-        yield from next_hops(
+        yield from foreign_next_hop_flows(
             lens, neighbour.network, neighbour.address, mac=neighbour.mac, priority=InNeighbour.PROBED
         )

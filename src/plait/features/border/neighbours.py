@@ -15,7 +15,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
-from plait.features.border.flows import link_local, to_foreign_vteps
+from plait.features.border.flows import foreign_flood_actions, link_local_address
 from plait.features.border.model import ForeignNeighbour
 from plait.features.border.view import network_with_vni, probe_mac, stretching_routers
 from plait.flows.address_numbers import mac_number
@@ -95,7 +95,7 @@ class ForeignNeighbours(Part):
             case SendQuery(mac=mac) if network is not None:
                 probe = encode_question(self._prober(where), where.address, to_mac=mac)
                 await self._send(
-                    probe, _to_mac(network.vni, mac) if mac else to_foreign_vteps(lens, network.id)
+                    probe, _to_mac(network.vni, mac) if mac else foreign_flood_actions(lens, network.id)
                 )
             case Pass(mac=mac, frame=frame) if network is not None:
                 await self._send(frame, _to_mac(network.vni, mac))
@@ -117,7 +117,7 @@ class ForeignNeighbours(Part):
 
     def _prober(self, where: Where) -> Sender:
         mac = probe_mac(self._engine.view.host, where.network)
-        return Sender(mac, link_local(mac) if ":" in where.address else "0.0.0.0")
+        return Sender(mac, link_local_address(mac) if ":" in where.address else "0.0.0.0")
 
 
 def _to_mac(vni: int, mac: str) -> bytes:

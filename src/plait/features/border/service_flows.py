@@ -14,8 +14,13 @@ from collections.abc import Iterator
 
 from plait.apps.backend_choice import first_choice, select_group
 from plait.apps.balance import Target, target_of
-from plait.apps.tracking import OVERDUE
-from plait.features.border.flows import answer, forged, into_tunnel, too_big
+from plait.apps.tracking import EXPIRED_FRAGMENT_MATCH
+from plait.features.border.flows import (
+    border_responder_flow,
+    encapsulation_actions,
+    oversize_flow,
+    spoofing_guard_flows,
+)
 from plait.features.border.model import Border
 from plait.features.border.priorities import (
     InBorderBackend,
@@ -26,11 +31,11 @@ from plait.features.border.priorities import (
     InTransport,
 )
 from plait.features.border.view import border_backends, shared_network, shared_router, stretched_networks
-from plait.flows.actions import TO_DESTINATION, set_next_hop
+from plait.flows.actions import DESTINATION_AS_NEXT_HOP, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ETH_TYPES, NEW, at_balanced_port, in_state, version_of
+from plait.flows.matches import ETH_TYPES, NEW, balanced_port_match, in_state, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network
@@ -55,7 +60,7 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     is_shared = shared_network(lens, network.id) is not None
     if is_shared:
-        yield from forged(lens, network, [service.mac], service.ips)
+        yield from spoofing_guard_flows(lens, network, [service.mac], service.ips)
     zone = lens.shared_zone(f"border/{network.id}")
     if zone is None or not (backend_addresses := _local_backend_addresses(lens, service)):
         return
@@ -63,12 +68,12 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         segments = [*_router_segments(lens, network, address)]
         if is_shared:
             segments.append(network)
-            yield answer(network.vni, address, service.mac)
+            yield border_responder_flow(network.vni, address, service.mac)
         if segments:
             yield from _balancing_flows(lens, service, network, address, zone)
         for segment in segments:
             request = {**NETWORK.is_(segment.vni), **prefix_match(address, "dst")}
-            yield too_big(request)
+            yield oversize_flow(request)
             conntrack_actions = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
             if segment is not network:  # The foreign router's MAC means nothing in this network.
                 conntrack_actions = set_field("eth_src", mac_number(service.mac)) + conntrack_actions
@@ -112,11 +117,11 @@ def _balancing_flows(
     """
     in_network, version = NETWORK.is_(network.vni), version_of(address)
     established = match(**in_network, eth_type=ETH_TYPES[version], **in_state(State.DESTINATION_TRANSLATED))
-    to_backend = instructions(apply(TO_DESTINATION[version]), goto(Table.NEIGHBOUR))
+    to_backend = instructions(apply(DESTINATION_AS_NEXT_HOP[version]), goto(Table.NEIGHBOUR))
     yield InBorderBackend.ESTABLISHED.flow(established, to_backend)
     # NEIGHBOUR and ENCAPSULATE follow conntrack, which may release expired fragments (`apps/tracking.py`).
     for priority in (InNeighbour.EXPIRED_FRAGMENT, InEncapsulate.EXPIRED_FRAGMENT):
-        yield priority.flow(match(**OVERDUE), b"")
+        yield priority.flow(match(**EXPIRED_FRAGMENT_MATCH), b"")
     backends = border_backends(lens, service).get(lens.here_is(), [])
     for port in service.balanced_ports:
         number = lens.service_number(service.id, port.protocol, port.number)
@@ -127,7 +132,7 @@ def _balancing_flows(
         to_port = {
             **in_network,
             **prefix_match(address, "dst"),
-            **at_balanced_port(port.protocol, "dst", port.number),
+            **balanced_port_match(port.protocol, "dst", port.number),
         }
         service_port_match = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number)}
         select = select_group(
@@ -164,7 +169,9 @@ def _reply_flows(
     Every packet from one of the addresses in `backends` to the border passes conntrack in `zone`, and goes to
     ENCAPSULATE. Packets of other connections keep their addresses.
     """
-    undo_dnat = apply(into_tunnel(lens, segment), ct_clear(), ct(nat(), zone=zone, table=Table.ENCAPSULATE))
+    undo_dnat = apply(
+        encapsulation_actions(lens, segment), ct_clear(), ct(nat(), zone=zone, table=Table.ENCAPSULATE)
+    )
     to_border = {**NETWORK.is_(segment.vni), **TUNNEL_PORT.is_(border.ofport)}
     for address in backends:
         reply = match(**to_border, **prefix_match(address, "src"))

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from plait.diagnose.extension import Detour, Diagnosis
 from plait.diagnose.live.summaries import RecordLens, Summary, identity
 from plait.features import Placed
-from plait.features.chains.flows import SIDE_MACS
+from plait.features.chains.flows import DIRECTION_MACS
 from plait.features.chains.model import STEPS_OF_PORT, Chain, Classifier, Function, MemberHealth, Step
 from plait.features.chains.records import FUNCTION, function_healths, port_keys
 from plait.features.chains.states import FunctionCondition, condition_of, states_of
@@ -84,7 +84,9 @@ class _Chains(Diagnosis):
 
     def return_port(self, view: View, port: str, packet: Packet) -> str | None:
         steps = (
-            view.members(STEPS_OF_PORT, port).values() if packet.fields.get("eth_src") in SIDE_MACS else ()
+            view.members(STEPS_OF_PORT, port).values()
+            if packet.fields.get("eth_src") in DIRECTION_MACS
+            else ()
         )
         members = (each.function.member_at(port) for each in steps if isinstance(each, Step))
         return next((each.egress if each.ingress == port else each.ingress for each in members if each), None)

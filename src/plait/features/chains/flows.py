@@ -43,7 +43,7 @@ from enum import IntEnum
 from itertools import product
 from typing import Final
 
-from plait.apps.tracking import receiver
+from plait.apps.tracking import receiver_actions
 from plait.features.chains.model import (
     MAX_POSITION,
     Chain,
@@ -64,7 +64,7 @@ from plait.features.chains.view import (
     networks_of_functions,
     number_of,
 )
-from plait.features.on_demand.flows import asked_network, asking
+from plait.features.on_demand.flows import lookup_flow, on_demand_network
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
@@ -99,7 +99,7 @@ members return at the shortest probe interval."""
 
 CHAINED_MAC: Final = mac_number("02:70:6c:63:00:00")
 """The source MAC that marks a chained frame between hosts. A function's port accepts no other frames."""
-SIDE_MACS: Final = mac_number("02:70:6c:63:00:01"), mac_number("02:70:6c:63:00:02")
+DIRECTION_MACS: Final = mac_number("02:70:6c:63:00:01"), mac_number("02:70:6c:63:00:02")
 """The source MACs of requests and of replies, as a function sees them. They differ, so that a function that
 is a bridge learns each MAC at one port only."""
 
@@ -180,13 +180,13 @@ def receiver_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
         for function_network in networks_of_functions(lens, id)
         for network_id in lens.joined(function_network)
     }
-    for network in filter(None, (asked_network(lens, network_id) for network_id in sorted(reachable))):
+    for network in filter(None, (on_demand_network(lens, network_id) for network_id in sorted(reachable))):
         for direction, subnet in product(ChainDirection, lens.subnets(network.id)):
             after_chain: Fields = {
                 **STEP.is_(step_mark(number, direction)),
                 **prefix_match(subnet.prefix, "dst"),
             }
-            yield asking(Table.CHAIN_END, after_chain, network)
+            yield lookup_flow(Table.CHAIN_END, after_chain, network)
 
 
 def _classified_receiver_flows(
@@ -479,9 +479,9 @@ def step_mark(chain: int, direction: ChainDirection, step: int = 0) -> int:
     return chain << 8 | step << 1 | direction
 
 
-def macs_into(mode: FunctionMode, direction: ChainDirection, port_mac: str) -> tuple[int, int]:
+def member_frame_macs(mode: FunctionMode, direction: ChainDirection, port_mac: str) -> tuple[int, int]:
     """Return the source and destination MAC of the frames that a function receives at its port `port_mac`."""
-    return SIDE_MACS[direction], mac_number(port_mac) if mode is FunctionMode.ROUTER else SIDE_MACS[
+    return DIRECTION_MACS[direction], mac_number(port_mac) if mode is FunctionMode.ROUTER else DIRECTION_MACS[
         1 - direction
     ]
 
@@ -510,9 +510,11 @@ def _deliver_to_member(
     """Return the instructions that rewrite a chained packet's MACs and deliver it to a function's local port,
     bypassing that port's security groups."""
     assert entry_port.ofport is not None
-    source, destination = macs_into(function.mode, direction, entry_port.mac)
+    source, destination = member_frame_macs(function.mode, direction, entry_port.mac)
     macs = set_field("eth_src", source) + set_field("eth_dst", destination)
-    return instructions(apply(NETWORK.set(vni), macs, receiver(entry_port.ofport)), goto(Table.RESTORE))
+    return instructions(
+        apply(NETWORK.set(vni), macs, receiver_actions(entry_port.ofport)), goto(Table.RESTORE)
+    )
 
 
 def _refusal_flows(priority: Priority, matched: bytes, reason: ChainRefusal) -> Iterator[Flow]:
@@ -539,7 +541,7 @@ def _member_port_flows(
         chained = match(**to_port, eth_src=CHAINED_MAC)
         yield InL2.TO_MEMBER.flow(chained, _deliver_to_member(function, entry_port, network.vni, direction))
         # Ports without port security answer a router's ARP and ND themselves.
-        delivered = instructions(apply(receiver(entry_port.ofport or 0)), goto(Table.RESTORE))
+        delivered = instructions(apply(receiver_actions(entry_port.ofport or 0)), goto(Table.RESTORE))
         for discovery in (
             (ARP, *_ND_MESSAGES) if function.mode is FunctionMode.ROUTER and not entry_port.security else ()
         ):
@@ -561,7 +563,7 @@ def _return_flows(
     are not chained, and continue as from any endpoint.
     """
     assert exit_port.ofport is not None
-    onward = apply(POLICY.set(0), set_field("eth_src", SIDE_MACS[direction]), actions)
+    onward = apply(POLICY.set(0), set_field("eth_src", DIRECTION_MACS[direction]), actions)
     priority = InPortSecurity.FORWARDED if exit_port.security else InPortSecurity.OPEN_FORWARDED
     for eth_type in IP_TYPES:
         forwarded = match(in_port=exit_port.ofport, eth_type=eth_type, **UNICAST)

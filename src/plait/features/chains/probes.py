@@ -23,7 +23,7 @@ from plait.agent.part import Part
 from plait.agent.punts.dispatch import Onward, Punted, PuntService
 from plait.agent.report.own_records import OwnRecords
 from plait.agent.switch.access import SwitchLink
-from plait.features.chains.flows import PROBE_ADDRESSES, PROBE_PORT, ChainDirection, macs_into
+from plait.features.chains.flows import PROBE_ADDRESSES, PROBE_PORT, ChainDirection, member_frame_macs
 from plait.features.chains.model import Function, Member, MemberHealth, Step
 from plait.features.chains.records import HEALTH, STEP, function_healths
 from plait.features.chains.view import STEP_KEY, members_may_differ
@@ -162,7 +162,7 @@ class MemberProbes(Part):
         is_v6 = bool(ingress.ips) and all(":" in each for each in ingress.ips)
         ends = [ip_address(each).packed for each in PROBE_ADDRESSES[6 if is_v6 else 4]]
         source, destination = (
-            mac.to_bytes(6) for mac in macs_into(probed.function.mode, direction, entrance.mac)
+            mac.to_bytes(6) for mac in member_frame_macs(probed.function.mode, direction, entrance.mac)
         )
         datagram = Datagram(
             source, destination, ends[direction], ends[1 - direction], PROBE_PORT, PROBE_PORT, b""

@@ -33,7 +33,7 @@ from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
 from plait.apps.catalogue import DIRECT_CONNECTIONS
 from plait.compile import cookie, cookies_of
-from plait.features.direct.flows import DirectUplink, here_of, rewrites_of
+from plait.features.direct.flows import DirectUplink, connection_rewrites, local_uplink
 from plait.features.direct.numbering import (
     SWEEP_S,
     Accept,
@@ -124,7 +124,7 @@ class LinkPresence(ConnectionPart):
         while True:
             self._wake.clear()
             await self._engine.switch_idle()
-            here = here_of(Lens(self._engine.view))
+            here = local_uplink(Lens(self._engine.view))
             if here is not None:
                 await self._announce(here)
             problem = self._problem(self._link, here)
@@ -273,7 +273,7 @@ class NumberedConnections(Part):
 
     async def _tell(self, tell: SendMessage) -> None:
         lens = Lens(self._engine.view)
-        here, far = here_of(lens), lens.direct_link(tell.host)
+        here, far = local_uplink(lens), lens.direct_link(tell.host)
         if here is None or far is None:
             return
         own, theirs, mac = (
@@ -298,7 +298,7 @@ class NumberedConnections(Part):
     async def _forward(self, forward: ForwardPacket) -> None:
         """Apply its flow's actions to a packet, which has already passed all earlier tables."""
         view, connection = self._engine.view, forward.connection
-        rewrites, host = rewrites_of(Lens(view), connection), view.get(LiveHost, connection.host)
+        rewrites, host = connection_rewrites(Lens(view), connection), view.get(LiveHost, connection.host)
         if rewrites is None or host is None:
             return
         if forward.is_inbound:

@@ -55,7 +55,7 @@ from plait.flows.actions import (
 )
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow
-from plait.flows.matches import ETH_TYPES, FRAGMENT, REPLY, SOLICITATION, Fields, request_for, to_vtep
+from plait.flows.matches import ARP_REPLY, ETH_TYPES, FRAGMENT, SOLICITATION, Fields, request_for, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import UNDERLAY, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, OVERSIZE, RECEIVER_NUMBER, SENDER, SENDER_NUMBER
@@ -125,7 +125,7 @@ class DirectUplink(NamedTuple):
         return macs + output(self.uplink)
 
 
-def here_of(lens: Lens) -> DirectUplink | None:
+def local_uplink(lens: Lens) -> DirectUplink | None:
     """Return this host's attachment for the transport `direct`; None if the host has no direct range, its
     published record differs from its configuration, or its uplink is missing."""
     direct = lens.direct_here()
@@ -142,7 +142,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
     gateways' ARP and ND replies to the agent. Oversize packets, fragments and packets with a TTL of 1 or 255
     are handed to the tunnel's tables.
     """
-    uplink = here_of(lens)
+    uplink = local_uplink(lens)
     if uplink is None:
         return
     to_ranges = match(**uplink.from_uplink, eth_dst=mac_number(uplink.link.mac))
@@ -196,13 +196,13 @@ def paths_to(lens: Lens, host: str) -> Iterator[tuple[DirectRange, DirectRange, 
     A path is this host's range, the other host's range, the match of packets to that host's VTEP, and the
     actions that output them to the uplink.
     """
-    uplink = here_of(lens)
+    uplink = local_uplink(lens)
     if uplink is None or host == lens.here_is():
         return
     remote_host, remote_link = lens.host(host), lens.direct_link(host)
     if remote_host is None or remote_link is None:
         return
-    for local_range, remote_range in shared_ranges(uplink.link, remote_link):
+    for local_range, remote_range in range_pairs(uplink.link, remote_link):
         if (output_actions := uplink.output_towards(remote_link, local_range.version)) is not None:
             yield (
                 local_range,
@@ -219,7 +219,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     gets the MAC of the first router on the receiver's network as its source.
     """
     network = lens.network(id)
-    if network is None or not network.is_direct or here_of(lens) is None or not lens.takes_part(id):
+    if network is None or not network.is_direct or local_uplink(lens) is None or not lens.takes_part(id):
         return
     for sender_network in map(lens.network, lens.joined(id)):
         if sender_network is None or not sender_network.is_direct:
@@ -238,7 +238,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.direct_number:
         return
-    network, uplink = lens.network(endpoint.network), here_of(lens)
+    network, uplink = lens.network(endpoint.network), local_uplink(lens)
     if network is None or not network.is_direct or uplink is None:
         return
     if endpoint.ofport is not None:
@@ -247,7 +247,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield from _remote_endpoint_flows(lens, uplink, network, endpoint)
 
 
-def shared_ranges(link: DirectLink, remote_link: DirectLink) -> Iterator[tuple[DirectRange, DirectRange]]:
+def range_pairs(link: DirectLink, remote_link: DirectLink) -> Iterator[tuple[DirectRange, DirectRange]]:
     """Yield the direct ranges of two hosts in pairs, one for each IP version that both hosts have."""
     return (
         (local_range, remote_range)
@@ -298,7 +298,7 @@ def _remote_endpoint_flows(
     if remote_host is None or remote_link is None or mtu_bytes is None:
         return
     mac = mac_number(endpoint.mac)
-    for local_range, remote_range in shared_ranges(uplink.link, remote_link):
+    for local_range, remote_range in range_pairs(uplink.link, remote_link):
         address = direct_address(endpoint, remote_range.version)
         if address is None or endpoint.direct_number > remote_range.last_number:
             continue
@@ -338,7 +338,7 @@ def _gateway_reply_flow(gateway: str) -> Flow:
     MAC."""
     parsed = ip_address(gateway)
     reply = (
-        match(**REPLY, arp_spa=int(parsed))
+        match(**ARP_REPLY, arp_spa=int(parsed))
         if parsed.version == 4
         else match(**SOLICITATION | {"icmpv6_type": ND_NEIGHBOUR_ADVERTISEMENT}, nd_target=int(parsed))
     )
@@ -401,7 +401,9 @@ def connection_flows(lens: Lens, id: str) -> Iterator[Flow]:
     outbound TCP FIN and of any reset, so that it can release the number sooner.
     """
     connection = lens.direct_connection(id)
-    rewrites = None if connection is None or not connection.has_flows else rewrites_of(lens, connection)
+    rewrites = (
+        None if connection is None or not connection.has_flows else connection_rewrites(lens, connection)
+    )
     if connection is None or rewrites is None:
         return
     outbound, inbound = rewrites.outbound, rewrites.inbound
@@ -422,14 +424,14 @@ def connection_flows(lens: Lens, id: str) -> Iterator[Flow]:
         )
 
 
-def rewrites_of(lens: Lens, connection: DirectConnection) -> Rewrites | None:
+def connection_rewrites(lens: Lens, connection: DirectConnection) -> Rewrites | None:
     """Return the matches and actions that translate a numbered connection to the underlay and back.
 
     Return None if an endpoint has gone or moved to another host since the connection began, or if there is no
     direct path between the two hosts.
     """
     ends, version = connection.ends, connection.ends.version
-    uplink, remote_link = here_of(lens), lens.direct_link(connection.host)
+    uplink, remote_link = local_uplink(lens), lens.direct_link(connection.host)
     local, remote = _connection_end(lens, ends.own, version), _connection_end(lens, ends.far, version)
     if uplink is None or remote_link is None or local is None or remote is None:
         return None

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.apps import balance
-from plait.apps.ingress import gateways_on
-from plait.apps.security_groups import logs
+from plait.apps.ingress import egress_gateways
+from plait.apps.security_groups import is_verdict_logged
 from plait.features.dns.resolver.entries import (
     CLIENT,
     CONTAINER,
@@ -244,7 +244,7 @@ def _may_have_egress(lens: Lens, id: str) -> bool:
     is_providers = network is not None and network.vrf is not None
     routes = (route for interface in lens.interfaces_on(id) for route in lens.routes(interface.router))
     return (
-        any(gateways_on(lens, id))
+        any(egress_gateways(lens, id))
         or any(subnet.has_gateway_port or (is_providers and subnet.gateway) for subnet in lens.subnets(id))
         or any(route.bits == 0 for route in routes)
     )
@@ -290,7 +290,9 @@ def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:
     if (restricting := dns_restricted_by(groups, rules)) is None:
         return None
     sets = frozenset(rule.address_set for rule in rules if rule.address_set is not None)
-    return Restriction(sets, restricting.id, resolvable(groups, rules), logs(lens, ids, Action.DENY))
+    return Restriction(
+        sets, restricting.id, resolvable(groups, rules), is_verdict_logged(lens, ids, Action.DENY)
+    )
 
 
 def _network(lens: Lens, id: str) -> NamedNetwork | None:
@@ -315,7 +317,7 @@ def _service(lens: Lens, id: str) -> NamedService | None:
     if service is None:
         return None
     backends = lens.backends(id)
-    unchecked = balance.unchecked_of(lens, service, backends)
+    unchecked = balance.unchecked_backend_keys(lens, service, backends)
     living = [each for each in backends if _is_living(lens, service, each) and each.key not in unchecked]
     taking = lens.attended(living, lambda each: each.port)
     return NamedService(

@@ -17,7 +17,7 @@ from typing import Any, cast
 
 from plait.features.dns.resolver.held_queries import LATER, Later
 from plait.features.dns.resolver.resolver import OUTSIDERS, Resolver
-from plait.flows.alias import DETOUR_PORT, OUTSIDERS_ALIAS, port_of
+from plait.flows.alias import BRIDGE_CONTAINERS_ALIAS, DETOUR_PORT, ofport_of_alias
 from plait.wire.dns import PORT
 
 AT_ONCE = 64
@@ -118,7 +118,7 @@ class UdpServer:
 
 
 def _client_at(alias: str) -> int | None:
-    return OUTSIDERS if alias == OUTSIDERS_ALIAS else port_of(alias)
+    return OUTSIDERS if alias == BRIDGE_CONTAINERS_ALIAS else ofport_of_alias(alias)
 
 
 def reply(token: object, data: bytes) -> None:

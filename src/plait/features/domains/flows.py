@@ -6,7 +6,7 @@ An address has no flows while no rule names its domain.
 from collections import defaultdict
 from collections.abc import Iterator
 
-from plait.apps.security_groups import ONWARD, prefix_clauses
+from plait.apps.security_groups import ORIGINAL_DIRECTION, prefix_clause_flows
 from plait.features.domains.priorities import InEgressRules, InIngressRules
 from plait.features.domains.view import ADDRESS, DomainAddress
 from plait.flows.flow import Flow
@@ -28,7 +28,7 @@ def address_flows(lens: Lens, id: str) -> Iterator[Flow]:
             for port in record.tcp_ports or (None,):
                 sets_by_port[port].append(record.address_set)
     for port, address_sets in sets_by_port.items():
-        yield from prefix_clauses(lens, address_sets, id, tcp_port=port)
+        yield from prefix_clause_flows(lens, address_sets, id, tcp_port=port)
 
 
 def cache_narrowing_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -43,7 +43,7 @@ def cache_narrowing_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if number is None or not any(lens.members("domain rules", group) for group in id.split(",")):
         return
     for priority, direction, end in (
-        (InEgressRules.NARROW_CACHE, ONWARD, "dst"),
+        (InEgressRules.NARROW_CACHE, ORIGINAL_DIRECTION, "dst"),
         (InIngressRules.NARROW_CACHE, CT_REPLY, "src"),
     ):
         for version, bits in ((4, 32), (6, 128)):

@@ -24,7 +24,7 @@ from plait.agent.driver import Driver
 from plait.agent.health.probing import open_socket
 from plait.agent.part import CachePart, Part
 from plait.agent.switch.host_services import HostServicesPlace
-from plait.features.forward.flows import EndpointPath, paths
+from plait.features.forward.flows import EndpointPath, endpoint_paths
 from plait.features.forward.records import (
     CALLBACK_TIMEOUT_S,
     FORWARDS,
@@ -219,7 +219,7 @@ class Forwarding(CachePart):
         raise Broken(f"port {port.name!r} {_GONE}")
 
     def _paths(self, port: Port) -> list[EndpointPath]:
-        return paths(Lens(self._engine.view), port.id)
+        return endpoint_paths(Lens(self._engine.view), port.id)
 
 
 def _explained(error: OSError, path: EndpointPath) -> tuple[str, str]:

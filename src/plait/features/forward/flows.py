@@ -12,7 +12,7 @@ reached. The flows exist only while the TCP port is forwarded.
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from plait.apps.host_services import aliases, to_services
+from plait.apps.host_services import aliases, to_services_actions
 from plait.features.forward.priorities import InResolve
 from plait.features.forward.view import ForwardedPort
 from plait.flows.address_numbers import prefix_match
@@ -38,7 +38,7 @@ class EndpointPath(NamedTuple):
     source: str
 
 
-def paths(lens: Lens, port: str) -> list[EndpointPath]:
+def endpoint_paths(lens: Lens, port: str) -> list[EndpointPath]:
     """Return the addresses by which the host's services reach a port: one set for each IP version, IPv4
     first. The list is empty unless the port is enabled and plugged in on this host."""
     endpoint = lens.endpoint(port)
@@ -57,7 +57,7 @@ def reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
     forwarded = lens.get(ForwardedPort, id)
     if forwarded is None or (services := lens.host_services()) is None or not services.ofport:
         return
-    for path in paths(lens, forwarded.port):
+    for path in endpoint_paths(lens, forwarded.port):
         reply = match(
             in_port=path.ofport,
             **prefix_match(path.address, "src") | prefix_match(path.source, "dst"),
@@ -65,5 +65,5 @@ def reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
             tcp_src=forwarded.number,
             tcp_dst=CHECK_PORTS,
         )
-        onward = instructions(apply(to_services(services, path.alias)), goto(Table.DELIVER))
+        onward = instructions(apply(to_services_actions(services, path.alias)), goto(Table.DELIVER))
         yield InResolve.REPLY.flow(reply, onward)

@@ -32,7 +32,7 @@ from plait.features.metadata.flows import HTTP_PORT
 from plait.features.metadata.model import Metadata
 from plait.features.metadata.options import MetadataOptions
 from plait.features.metadata.view import METADATA_KEY, MetadataAddresses
-from plait.flows.alias import port_of
+from plait.flows.alias import ofport_of_alias
 from plait.model.entities import Port
 from plait.model.faults import FaultKind
 from plait.model.view.lens import Lens
@@ -111,7 +111,7 @@ class Guests:
         )
 
     def _port(self, alias: str) -> Port | None:
-        ofport = port_of(alias)
+        ofport = ofport_of_alias(alias)
         id = None if ofport is None else self._engine.view.port_at(ofport)
         return None if id is None else self._engine.view.get(Port, id)
 
@@ -194,7 +194,7 @@ class MetadataServer(Part):
             response_s=reads_within_s,
             explains_refusals=True,
         )
-        self._http = HttpServer(self._respond, limits, client_of=lambda alias: port_of(alias or "::"))
+        self._http = HttpServer(self._respond, limits, client_of=lambda alias: ofport_of_alias(alias or "::"))
 
     async def run(self) -> None:
         """Run for ever: listen, and again after the namespace was repaired."""

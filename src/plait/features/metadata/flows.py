@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from ipaddress import IPv6Address
 from typing import Any
 
-from plait.apps.host_services import aliases, from_services, to_services
+from plait.apps.host_services import aliases, from_services_flow, to_services_actions
 from plait.features.metadata.priorities import InHost, InResolve
 from plait.features.metadata.view import addresses
 from plait.flows.actions import responder_instructions
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
-from plait.flows.alias import LINK_LOCAL, alias_v6
+from plait.flows.alias import LINK_LOCAL_INDEX, alias_v6
 from plait.flows.flow import Flow
 from plait.flows.matches import request_for
 from plait.flows.pipeline import Table
@@ -54,7 +54,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield InResolve.ADDRESS.flow(match(in_port=ofport, **request_for(address)), reply)
     link_local = tuple(_link_local_alias(endpoint, ofport))
     for guest_address, alias in (*aliases(endpoint), *link_local):
-        onward = apply(to_services(services, alias))
+        onward = apply(to_services_actions(services, alias))
         to_metadata = instructions(meter(meter_of_reader(ofport).id), onward, _TO_DELIVER)
         for address in addresses(lens):
             if (":" in address) == (":" in guest_address):
@@ -66,7 +66,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
                 yield InResolve.REQUEST.flow(match(**sent, **_REQUEST), to_metadata)
         yield InHost.RESET.flow(match(**prefix_match(alias, "dst"), **_RESET), b"")
     for guest_address, alias in link_local:
-        yield from_services(endpoint, ofport, guest_address, alias)
+        yield from_services_flow(endpoint, ofport, guest_address, alias)
 
 
 def _link_local_alias(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple[str, str]]:
@@ -77,4 +77,4 @@ def _link_local_alias(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[tuple
     """
     link_local = str(IPv6Address(link_local_number(mac_number(endpoint.mac))))
     if link_local not in endpoint.ips and any(":" in address for address in endpoint.ips):
-        yield link_local, str(alias_v6(ofport, LINK_LOCAL))
+        yield link_local, str(alias_v6(ofport, LINK_LOCAL_INDEX))

@@ -52,7 +52,7 @@ from plait.wire.openflow.oxm import match
 _CLEAR_INGRESS = FROM_TUNNEL.set(0) + load("in_port", 0, 16, 0)
 
 
-def copies(lens: Lens, port: str, direction: MirrorDirection) -> bytes:
+def mirror_actions(lens: Lens, port: str, direction: MirrorDirection) -> bytes:
     """Return the actions that send a local port's packet to MIRROR, once for each mirror of `direction`."""
     mirrors = (
         mirror for mirror in mirrors_of(lens, port) if mirror.direction in (direction, MirrorDirection.BOTH)
@@ -63,7 +63,7 @@ def copies(lens: Lens, port: str, direction: MirrorDirection) -> bytes:
 
 
 TAP = PortTap(
-    on_send=lambda lens, port: copies(lens, port, MirrorDirection.EGRESS),
+    on_send=lambda lens, port: mirror_actions(lens, port, MirrorDirection.EGRESS),
     has_copies=lambda lens, port: bool(mirrors_of(lens, port)),
 )
 """The hook by which a local port's flow in CLASSIFY copies the packets that the port sends."""
@@ -78,7 +78,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if (
         endpoint is None
         or endpoint.ofport is None
-        or not (copy_actions := copies(lens, id, MirrorDirection.INGRESS))
+        or not (copy_actions := mirror_actions(lens, id, MirrorDirection.INGRESS))
     ):
         return
     to_port = OUT_PORT.is_(endpoint.ofport)

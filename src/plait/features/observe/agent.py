@@ -19,7 +19,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.switch.access import SwitchLink
-from plait.apps.observing import counter
+from plait.apps.observing import drop_counter_meter
 from plait.features.dns.hooks import NameHooks
 from plait.features.dns.resolver.outside_answers import NameEvent, RefusedName, ResolvedName
 from plait.features.observe.names import ResolvedNames
@@ -208,7 +208,7 @@ class Observations(Part):
             return ""
         if observed.counted:
             if (
-                refusal := engine.switch.refusals.get(counter(of, len(observed.counted) - 1).key)
+                refusal := engine.switch.refusals.get(drop_counter_meter(of, len(observed.counted) - 1).key)
             ) is not None:
                 return f"its switch refuses a meter ({refusal.reason})"
             meters = {each.meter_id: each for each in await connection.dump_meter_stats()}

@@ -7,8 +7,8 @@ from ipaddress import ip_address, ip_network
 
 from msgspec.structs import replace
 
-from plait.apps.observing import MAX_COUNTED, Lane, counter, lane_meter
-from plait.apps.taps import DROPS, cause_of, number_of
+from plait.apps.observing import MAX_COUNTED_CAUSES, SampleKind, drop_counter_meter, sample_rate_meter
+from plait.apps.taps import DROP_CAUSES, cause_digest, rule_cause
 from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.names import ResolvedNames, refusal_sample
 from plait.features.observe.packets import EndpointIndex, TappedPacket, hop_of
@@ -66,7 +66,7 @@ class HostObservation:
         self._run = secrets.token_hex(4)
         self._sequence = 0
         self._causes: dict[int, Cause] = {}
-        self._counted = dict.fromkeys(DROPS)
+        self._counted = dict.fromkeys(DROP_CAUSES)
         self._connections = SeenConnections()
         self._samples: dict[Sample, tuple[float, int]] = {}
         self._open: dict[Sample, tuple[float, int]] = {}
@@ -84,9 +84,9 @@ class HostObservation:
             return None
         decisions = dict(self._decisions())
         for cause, action in decisions.items():
-            if action is Action.DENY and len(self._counted) < MAX_COUNTED:
+            if action is Action.DENY and len(self._counted) < MAX_COUNTED_CAUSES:
                 self._counted[cause] = None
-        self._causes = {number_of(cause): cause for cause in (*_GENERAL, *self._counted, *decisions)}
+        self._causes = {cause_digest(cause): cause for cause in (*_GENERAL, *self._counted, *decisions)}
         counts = of.probe is None and of.filter.verdict is not Verdict.ALLOW
         return Observed(replace(of, stage=Stage.WATCH), tuple(self._counted) if counts else ())
 
@@ -95,7 +95,7 @@ class HostObservation:
         for group in groups.values():
             for direction in Direction:
                 yield Cause(Reason.DEFAULT, direction, group.id), default_of(group, direction)
-        yield from ((cause_of(rule), rule.action) for rule in self._view.all(Rule) if rule.group in groups)
+        yield from ((rule_cause(rule), rule.action) for rule in self._view.all(Rule) if rule.group in groups)
 
     def receive(self, packet: TappedPacket, lane: int, now: float) -> None:
         """Keep the sample of a packet for the next report, if it is new. `now`: seconds since 1970."""
@@ -109,7 +109,7 @@ class HostObservation:
                 self._keep(replace(sample, hop=hop), now)
         elif sample.verdict is Verdict.DROP:
             # A counter repeats a packet that came by the lane of drops just before, unless that lane is full.
-            if lane != Lane.COUNTER or abs(now - self._sampled_at.get(sample.cause, 0)) > 0.5:
+            if lane != SampleKind.COUNTER or abs(now - self._sampled_at.get(sample.cause, 0)) > 0.5:
                 self._sampled_at[sample.cause] = now
                 self._keep(replace(sample, tcp_flags=0), now)
         elif self._is_new_connection(sample, packet, now):
@@ -257,14 +257,14 @@ class DropCounters:
             return
         of = observed.observation
 
-        def over_rate(lane: Lane) -> int:
-            id = lane_meter(of, lane).id
+        def over_rate(lane: SampleKind) -> int:
+            id = sample_rate_meter(of, lane).id
             before, now = (each[id].n_dropped_packets if id in each else 0 for each in (last, meters))
             return max(0, now - before)
 
-        self.missed += over_rate(Lane.OPENING)
-        self.unsampled += over_rate(Lane.STREAM) + over_rate(Lane.DATAGRAM)
-        own = ((counter(of, index).id, cause) for index, cause in enumerate(observed.counted))
+        self.missed += over_rate(SampleKind.OPENING)
+        self.unsampled += over_rate(SampleKind.STREAM) + over_rate(SampleKind.DATAGRAM)
+        own = ((drop_counter_meter(of, index).id, cause) for index, cause in enumerate(observed.counted))
         for id, cause in (*own, *_limits(view, of)):
             before, now = (_packets(each.get(id), cause) for each in (last, meters))
             # A meter begins at 0 again when its rate changes.

@@ -22,8 +22,8 @@ from collections.abc import Iterable, Iterator
 from functools import cache
 from ipaddress import IPv6Address
 
-from plait.apps.security_groups import from_or_to
-from plait.apps.service_connections import networks_of_clients
+from plait.apps.security_groups import remote_address_match
+from plait.apps.service_connections import client_vnis
 from plait.features.on_demand.priorities import (
     InAsk,
     InChainEnd,
@@ -37,7 +37,7 @@ from plait.features.on_demand.priorities import (
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import link_local_number, mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import IP_TYPES, REQUEST, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
+from plait.flows.matches import ARP_REQUEST, IP_TYPES, SOLICITATION, UNICAST, Fields, next_hop_is, request_for
 from plait.flows.pipeline import Table
 from plait.flows.punt import HINTS_METER, METERS_OF_FIRST_PACKETS, Punt, punt
 from plait.flows.registers import (
@@ -91,7 +91,7 @@ Endpoints can't send a hint, because no endpoint has the MAC 0.
 """
 _HINT_MAX_BYTES = 128
 
-WAIT = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))
+PAUSE_FOR_LOOKUP = apply(controller(userdata=bytes((Punt.ASK,)), pause=True))
 """The instruction that pauses a packet in the pipeline, and sends it to the agent for a lookup.
 
 A meter instruction must precede it, because Open vSwitch 3.1 ignores the meter of a pausing `controller`
@@ -110,7 +110,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     for number, lookup_meter in enumerate(METERS_OF_FIRST_PACKETS):
         from_ports = NAT_ZONE.is_(number, len(METERS_OF_FIRST_PACKETS) - 1)
         yield lookup_meter
-        yield InAsk.WAIT.flow(match(**from_ports), instructions(meter(lookup_meter.id), WAIT))
+        yield InAsk.WAIT.flow(match(**from_ports), instructions(meter(lookup_meter.id), PAUSE_FOR_LOOKUP))
     yield HINTS_METER
     hint = match(**FROM_TUNNEL.is_(1), eth_dst=0, eth_type=ETH_EXPERIMENTAL)
     to_agent = punt(Punt.HINT, _HINT_MAX_BYTES, meter=HINTS_METER)
@@ -123,18 +123,19 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     They match ARP and ND requests in RESOLVE, IP in NEIGHBOUR, unicast in L2, and in the security groups'
     tables the packets whose remote address is in one of the network's subnets or is link-local.
     """
-    network = asked_network(lens, id)
+    network = on_demand_network(lens, id)
     if network is None:
         return
     in_network: Fields = {**NETWORK.is_(network.vni)}
-    for request in (REQUEST, SOLICITATION):
-        yield asking(Table.RESOLVE, {**in_network, **request}, network)
+    for request in (ARP_REQUEST, SOLICITATION):
+        yield lookup_flow(Table.RESOLVE, {**in_network, **request}, network)
     for eth_type in IP_TYPES:
-        yield asking(Table.NEIGHBOUR, {**in_network, "eth_type": eth_type}, network)
-    yield asking(Table.L2, {**in_network, **UNICAST}, network)
+        yield lookup_flow(Table.NEIGHBOUR, {**in_network, "eth_type": eth_type}, network)
+    yield lookup_flow(Table.L2, {**in_network, **UNICAST}, network)
     prefixes = (_LINK_LOCAL, *(subnet.prefix for subnet in lens.subnets(id)))
     yield from (
-        asking(table, fields, network) for table, fields in _remote_address_matches(lens, network, prefixes)
+        lookup_flow(table, fields, network)
+        for table, fields in _remote_address_matches(lens, network, prefixes)
     )
 
 
@@ -150,15 +151,15 @@ def backend_lookup_flows(lens: Lens, id: str) -> Iterator[Flow]:
     network = lens.network(service.network)
     if network is None or not any(lens.has_to_ask(service, backend) for backend in lens.backends(id)):
         return
-    for vni in networks_of_clients(lens, service):
+    for vni in client_vnis(lens, service):
         for address in service.ips:
-            yield asking(Table.SERVICE, {**NETWORK.is_(vni), **prefix_match(address, "dst")}, network)
+            yield lookup_flow(Table.SERVICE, {**NETWORK.is_(vni), **prefix_match(address, "dst")}, network)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that let security groups evaluate a known endpoint's packets without a lookup."""
     endpoint = lens.endpoint(id)
-    network = None if endpoint is None else asked_network(lens, endpoint.network)
+    network = None if endpoint is None else on_demand_network(lens, endpoint.network)
     if endpoint is None or network is None:
         return
     macs = {endpoint.mac_of(address) for address in endpoint.ips if ":" in address}
@@ -175,7 +176,7 @@ def negative_cache_flows(lens: Lens, id: str) -> Iterator[Flow]:
     Without them, every packet to an address or MAC that no endpoint has would go to the agent.
     """
     lookup = lens.question(id)
-    network = None if lookup is None else asked_network(lens, lookup.network)
+    network = None if lookup is None else on_demand_network(lens, lookup.network)
     if lookup is None or network is None:
         return
     in_network, subject = NETWORK.is_(network.vni), lookup.subject
@@ -190,17 +191,17 @@ def negative_cache_flows(lens: Lens, id: str) -> Iterator[Flow]:
         )
 
 
-def hint_to(vni: int, vtep: str) -> bytes:
+def hint_actions(vni: int, vtep: str) -> bytes:
     """Return the actions that tunnel a lookup hint to the host at `vtep`, with the network's VNI `vni`."""
     return NETWORK.set(vni) + tunnel_to(vtep) + resubmit(Table.TRANSPORT)
 
 
-def origin_of(register: int) -> tuple[int, int]:
+def decode_lookup_register(register: int) -> tuple[int, int]:
     """Return the table that paused a packet and the VNI to look up, from the value of the register LOOKUP."""
     return register & 0xFF, register >> 8
 
 
-def asked_network(lens: Lens, id: str) -> Network | None:
+def on_demand_network(lens: Lens, id: str) -> Network | None:
     """Return the network `id` if this host looks up its endpoints on demand, and otherwise None."""
     return lens.network(id) if lens.asks(id) else None
 
@@ -218,10 +219,10 @@ def _remote_address_matches(
     on_link: Fields = {**NETWORK.is_(network.vni)}
     for prefix in prefixes if domains else ():
         for scope in [on_link] if is_link_local(prefix.partition("/")[0]) else domains:
-            yield from ((table, {**scope, **from_or_to(table, prefix)}) for table in _RULE_TABLES)
+            yield from ((table, {**scope, **remote_address_match(table, prefix)}) for table in _RULE_TABLES)
 
 
-def asking(table: Table, fields: Fields, network: Network) -> Flow:
+def lookup_flow(table: Table, fields: Fields, network: Network) -> Flow:
     """Return the flow that pauses the packets matching `fields` in `table` for a lookup in `network`.
 
     After the agent's lookup, a packet is marked as looked up, and passes `table` again.

@@ -31,7 +31,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.feeds.reach import ReachFeed
 from plait.agent.part import Part
-from plait.apps.l2 import ways
+from plait.apps.l2 import forwarding_keys
 from plait.apps.resolve import responder_keys
 from plait.features.on_demand.lookups import lookup_of
 from plait.model.entities import Endpoint, LiveHost, Network, Port
@@ -315,7 +315,7 @@ class Inquiries(Part):
         network, flows = self._engine.view.get(Network, question.network), self._engine.compiler.flows
         if network is None or question.about not in (LookupKind.ADDRESS, LookupKind.MAC):
             return []
-        of_subject = (responder_keys if question.about is LookupKind.ADDRESS else ways)(
+        of_subject = (responder_keys if question.about is LookupKind.ADDRESS else forwarding_keys)(
             network.vni, question.subject
         )
         return [flows[key].owner for key in of_subject if key in flows and flows[key].owner.kind == "station"]

@@ -27,7 +27,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part, Turn
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
-from plait.features.on_demand.flows import HINT_HEADER, hint_to, origin_of
+from plait.features.on_demand.flows import HINT_HEADER, decode_lookup_register, hint_actions
 from plait.features.on_demand.inquiries import Inquiries, Locations
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
@@ -106,7 +106,7 @@ class Hints(Part):
         network, host = self._view.get(Network, receiver.network), self._view.get(LiveHost, receiver.host)
         if receiver.groups and network is not None and host is not None and host.name != self._view.host:
             for sender in self.senders_to(receiver):
-                self._due.put_nowait((HINT_HEADER + sender.encode(), hint_to(network.vni, host.vtep)))
+                self._due.put_nowait((HINT_HEADER + sender.encode(), hint_actions(network.vni, host.vtep)))
 
 
 class _Paused(NamedTuple):
@@ -211,7 +211,7 @@ def as_sent(view: View, punted: Punted) -> tuple[bytes, ...]:
 
 def question_of(view: View, punted: Punted) -> Question | None:
     """Return the question of a packet that waits; None if the packet or the view has no subject for it."""
-    table, vni = origin_of(punted.question)
+    table, vni = decode_lookup_register(punted.question)
     if (asked_about := _network_with(view, vni)) is None:
         return None
     network = asked_about.id

@@ -12,7 +12,7 @@ setup of every new port.
 
 from collections.abc import Iterator
 
-from plait.features.on_demand.flows import WAIT
+from plait.features.on_demand.flows import PAUSE_FOR_LOOKUP
 from plait.features.port_limits.priorities import (
     InAsk,
     InBackend,
@@ -44,19 +44,19 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     if endpoint is None or endpoint.ofport is None or (throttle := lens.restraint(id)) is None:
         return
     if throttle.is_crowded:
-        yield from no_new_connections(endpoint.ofport)
+        yield from connection_limit_flows(endpoint.ofport)
     for port_meter in throttle.meters:
         yield packets_per_s(port_meter.id, port_meter.packets_per_s, burst=port_meter.burst)
         if port_meter.reason == Punt.ASK:
             yield InAsk.THROTTLED_PORT.flow(
-                match(in_port=endpoint.ofport), instructions(meter(port_meter.id), WAIT)
+                match(in_port=endpoint.ofport), instructions(meter(port_meter.id), PAUSE_FOR_LOOKUP)
             )
         else:
             sent = match(in_port=endpoint.ofport, **PUNTED_FOR.is_(port_meter.reason))
             yield InShare.THROTTLED_PORT.flow(sent, meter(port_meter.id))
 
 
-def no_new_connections(ofport: int) -> Iterator[Flow]:
+def connection_limit_flows(ofport: int) -> Iterator[Flow]:
     """Yield the flows that drop new connections from and to a port, before conntrack commits or translates
     them."""
     for priority, zone in (

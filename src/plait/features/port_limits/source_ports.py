@@ -14,7 +14,7 @@ from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
-from plait.flows.zones import FIRST_SHARED
+from plait.flows.zones import FIRST_SHARED_ZONE
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_uplink import HAIRPIN_PORTS, PROXY
 from plait.model.view.lens import Lens
@@ -82,7 +82,7 @@ def nearly_full(connections: Iterable[SourceNat], ports_of_switch: int) -> Itera
 
 def _range_size(connection: SourceNat, ports_of_switch: int) -> int:
     """Return the size of the range of a connection's port: see `apps/snat.py` and `Ruleset._sources`."""
-    if connection.path.zone >= FIRST_SHARED:
+    if connection.path.zone >= FIRST_SHARED_ZONE:
         return ports_of_switch
     is_as_gateway = not connection.path.zone and connection.has_dnat and connection.path.source not in _PROXY
     ranges = (HAIRPIN_PORTS, OWN_PORTS) if is_as_gateway else ()

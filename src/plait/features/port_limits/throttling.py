@@ -24,7 +24,7 @@ from plait.agent.switch.access import SwitchLink
 from plait.features.dns.resolver.resolver import RATE_PER_S
 from plait.features.port_limits.drops import THROTTLED, by_limit
 from plait.features.port_limits.fairness import TenantPort, divided, flooders
-from plait.features.port_limits.flows import no_new_connections
+from plait.features.port_limits.flows import connection_limit_flows
 from plait.features.port_limits.meters import MeterLoad
 from plait.flows.punt import FIRST_OWN_METER, POOL_OF, RESOLVER, Pool, Punt
 from plait.model.entities import Port
@@ -246,7 +246,7 @@ async def dropped_by_throttling(
 ) -> dict[str, int]:
     """Return the packets that the current throttling of a port has dropped."""
     flows: list[FlowStats] = []
-    for flow in no_new_connections(ofport) if restraint.is_crowded else ():
+    for flow in connection_limit_flows(ofport) if restraint.is_crowded else ():
         flows += await connection.dump_flows(table=flow.table, match=flow.match)
     own = {each.id for each in restraint.meters}
     return {

@@ -501,7 +501,7 @@ class Lens:
         return self.number(SHARED_ZONE, owner)
 
     def observed(self) -> list[Observed]:
-        """The observations, by number. No read is recorded: see `apps.observing.concerned`."""
+        """The observations, by number. No read is recorded: see `apps.observing.affected_owners`."""
         return sorted(self._view.all(Observed), key=lambda each: each.observation.number)
 
     def meter_number(self, owner: str) -> int | None:

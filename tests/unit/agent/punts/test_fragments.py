@@ -5,12 +5,12 @@ from tests.unit.wire.test_fragment import Make, v4, v6
 
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.services import REMEMBERED_MAX, Fragments
-from plait.apps.nat_exceptions import link_of
+from plait.apps.nat_exceptions import fragment_link
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK
 from plait.wire.openflow.actions import resubmit
 
-WAY = NETWORK.set(900) + LINK.set(link_of(17, 5060)) + resubmit(Table.ENTER)
+WAY = NETWORK.set(900) + LINK.set(fragment_link(17, 5060)) + resubmit(Table.ENTER)
 
 
 @pytest.mark.parametrize("make", [v4, v6])
@@ -37,5 +37,5 @@ def test_datagrams_that_never_end_push_out_the_oldest() -> None:
 
 def test_fragments_to_a_service_come_in_again_as_the_endpoint_sent_them() -> None:
     first = v4(0, True)
-    way = LINK.set(link_of(17, 5060)) + resubmit(Table.CLASSIFY)
+    way = LINK.set(fragment_link(17, 5060)) + resubmit(Table.CLASSIFY)
     assert Fragments().forward(Punted(7, 900, first, table=Table.BACKEND)) == Onward(first, way, 7)

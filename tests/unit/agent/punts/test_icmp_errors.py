@@ -11,7 +11,7 @@ from tests.trace.scenes.service_scene import Kept
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.icmp_errors import answer_with
-from plait.apps.balance import OF_ITS_FIRST_PORT
+from plait.apps.balance import PORT_UNKNOWN
 from plait.flows.address_numbers import mac_number
 from plait.flows.pipeline import Table
 from plait.flows.registers import ROUTER
@@ -131,7 +131,7 @@ def test_ipv6_sender_to_a_service_gets_errors_that_quote_its_original_packet() -
     assert number is not None
     tell = partial(answer_with, engine.view, IcmpError.TOO_BIG)
     to_backend = v6(A.ip6, B.ip6, (49152).to_bytes(2, "big") + (5353).to_bytes(2, "big") + bytes(1380))
-    for register, port in ((number, 53), (number | OF_ITS_FIRST_PORT, 5353)):
+    for register, port in ((number, 53), (number | PORT_UNKNOWN, 5353)):
         answer = tell(Punted(1, DB, to_backend, router=R1, next_hop=register))
         assert heads(answer) == (A.mac, gateway_mac("web", 6), "fd00:1::1", A.ip6)
         assert answer is not None

@@ -8,7 +8,7 @@ from tests.trace.scenes.outside_scene import CLIENT, EXITS, UPLINK, VTEPS, WAN_V
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.icmp_forwarding import forward_published_error
-from plait.apps.published import mark_of
+from plait.apps.published import marker_mac
 from plait.flows.actions import tunnel_to
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
@@ -49,8 +49,11 @@ def error(version: int, number: int, protocol: int = 6) -> bytes:
 def test_they_go_the_way_of_the_published_port(version: int) -> None:
     as_published = NETWORK.set(WAN_VNI)
     for number, actions in (
-        (8080, set_field("eth_src", mark_of("p8080")) + resubmit(Table.ENTER)),
-        (8081, set_field("eth_src", mark_of("p8081")) + tunnel_to(VTEPS["h2"]) + resubmit(Table.TRANSPORT)),
+        (8080, set_field("eth_src", marker_mac("p8080")) + resubmit(Table.ENTER)),
+        (
+            8081,
+            set_field("eth_src", marker_mac("p8081")) + tunnel_to(VTEPS["h2"]) + resubmit(Table.TRANSPORT),
+        ),
     ):
         frame = error(version, number)
         onward = forward_published_error(view(), Punted(UPLINK, WAN_VNI, frame))

@@ -6,7 +6,7 @@ import pytest
 from tests.trace.scenes.outside_scene import FLOATING, A, B, view_of
 from tests.trace.test_published_services import PUBLISHED, SHOP, backend
 
-from plait.apps.mappings import Mapping, Translations, mapping_of, owners, text_of
+from plait.apps.mappings import Mapping, Translations, decode_mapping, encode_mapping, mapping_owners
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, RouterGateway
 from plait.model.routers import Router, RouterInterface
@@ -21,7 +21,7 @@ A_ALIAS, X_ALIAS = "100.64.1.255", "100.64.3.255"
 
 def mappings(view: View) -> frozenset[Mapping]:
     """Return all that translates on a host."""
-    return frozenset(Translations(view).update(owners(view)))
+    return frozenset(Translations(view).update(mapping_owners(view)))
 
 
 def gone(*changes: Change) -> set[FlushConnections]:
@@ -113,7 +113,7 @@ def test_nothing_is_forgotten_while_nothing_changes() -> None:
 def test_incremental_translations_equal_a_full_computation() -> None:
     view = view_of("h1", *(Change(type(each), each.id, each) for each in (SHOP, PUBLISHED, backend(A, 0))))
     kept, now = Translations(view), set(mappings(view))
-    assert kept.update(owners(view)) == now
+    assert kept.update(mapping_owners(view)) == now
     kinds = (
         Attachment,
         Backend,
@@ -136,7 +136,7 @@ def test_incremental_translations_equal_a_full_computation() -> None:
 
 def test_mapping_survives_being_written_and_read() -> None:
     for each in mappings(view_of("h1")):
-        assert mapping_of(text_of(each)) == each
+        assert decode_mapping(encode_mapping(each)) == each
 
 
 def _shared(view: View) -> set[int]:

@@ -4,7 +4,7 @@ import msgspec
 from tests.trace.scenes.outside_scene import A, B
 from tests.trace.test_published_services import SHOP, backend
 
-from plait.apps.mappings import ServiceState, ended
+from plait.apps.mappings import ServiceState, removed_backend_connections
 from plait.wire.internet import PROTO_TCP
 from plait.wire.openflow.mods import FlushConnections, OneWay
 
@@ -22,14 +22,14 @@ def leading_to(*addresses: str) -> set[FlushConnections]:
 
 
 def test_a_backend_that_is_removed_takes_its_connections_and_no_others() -> None:
-    assert set(ended(BOTH, ONLY_A, [ONLY_A])) == leading_to(B.ip, B.ip6)
-    assert set(ended(ONLY_A, BOTH, [BOTH])) == set()
+    assert set(removed_backend_connections(BOTH, ONLY_A, [ONLY_A])) == leading_to(B.ip, B.ip6)
+    assert set(removed_backend_connections(ONLY_A, BOTH, [BOTH])) == set()
 
 
 def test_a_service_that_is_deleted_takes_all() -> None:
-    assert set(ended(BOTH, None, [])) == leading_to(A.ip, A.ip6, B.ip, B.ip6)
+    assert set(removed_backend_connections(BOTH, None, [])) == leading_to(A.ip, A.ip6, B.ip, B.ip6)
 
 
 def test_another_tenant_with_the_same_addresses_keeps_his() -> None:
     other = ServiceState(msgspec.structs.replace(SHOP, id="theirs", network="twin"), BOTH.backends)
-    assert set(ended(BOTH, ONLY_A, [ONLY_A, other])) == set()
+    assert set(removed_backend_connections(BOTH, ONLY_A, [ONLY_A, other])) == set()

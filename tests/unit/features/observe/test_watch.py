@@ -2,8 +2,8 @@
 
 import pytest
 
-from plait.apps.observing import Lane, lane_meter
-from plait.apps.taps import Tap, number_of
+from plait.apps.observing import SampleKind, sample_rate_meter
+from plait.apps.taps import Tap, cause_digest
 from plait.features.dns.resolver.outside_answers import RefusedName
 from plait.features.observe.packets import EndpointIndex, TappedPacket
 from plait.features.observe.watch import HostObservation
@@ -24,7 +24,7 @@ def watch_of(project: str) -> HostObservation:
 
 
 def dropped(reason: Reason, port: int) -> TappedPacket:
-    high, low = divmod(number_of(Cause(reason)), 1 << 32)
+    high, low = divmod(cause_digest(Cause(reason)), 1 << 32)
     fields = {"reg4": int(Tap.DROP), "reg6": high, "reg7": low}
     return TappedPacket(b"", Conversation("10.0.0.1", "10.0.0.2", "udp", 40000, port), fields)
 
@@ -37,9 +37,9 @@ def test_a_report_is_bounded_and_has_the_rare_cause_and_is_written_once() -> Non
     watch = watch_of("default")
     assert watch.record() is not None
     for port in range(1000):
-        watch.receive(dropped(Reason.NO_ROUTE, port), Lane.DROP, 100)
-    watch.receive(dropped(Reason.NO_ROUTE, 0), Lane.COUNTER, 100)
-    watch.receive(dropped(Reason.TOO_BIG, 1), Lane.COUNTER, 100)
+        watch.receive(dropped(Reason.NO_ROUTE, port), SampleKind.DROP, 100)
+    watch.receive(dropped(Reason.NO_ROUTE, 0), SampleKind.COUNTER, 100)
+    watch.receive(dropped(Reason.TOO_BIG, 1), SampleKind.COUNTER, 100)
     report = watch.reported = watch.take_report(Stage.WATCH, "")
     assert report is not None
     found = [(each.cause.reason, each.packets) for each in report.samples]
@@ -53,10 +53,15 @@ def test_a_report_counts_the_allowed_packets_that_have_no_sample() -> None:
     for port in range(1, 13):
         packet = dropped(Reason.NO_GROUP, port)
         watch.receive(
-            TappedPacket(b"", packet.headers, {**packet.fields, "reg4": int(Tap.ALLOW)}), Lane.DATAGRAM, 100
+            TappedPacket(b"", packet.headers, {**packet.fields, "reg4": int(Tap.ALLOW)}),
+            SampleKind.DATAGRAM,
+            100,
         )
-    watch.receive(dropped(Reason.TOO_BIG, 1), Lane.DROP, 100)
-    ids = [lane_meter(watch.observation, each).id for each in (Lane.OPENING, Lane.STREAM, Lane.DATAGRAM)]
+    watch.receive(dropped(Reason.TOO_BIG, 1), SampleKind.DROP, 100)
+    ids = [
+        sample_rate_meter(watch.observation, each).id
+        for each in (SampleKind.OPENING, SampleKind.STREAM, SampleKind.DATAGRAM)
+    ]
     for over in (1, 101):
         watch.counters.read(View("h1"), observed, {id: MeterStats(id, 0, 0, over, 0) for id in ids})
     report = watch.take_report(Stage.WATCH, "")

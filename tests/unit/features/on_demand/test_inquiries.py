@@ -25,7 +25,7 @@ from plait.features.dns.resolver.held_queries import Ask as AskOfResolver
 from plait.features.mirrors.model import MirrorEnd, Mirroring
 from plait.features.on_demand import inquiries, waiting
 from plait.features.on_demand.agent import OnDemandLookup
-from plait.features.on_demand.flows import HINT_HEADER, hint_to
+from plait.features.on_demand.flows import HINT_HEADER, hint_actions
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
 from plait.model import codec
@@ -175,7 +175,9 @@ async def test_the_host_of_a_receiver_in_groups_reads_the_sender_by_a_hint(
     async with agent(world) as h1, agent(world, "h2") as h2:
         h1.ask.hints.senders_to = lambda receiver: [world.own.id]
         await h1.answer(world.question(world.far[0].ips[0]))
-        assert [actions for _, actions in h1.sent] == [hint_to(world.network.vni, "172.16.0.2")] * len(groups)
+        assert [actions for _, actions in h1.sent] == [hint_actions(world.network.vni, "172.16.0.2")] * len(
+            groups
+        )
         for frame, _ in h1.sent:
             h2.ask.hints.receive(Punted(1, world.network.vni, frame))
         await h2.ask.hints.followed()

@@ -10,7 +10,7 @@ from plait.agent.engine import Engine
 from plait.features.port_limits.meters import SHOWN_S
 from plait.features.port_limits.source_ports import SourcePorts, nearly_full
 from plait.flows.punt import METER_OF, Punt, rate_of
-from plait.flows.zones import FIRST_SHARED, nat_zone
+from plait.flows.zones import FIRST_SHARED_ZONE, nat_zone
 from plait.model.external import Publication
 from plait.model.host_uplink import PROXY
 from plait.model.policy import Protocol
@@ -59,7 +59,7 @@ def connections(count: int, zone: int, source: str, port: int, *, has_dnat: bool
 @pytest.mark.parametrize(
     ("zone", "source", "port", "has_dnat", "size"),
     [
-        (FIRST_SHARED, "203.0.113.1", 40000, False, 1000),
+        (FIRST_SHARED_ZONE, "203.0.113.1", 40000, False, 1000),
         (0, "10.0.0.1", 20000, True, 16384),
         (0, "10.0.0.1", 40000, True, 28672),
         (0, PROXY[4], 40000, True, 64512),

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.apps.balance import is_healthy, is_here
+from plait.apps.balance import is_healthy, is_local_backend
 from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
@@ -113,7 +113,7 @@ class SitePlan:
                 self.unpicked.add(route.name)
             elif options.picks_backend:
                 if service.prefers_local and not options.sticky:  # A cookie holds at every proxy.
-                    here = [each for each in taking if is_here(self._lens, service, each)]
+                    here = [each for each in taking if is_local_backend(self._lens, service, each)]
                     taking = [each for each in here if each.target(port)] or taking
                 # A draining backend keeps its translation, and so its connections.
                 for backend in backends:
