@@ -122,7 +122,7 @@ docs: ## Regenerate the pages that come out of the code: commands, options, API 
 	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
 	$(BIN)/python -m plait.doctor.document > docs/reference/faults.md
 	$(BIN)/python -m plait.doctor.check_codes docs/reference/doctor.md
-	$(BIN)/python -m plait.flows.document > docs/design/pipeline.md
+	$(BIN)/python -m plait.diagnose.pipeline_manual.document > docs/design/pipeline.md
 	$(BIN)/python -P bench/frame/summary.py
 
 site: ## Build the manual as a web site with search, in build/docs/site; a broken link fails

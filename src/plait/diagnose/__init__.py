@@ -10,6 +10,7 @@ why.py, trace.py, status.py
 problems.py      the problems of ports, services and published ports, for the verdict in status.py
 connectivity/    the exception: `plait connectivity-test` creates endpoints, and removes them
 bundle/          an archive for support, and answers from it
+pipeline_manual/ the generator of the pipeline's manual, with traces of an example
 who/             all senders that may reach a port
 live/            all objects in memory, and their changes as events: `plait events`, and the web UI
 """

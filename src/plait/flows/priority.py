@@ -5,8 +5,9 @@
 
     yield ExitTable.OVERSIZE.flow(match(...), instructions)
 
-Rule 1: a class lists its priorities from the highest to the lowest. The docstring of each says which packets
-it takes and what happens to them, and `make docs` prints it (docs/design/pipeline.md).
+Rule 1: a class lists its priorities from the highest to the lowest, and a range at its lowest number. The
+docstring of each says which packets it takes and what happens to them, and `make docs` prints it
+(docs/design/pipeline.md).
 Rule 2: each kind of flow has a name of its own. Two kinds may share a number only if no packet can match
 both, because OpenFlow does not define which of them would apply.
 """

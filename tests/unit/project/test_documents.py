@@ -11,8 +11,8 @@ import click
 import pytest
 
 from plait.cli.main import cli
+from plait.diagnose.pipeline_manual import document as flows
 from plait.features.metrics import document as metrics
-from plait.flows import document as flows
 from plait.flows.pipeline import Table
 
 ROOT = Path(__file__).parents[3]
@@ -104,8 +104,8 @@ def test_make_lists_each_kind_of_machines() -> None:
 
 
 def test_the_page_of_flow_tables_has_every_table() -> None:
-    rows = re.findall(r"^\| (\d+) \| `(\w+)`", flows.document(), re.MULTILINE)
-    assert rows == [(f"{table:d}", table.name.lower()) for table in Table]
+    sections = re.findall(r"^### (\w+)\n\nTable (\d+)\. ", flows.document(), re.MULTILINE)
+    assert sorted(sections) == sorted((table.name, f"{table:d}") for table in Table)
 
 
 @pytest.mark.ci
