@@ -2,4 +2,4 @@
 # The manual's two servers, which begin with the last release.
 
 . tests/machines/moved.sh
-released=edbaf66a
+released=65159631

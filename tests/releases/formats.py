@@ -49,7 +49,7 @@ from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
 
-LAST_RELEASE = Path(__file__).parent / "edbaf66a"
+LAST_RELEASE = Path(__file__).parent / "65159631"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
 _MAPS |= {"labels", "networks", "options", "own_addresses", "records", "silent_s"}
 """The fields whose values have any keys, so that a further key is no unknown field."""
@@ -313,8 +313,7 @@ def _flows_with_unknown_fields(data: bytes) -> bytes:
 def _write_override(folder: Path) -> bytes:
     write_files({"compose.yaml": "services: {}"}, folder)
     found = find_folder([folder / "compose.yaml"], [], None, {})
-    state = found.state() if hasattr(found, "state") else found  # A release has one class for both.
-    texts = state.moved("shop", ["networks: {}"], ["api", "web"])
+    texts = found.state().moved("shop", ["networks: {}"], ["api", "web"])
     return json.dumps({found.override.name: texts.override, ".env": texts.env}).encode()
 
 

@@ -56,6 +56,10 @@ http create shop.example.com --service shop -o json
 bgp add 192.0.2.50 --as 65000 -o json
 network share lan --target 65000:100 -o json
 problem accept host_dead h2 --force -q
+maintenance start h1 --for 30m --reason kernel -q
+maintenance start application:shop -q
+maintenance end host:h1 -q
+maintenance list -q
 apply -f rules.yaml
 rule list open -o json
 apply -f colons.yaml
@@ -117,6 +121,9 @@ NETWORK_OPTIONS = (
     {f"{_BRIDGE}.host_binding_ipv4": "127.0.0.1"},
 )
 """The options of Docker's networks."""
+
+OPTIONS = 'fast_path = "on"\n'
+"""The operator's `plait.toml`."""
 
 PLUGIN_ARGUMENTS = ("203.0.113.0/24", "2001:db8::7", "tcp:25", "except:shop/mailer")
 """For the release's example of a plugin."""

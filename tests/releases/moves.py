@@ -95,4 +95,5 @@ def expected() -> dict[str, dict[str, dict[str, Any]]]:
         if isinstance(answer := result["answer"], dict) and answer["driver"] == "plait":
             unplaced = [service["service"] for service in answer["services"] if not service["belongs_to"]]
             answer["elsewhere"] = sorted(answer["elsewhere"] + unplaced)
-    return {"b61fbb31": first, "d9f6a7ed": second, "edbaf66a": recorded("edbaf66a")}
+    later = {release: recorded(release) for release in ("edbaf66a", "65159631")}
+    return {"b61fbb31": first, "d9f6a7ed": second, **later}

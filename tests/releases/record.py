@@ -15,7 +15,8 @@ The release's own code builds a lab and writes everything:
     requests.jsonl  the requests that its API accepted, with their answers
     host/           a host with containers: see `record_host.py`
     moves.jsonl     the answers of `plait docker move`: see `moves.py`
-    cluster/        join tokens and a standby copy: see `record_cluster.py`
+    cluster/        join tokens, a standby copy and options: see `record_cluster.py`
+    relay/          a floating IP of a host without an uplink: see `record_relay.py`
     members.json    the files in /etc/plait of a manager and of a member
     plugin.txt      the source of its example of a plugin
     readings.json   what it reads in these files, and in the labels of `inputs.py`: see `readings.py`
@@ -47,6 +48,7 @@ from tests.releases.answers import READING, answer_of, fields_of, without_chance
 from tests.releases.readings import readings_of
 from tests.releases.record_cluster import record_cluster, record_members
 from tests.releases.record_host import record_host
+from tests.releases.record_relay import record_relay
 
 HERE = Path(__file__).parent
 LAB = os.environ.get("PLAIT_LAB", "release")
@@ -239,7 +241,10 @@ def record_requests(release: Release, folder: Path) -> None:
 
 
 def record_newer_formats(release: Release, folder: Path) -> None:
-    for name, part in (("host", record_host), ("cluster", record_cluster)):
+    parts = {"host": record_host, "cluster": record_cluster}
+    if "fault floating-unserved\n" in release.surface:  # The first release with relays added this code.
+        parts["relay"] = record_relay
+    for name, part in parts.items():
         if not (folder / name).exists():
             files = part(release.source, release.folder / name)
             (folder / name).mkdir()

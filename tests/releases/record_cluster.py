@@ -2,6 +2,7 @@
 
 tokens.json   a join token with one address, and one with several
 standby.gz    the standby copy of the member h2
+options.json  the operator's `plait.toml` on h2, and the release's copy of its last valid options
 """
 
 import json
@@ -11,8 +12,15 @@ from pathlib import Path
 from tests.lab.installed.conftest import Machine
 from tests.lab.installed.test_membership import INIT, one_link
 from tests.lab.installed.test_recovery import CURRENT, KEEP_COPY
+from tests.releases.inputs import OPTIONS
 
 JOIN = "plait cluster join --no-docker --name"
+OPTIONS_FILE = "/etc/plait/plait.toml"
+# These machines run no agent, so this script loads the options as a starting agent does.
+_LOAD_OPTIONS = """STATE_DIRECTORY=/var/lib/plait python -c 'if 1:
+    from plait.agent.options.last_valid import load_or_last_valid
+    load_or_last_valid({}, file=None)'
+"""
 
 
 def installation(folder: Path) -> Path:
@@ -64,9 +72,13 @@ def record_cluster(source: Path, scratch: Path) -> dict[str, bytes]:
         h1.shell("ip address add 198.51.100.1/24 dev eth0; ip address add 2001:db8::1/64 dev eth0 nodad")
         shell(h1, source, "plait cluster set-address 192.0.2.1 198.51.100.1 2001:db8::1")
         tokens.append(token_of(h1, source))
+        h2.path(OPTIONS_FILE).write_text(OPTIONS)
         shell(h2, source, f"{JOIN} h2 {tokens[1]}; plait network create web --subnet 10.1.0.0/24")
-        shell(h2, source, KEEP_COPY)
+        shell(h2, source, KEEP_COPY + _LOAD_OPTIONS)
+        files = map(h2.path, (OPTIONS_FILE, "/var/lib/plait/last-valid-options"))
+        options = {file.name: file.read_text() for file in files}
         return {
             "tokens.json": json.dumps(tokens, indent=1).encode() + b"\n",
+            "options.json": json.dumps(options, indent=1).encode() + b"\n",
             "standby.gz": h2.path(CURRENT).read_bytes(),
         }

@@ -3,11 +3,14 @@
 Before that, h1 adopts the bridge `proxy` under its container, and h2 is confined. A database's volume goes
 from h2 to h1, and h1 shares a network with a rack, runs a swarm's service, and sends a notification.
 The swarm takes the border's UDP port, so the records have that open problem, too.
+A second database leaves h2 and gets no new host, so its record keeps the size of its volume.
+Finally, h1 goes into maintenance, which covers the problem of the port.
 
-folder.json     the project's folder on h1, before and after `plait docker move`
-store.json.gz   all records of the store before it fails, with those of the running agents
-answers.json    placements, grants, neighbours, notifications and services, as commands print them
-NAME.gz         the files in the `state_dir` of h1, whose replica has changes that the store lacks
+folder.json       the project's folder on h1, before and after `plait docker move`
+store.json.gz     all records of the store before it fails, with those of the running agents
+answers.json      placements, grants, neighbours, notifications and services, as commands print them
+maintenance.json  the answers that hold only during the maintenance, and their time
+NAME.gz           the files in the `state_dir` of h1, whose replica has changes that the store lacks
 """
 
 import json
@@ -15,13 +18,16 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
+from typing import Any
 from unittest.mock import patch
 
 from tests.lab.conftest import lab_name
 from tests.releases.inputs import PROJECT, write_files
+from tests.releases.running import store_as_json
 from tests.support.receiver import Receiver
 
 from plait.lab import netns
@@ -32,7 +38,6 @@ from plait.lab.outside import FAR_V4
 from plait.lab.rack import ASN, MACHINE, VNI, start_rack
 from plait.lab.swarm import Swarm
 from plait.lab.waiting import wait_until
-from plait.store import keys
 
 STATE_FILES = ("replica", "view", "mesh", "outage", "gossip-keys")
 _READING = (
@@ -40,6 +45,7 @@ _READING = (
     *("bgp list", "network show racks", "network foreign racks", "service list"),
     *("notify show", "problem history --since 36500d"),
 )
+_DURING_MAINTENANCE = ("maintenance list", "problem list")
 _BOOKS = """\
 services:
   db: {image: lab, command: sh -c 'echo row >>/data/table; exec httpd -f', stop_signal: SIGKILL,
@@ -95,6 +101,7 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         for name in ("h1", "h2"):
             write_files({"compose.yaml": _BOOKS}, scratch / name / "books")
             write_files(PROJECT, scratch / name / "shop")
+        write_files({"compose.yaml": _BOOKS}, scratch / "h2/ledger")
         lab.start_agents(docker=True, timeout_s=_PATIENCE_S)
         start_engines((h1, h2), AS_INSTALLED)
         for line in ("host-uplink enable", "group create servers", "rule add servers --port 80/tcp"):
@@ -109,6 +116,8 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         run(h2, "plait docker move db", "books")
         run(h2, "plait docker move --remove db", "books")
         run(h1, "plait docker move db --accept-data db", "books")
+        run(h2, "plait docker move db", "ledger")
+        run(h2, "plait docker move --remove db", "ledger")
         _share_network(lab, partial(run, h1))
         _run_stack(lab)
         _notify(receiver, partial(run, h1))
@@ -122,8 +131,13 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         run(h1, f"{sys.executable} {scratch}/admit.py")
         run(h1, "plait host confine h2 --network proxy --name probe-* --group servers")
         lab.wait_ready("h1", "h2", timeout_s=_PATIENCE_S)
-        answers = {line: json.loads(run(h1, f"plait {line} -o json")) for line in _READING}
-        stored = lab.frontend.run(lambda intent: intent.store.snapshot(keys.ROOT)).items
+        run(h1, "plait maintenance start h1 --for 2h --reason kernel")
+
+        def ask(lines: Iterable[str]) -> dict[str, Any]:
+            return {line: json.loads(run(h1, f"plait {line} -o json")) for line in lines}
+
+        maintenance = {"answers": ask(_DURING_MAINTENANCE), "at": time.time()}
+        answers, stored = ask(_READING), store_as_json(lab)
         lab.storage.stop()
         run(h1, f"{_RUN} --name late --label plait.service=api:80 --label plait.health=http:/ lab httpd -f")
         wait_until(lambda: h1.ask("status")["unstored"], "the replica has a pending change")
@@ -134,7 +148,8 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
     return state | {
         "answers.json": json.dumps(answers, indent=1).encode() + b"\n",
         "folder.json": json.dumps({"before": PROJECT, "moved": moved}, indent=1).encode() + b"\n",
-        "store.json.gz": json.dumps({key: item.value.decode() for key, item in stored.items()}).encode(),
+        "maintenance.json": json.dumps(maintenance, indent=1).encode() + b"\n",
+        "store.json.gz": stored,
     }
 
 

@@ -6,6 +6,7 @@ Each folder here is a release, recorded by `record.py`. Never edit one to make a
 import gzip
 import json
 import os
+import time
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -21,13 +22,22 @@ from tests.unit.cli.conftest import Cli
 
 from plait import intent
 from plait.agent.engine import Engine
+from plait.agent.options import config, last_valid
 from plait.agent.state_cache import from_disk
 from plait.agent.state_cache_journal import DiskView
 from plait.api.resources import RESOURCES
+from plait.apps.floating_relay import is_first_relay, relay_flows, relayed_floating_ip, relaying_routers
 from plait.compile import compile_all
-from plait.model.entities import Port
+from plait.model import codec
+from plait.model.applications import Application
+from plait.model.entities import LiveHost, Port
+from plait.model.external import FloatingAddress
+from plait.model.service_data import ServiceData
+from plait.model.uplinks import is_answering
+from plait.model.view.lens import Lens
+from plait.model.view.records import Change, Uplinks
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
 
 RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.txt"))
 
@@ -53,6 +63,10 @@ def releases_with(file: str) -> pytest.MarkDecorator:
     found = [each for each in RELEASES if (each / file).exists()]
     assert found
     return pytest.mark.parametrize("release", found, ids=lambda each: each.name)
+
+
+def releases_named(*commits: str) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("release", [Path(__file__).parent / name for name in commits], ids=commits)
 
 
 def lines_of(file: Path) -> list[Any]:
@@ -234,12 +248,108 @@ def test_its_records_of_running_hosts_give_the_same_answers(release: Path, plait
         assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
 
 
-@pytest.mark.parametrize("release", [Path(__file__).parent / "edbaf66a"], ids=lambda each: each.name)
+@releases_named("edbaf66a", "65159631")
 def test_its_accepted_problem_stays_accepted(release: Path, plait: Cli) -> None:
     plait.file.unlink()
     restore_store(release, plait)
     rows = plait.ok("problem", "list", "-o", "json").json
     assert [(row["code"], row["object"]) for row in rows if row["reason"] == "spare"] == [("host-dead", "h2")]
+
+
+@releases_with("host/maintenance.json")
+def test_its_maintenance_covers_the_problems_of_its_host_until_it_ends(
+    release: Path, plait: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    recorded = json.loads((release / "host/maintenance.json").read_text())
+
+    def states(line: str) -> list[str]:
+        rows = plait.ok(*line.split(), "-o", "json").json
+        return [row["state"] for row in rows if row["object"] in ("h1", "host:h1")]
+
+    monkeypatch.setattr(time, "time", lambda: recorded["at"])
+    assert (states("maintenance list"), states("problem list")) == (["active"], ["accepted"])
+    for line, rows in recorded["answers"].items():
+        # A problem's text is for people, so a later version may reword it.
+        was = [{field: value for field, value in row.items() if field != "text"} for row in rows]
+        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+    monkeypatch.setattr(time, "time", lambda: recorded["at"] + 2 * 3600)
+    assert (states("maintenance list"), states("problem list")) == (["ended"], ["error"])
+
+
+@releases_named("65159631")
+def test_its_records_of_data_keep_their_volumes_and_sizes(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    stored = (item.value for key, item in plait.stored().items() if key.startswith(keys.APPLICATIONS))
+    applications = (codec.decode(Application, value) for value in stored)
+    data = {application.name: ServiceData(application, "db") for application in applications}
+    volumes = {name: [(mount.source, mount.path) for mount in db.mounts] for name, db in data.items()}
+    assert volumes == {
+        "books": [("books_rows", "/data")],
+        "ledger": [("ledger_rows", "/data")],
+        "shop": [("", "/data")],
+    }
+    (left_behind,) = data["ledger"].mounts
+    assert str(left_behind.contents) == "4 bytes in 1 file, changed 2027-01-04 09:29:17 UTC"
+    assert left_behind.contents.digest == "a7e5d38c"
+
+
+@releases_with("cluster/options.json")
+def test_its_options_and_their_last_valid_copy_turn_the_kernels_fast_path_on(
+    release: Path, tmp_path: Path
+) -> None:
+    files = json.loads((release / "cluster/options.json").read_text())
+    # The copy has the values by the path of their file.
+    write_files({name: text.replace("/etc/plait", str(tmp_path)) for name, text in files.items()}, tmp_path)
+    file = tmp_path / "plait.toml"
+    assert config.load(file=file, environment={}).has_kernel_fast_path
+    file.write_text("misspelt = true")
+    loaded = last_valid.load_or_last_valid({}, file=file, environment={"STATE_DIRECTORY": str(tmp_path)})
+    assert "misspelt" in str(loaded.refusal)
+    assert loaded.config.has_kernel_fast_path
+
+
+@releases_with("relay/store.json.gz")
+def test_its_relayed_floating_ip_is_served_while_the_gateway_host_lives(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait, part="relay")
+
+    def floating_faults() -> list[str]:
+        problems = plait("status", "-o", "json").json["problems"]
+        return [problem["code"] for problem in problems if problem["kind"] == "floating"]
+
+    assert plait.audit() == []
+    for line, was in json.loads((release / "relay/answers.json").read_text()).items():
+        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+    assert floating_faults() == []
+    plait.put(Delete(keys.host("h1")))
+    assert floating_faults() == ["floating-unserved"]
+
+
+@releases_with("relay/h1.gz")
+def test_the_state_cache_of_its_gateway_host_compiles_to_a_relay(release: Path, tmp_path: Path) -> None:
+    engine = _restored_engine(release / "relay/h1.gz", tmp_path, host="h1")
+    # An agent reads its uplink ports from the switch, not from the cache.
+    engine.change([Change(Uplinks, "", Uplinks(ofports=(("out", 9),), physicals=("out",)))])
+    lens, (floating,) = Lens(engine.view), engine.view.all(FloatingAddress)
+    relayed = relayed_floating_ip(lens, floating.id)
+    assert relayed is not None
+    assert relayed.host.name == "h2"
+    assert is_first_relay(lens, relayed)
+    assert is_answering(engine.view.get(LiveHost, "h1"), relayed.external)
+    flows = {flow.key for flow in relay_flows(lens, floating.id)}
+    assert flows
+    assert flows <= set(compile_all(engine.view).flows)
+
+
+@releases_with("relay/h2.gz")
+def test_the_state_cache_of_its_host_without_an_uplink_selects_a_relay(release: Path, tmp_path: Path) -> None:
+    view = _restored_engine(release / "relay/h2.gz", tmp_path, host="h2").view
+    lens, (floating,) = Lens(view), view.all(FloatingAddress)
+    routers = relaying_routers(lens, floating, lens.network(floating.network))
+    assert [router.name for router in routers] == ["edge"]
 
 
 @releases_with("host/view.gz")
@@ -253,15 +363,20 @@ def test_the_last_view_opens_whole_and_compiles(release: Path, tmp_path: Path) -
 
 
 def _compiled_ports(file: Path, scratch: Path) -> list[Port]:
+    engine = _restored_engine(file, scratch, host="h1")
+    assert len(compile_all(engine.view).flows) > 100
+    return list(engine.view.all(Port))
+
+
+def _restored_engine(file: Path, scratch: Path, *, host: str) -> Engine:
     disk = DiskView(unpacked(file, scratch))
     records = disk.load()
     disk.close()
     changes = list(from_disk(records))
     assert len(changes) == len(records.keys() - {"known-store/"})
-    engine = Engine("h1")
+    engine = Engine(host)
     engine.change(changes)
-    assert len(compile_all(engine.view).flows) > 100
-    return list(engine.view.all(Port))
+    return engine
 
 
 def test_every_reading_command_of_the_api_is_tried_here() -> None:

@@ -28,7 +28,8 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a").split(",")
+_BY_DEFAULT = "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a,65159631"
+RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", _BY_DEFAULT).split(",")
 FIRST = "784d506"
 """The oldest recorded release, which runs only if it is named. It can't encrypt, and has no fast path."""
 UNKNOWN_TO_FIRST = (

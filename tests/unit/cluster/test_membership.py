@@ -22,6 +22,7 @@ ETCD = {
     "b61fbb31": (7954, False),
     "d9f6a7ed": (7954, False),
     "edbaf66a": (7954, False),
+    "65159631": (7954, False),
 }
 """The port of each release's etcd, and whether Debian's unit runs it."""
 
