@@ -18,7 +18,7 @@ from tests.unit.agent.punts.test_icmp_errors import heads, v4, v6
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Onward, Punted
 from plait.agent.punts.icmp_errors import answer_with
-from plait.apps.external import CAME_BACK_IN
+from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.model.entities import Network
@@ -83,7 +83,7 @@ def test_inside_sender_gets_errors_through_its_outside_address(version: int) -> 
     target, source = EXITS["h1"][is_v6], FLOATING[is_v6]
     packet = (v6 if is_v6 else v4)(source, target)
     frame = packet[:6] + bytes.fromhex(FLOATING_MAC[version].replace(":", "")) + packet[12:]
-    onward = answer_with(view(), IcmpError.TIME_EXCEEDED, Punted(CAME_BACK_IN, WEB, frame))
+    onward = answer_with(view(), IcmpError.TIME_EXCEEDED, Punted(HAIRPIN_IN_PORT, WEB, frame))
     assert isinstance(onward, Onward)
     assert heads(onward.frame) == (FLOATING_MAC[version], EXIT_MAC["h1"], target, source)
     assert onward.actions == NETWORK.set(WAN_VNI) + resubmit(Table.ENTER)
