@@ -28,6 +28,10 @@ Where logging is on, an allowed connection has its first packet logged. A statel
 first packet, so all its allowed packets are logged, and so are all denied packets. Each project that logs has
 a meter, so that no project can crowd out the log of another.
 
+Rules of one rank may overlap, and OpenFlow does not define which of their flows a packet matches. So all of
+these flows have the same actions, and a rule's log action is in a table of its own, EGRESS_LOG or
+INGRESS_LOG. There the most specific rule has the highest priority.
+
 A rule has flows in the table of its direction and, with source and destination reversed, in the other table.
 A packet in its connection's original direction matches the rules of its own direction. A reply matches the
 reversed rules of the direction in which its connection was opened. So the current rules apply to each packet,
@@ -53,17 +57,18 @@ from plait.flows.flow import Flow, Meter
 from plait.flows.matches import CT_REPLY, ETH_TYPES, IP_TYPES, Fields
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, meter_of_logs, punt
-from plait.flows.registers import DOMAIN, NETWORK, POLICY
-from plait.flows.tables.egress_rules import EgressRulesTable, EgressTable
-from plait.flows.tables.ingress_rules import IngressRulesTable
+from plait.flows.registers import DECISION, DOMAIN, NETWORK, POLICY
+from plait.flows.tables.egress_rules import EgressLogTable, EgressRulesTable, EgressTable
+from plait.flows.tables.ingress_rules import IngressLogTable, IngressRulesTable
 from plait.model.entities import Network
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.slots import Slot, other_side, slots_of
+from plait.model.topology import span
 from plait.model.verdict import default_of
 from plait.model.view.lens import Lens, Policy
 from plait.model.vrfs import home_in_vrf
 from plait.wire.internet import PROTO_ICMP, PROTO_ICMPV6
-from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions
+from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, instructions, resubmit
 from plait.wire.openflow.oxm import match, match_by
 
 _ICMP_REPLY_TYPES = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
@@ -81,6 +86,11 @@ _TABLES: dict[Table, RulesTable] = {
     Table.EGRESS_RULES: EgressRulesTable,
     Table.INGRESS_RULES: IngressRulesTable,
 }
+_LOG_TABLES: dict[Table, type[EgressLogTable] | type[IngressLogTable]] = {
+    Table.EGRESS_RULES: EgressLogTable,
+    Table.INGRESS_RULES: IngressLogTable,
+}
+_PREFIX_LENGTHS = 129
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """The instruction that sends an allowed packet from EGRESS_RULES or INGRESS_RULES to its ADMIT table."""
 _ClausesByRank = tuple[tuple[int, tuple[bytes, ...]], ...]
@@ -189,26 +199,42 @@ def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: P
     """Yield the flows that apply a rule's verdict to one slot of its traffic, in one table and one policy.
 
     The remote side is matched by a prefix, or by the `conj_id` of the rule's security group or address group.
+    If any rule of this rank logs, the flow calls the log table, where each such rule has a second flow.
     """
     traffic_fields = traffic_match(slot, side)
-    if traffic_fields is None:
+    conj_id = 0 if rule.address_set is None else lens.conjunction(rule.address_set, rule.rank)
+    if traffic_fields is None or conj_id is None:
         return
-    remote_fields: Fields = {}
-    if rule.address_set is not None:
-        conj_id = lens.conjunction(rule.address_set, rule.rank)
-        if conj_id is None:
-            return
-        remote_fields = {"conj_id": conj_id}
-    elif (prefix := other_side(rule)) is not None:
-        remote_fields = remote_address_match(side.table, prefix)
-    is_logged = rule.log or is_verdict_logged(lens, policy.groups, rule.action)
-    log_actions = log_action(lens, (rule.group, *policy.groups), rule.id) if is_logged else b""
-    is_tracked = is_stateful(lens, policy.groups)
-    for ct_match, verdict in verdict_branches(
-        side, rule.action, punt_actions=log_actions, is_tracked=is_tracked
-    ):
-        fields = {**POLICY.is_(policy.number), **ct_match, **traffic_fields, **remote_fields}
-        yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields), verdict)
+    prefix = None if conj_id else other_side(rule)
+    fields = {**POLICY.is_(policy.number), **traffic_fields}
+    if prefix is not None:
+        fields |= remote_address_match(side.table, prefix)
+    verdict = ADMIT[side.table] if rule.action is Action.ALLOW else b""
+    if side.is_original or rule.action is Action.DENY:
+        log_table, decision = _LOG_TABLES[side.table], rule.rank << 32 | conj_id
+        is_logged = rule.log or is_verdict_logged(lens, policy.groups, rule.action)
+        if is_logged or any(lens.has_logging_rules(group, rule) for group in policy.groups):
+            verdict = instructions(apply(DECISION.set(decision), resubmit(log_table.table)), verdict)
+        if is_logged:
+            logs_first = rule.action is Action.ALLOW and is_stateful(lens, policy.groups)
+            yield log_table.RULE.at(_specificity(slot, prefix)).flow(
+                match(**fields, **DECISION.is_(decision), **(FIRST_PACKET if logs_first else side.ct_match)),
+                apply(log_action(lens, (rule.group, *policy.groups), rule.id)),
+            )
+    if conj_id:
+        fields["conj_id"] = conj_id
+    yield _TABLES[side.table].RULE.at(rule.rank).flow(match(**fields, **side.ct_match), verdict)
+
+
+def _specificity(slot: Slot, prefix: str | None) -> int:
+    """Return a number that is higher for a rule with narrower traffic, and then with a longer remote prefix.
+
+    Port ranges and addresses are both prefixes, so two different rules with the same number match no common
+    packet.
+    """
+    traffic_bits = sum(part is not None for part in (slot.icmp_type, slot.icmp_code))
+    traffic_bits += (slot.protocol is not Protocol.ANY) + (slot.ports[1].bit_count() if slot.ports else 0)
+    return traffic_bits * _PREFIX_LENGTHS + (0 if prefix is None else span(prefix).bits)
 
 
 def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -469,7 +495,7 @@ def log_action(lens: Lens, groups: Iterable[str], note: str) -> bytes:
 def verdict_branches(
     side: RuleSide, action: Action, *, punt_actions: bytes, is_tracked: bool
 ) -> Iterator[tuple[Fields, bytes]]:
-    """Yield pairs of a `ct_state` match and the instructions that allow or drop a packet, and log it.
+    """Yield pairs of a `ct_state` match and the instructions that apply a policy's default, and log it.
 
     `punt_actions` copy the packet to the agent (`log_action`), and are empty if nothing is logged. They apply
     to every denied packet, and to no allowed reply. If `is_tracked`, packets have conntrack state, and only

@@ -90,6 +90,8 @@ class Table(IntEnum):
     SHARE = 110
     AFFINITY = 120
     REMEMBER = 121
+    EGRESS_LOG = 130
+    INGRESS_LOG = 131
 
 
 _NUMBERS: Final = frozenset(Table)
@@ -103,8 +105,8 @@ USUALLY_EMPTY: Final = (
 UNFOLLOWED: Final = (Table.MIRROR,)
 """The tables of copies that neither traces nor observations follow."""
 
-ASIDE: Final = (Table.SHARE, Table.AFFINITY, Table.REMEMBER)
-"""The tables that a packet visits on its path. Traces skip them, because they depend on earlier packets."""
+ASIDE: Final = (Table.SHARE, Table.AFFINITY, Table.REMEMBER, Table.EGRESS_LOG, Table.INGRESS_LOG)
+"""The subroutines that traces skip, because they depend on earlier packets, or only log."""
 
 DECIDING: Final = frozenset(
     (

@@ -79,6 +79,8 @@ POLICY = Register("reg5")
 """The number of the policy that the packet must pass: first the sender's, then the receiver's. 0: none."""
 SCRATCH_MAC = Register("xreg3", 0, 48)
 """Free inside one table. `xreg3` is `reg6` and `reg7`."""
+DECISION = Register("xreg3", 0, 64)
+"""In EGRESS_LOG and INGRESS_LOG: the rank of the rule that has decided (32 bits), and its conjunction id."""
 CAUSE = Register("xreg3", 0, 64)
 """In an observed packet's copy: a digest of the rule, default or other reason that decided."""
 DOMAIN = Register("reg8")

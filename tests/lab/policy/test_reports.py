@@ -67,6 +67,27 @@ def test_first_packets_and_denied_ones_are_logged_by_the_rules_that_say_so(
     assert verdicts(lab, silent) == []
 
 
+def test_the_most_specific_logging_rule_logs_and_one_rule_counts_where_several_match(
+    lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
+) -> None:
+    of, guarded = network(), group()
+    server, client = endpoint(of, "h1", groups=(guarded.id,)), endpoint(of, "h2")
+    denied: dict[str, Any] = {"protocol": Protocol.UDP, "action": Action.DENY}
+    silent = rule(guarded, Direction.INGRESS, ports=(53, 53), **denied)
+    narrow = rule(guarded, Direction.INGRESS, ports=(48, 63), log=True, **denied)
+    wide = rule(guarded, Direction.INGRESS, log=True, **denied)
+    assert not udp(client, server, family, 53)
+    assert not udp(client, server, family, 123)
+    wait_until(lambda: verdicts(lab, wide), "the last packet is logged")
+    assert {line["destination_port"] for line in verdicts(lab, narrow)} == {53}
+    assert {line["destination_port"] for line in verdicts(lab, wide)} == {123}
+    rules = silent, narrow, wide
+    wait_until(
+        lambda: sum(counted(lab, each) for each in rules) == sum(len(verdicts(lab, each)) for each in rules),
+        "each packet is counted once",
+    )
+
+
 def test_a_group_logs_what_it_accepts_or_drops(
     lab: Lab, network: MakeNetwork, group: MakeGroup, endpoint: MakeEndpoint, rule: MakeRule, family: int
 ) -> None:

@@ -145,7 +145,12 @@ class Inspection(Part):
         mark, mask = cookies_of(RULES.number)
         for stats in await connection.dump_flows(cookie=mark, cookie_mask=mask):
             entry = self._engine.compiler.flows.get(actual(stats).key)
-            if entry is not None and (counter := counters.get(entry.owner.id)) is not None:
+            # A logged packet matches a second flow of its rule, in a log table.
+            if (
+                entry is not None
+                and stats.table in ADMIT
+                and (counter := counters.get(entry.owner.id)) is not None
+            ):
                 counter["packets"] += stats.n_packets
                 counter["bytes"] += stats.n_bytes
         return {"host": self._engine.view.host, "rules": counters}

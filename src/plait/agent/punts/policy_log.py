@@ -24,7 +24,7 @@ def log_verdict(view: View, packet: Punted) -> None:
     rule = view.get(Rule, decider)
     if rule is None and not default:
         return  # The rule has gone since.
-    is_arriving = packet.table == Table.INGRESS_RULES
+    is_arriving = packet.table in (Table.INGRESS_RULES, Table.INGRESS_LOG)
     port = view.port_at(packet.out_port if is_arriving else packet.ofport)
     details = {
         "source_port": seen.source_port,

@@ -34,7 +34,7 @@ class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     matches = (
         f"reg0 reg2 reg5 reg8 conj_id ct_state ct_zone eth_dst eth_src ip_frag {PROTOCOL} {ADDRESSES} {PORTS}"
     )
-    next_tables = (Table.EGRESS_ADMIT, Table.GATEWAY, Table.ASK)
+    next_tables = (Table.EGRESS_ADMIT, Table.GATEWAY, Table.ASK, Table.EGRESS_LOG)
     returns = (
         Return(
             Table.EGRESS_RULES,
@@ -54,9 +54,10 @@ class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     """A fragment other than the first has no ports to match, and goes to EGRESS_ADMIT, which marks it for
     reassembly."""
     RULE = PriorityRange(10, 2011)
-    """A packet that a rule allows goes to EGRESS_ADMIT, and one that it denies is dropped; if the rule or one
-    of the port's groups logs, the agent gets a copy. The priority is 10 plus twice the rule's own, plus 1 if
-    it denies. A rule about a group is a conjunction of its members' addresses and its protocol and ports."""
+    """A packet that a rule allows goes to EGRESS_ADMIT, and one that it denies is dropped. If a rule of its
+    rank logs, the packet first passes EGRESS_LOG. The priority is 10 plus the rule's rank, which is twice its
+    own priority, plus 1 if it denies. A rule about a group is a conjunction of its members' addresses and its
+    protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches gets the default of the sender's groups: it goes to EGRESS_ADMIT, or is
     dropped and counted."""
@@ -75,3 +76,18 @@ class EgressAdmitTable(TableDeclaration, table=Table.EGRESS_ADMIT):
     """Any other fragment is committed, gets NEEDS_REASSEMBLY, and goes to GATEWAY."""
     NEW = Priority(100)
     """A packet of a new connection is committed, and goes to GATEWAY."""
+
+
+class EgressLogTable(TableDeclaration, table=Table.EGRESS_LOG):
+    """A subroutine of EGRESS_RULES, which logs a packet under the most specific rule of the deciding rank.
+
+    The rules' own flows can't log, because those of one rank may overlap, and so must have equal actions.
+    """
+
+    matches = f"reg5 reg6 reg7 ct_state {PROTOCOL} {ADDRESSES} {PORTS}"
+    miss = "return to the calling table"
+
+    RULE = PriorityRange(1, 2322)
+    """The agent gets a copy of a packet that a logging rule matches; of an allowed stateful connection, only
+    of the first. The priority rises with the length of the port prefix, and then with that of the address
+    prefix."""

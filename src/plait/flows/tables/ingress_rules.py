@@ -30,7 +30,7 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     matches = (
         f"reg0 reg2 reg5 reg8 conj_id ct_state ct_zone eth_dst eth_src ip_frag {PROTOCOL} {ADDRESSES} {PORTS}"
     )
-    next_tables = (Table.INGRESS_ADMIT, Table.RESTORE, Table.ASK)
+    next_tables = (Table.INGRESS_ADMIT, Table.RESTORE, Table.ASK, Table.INGRESS_LOG)
     returns = (
         Return(
             Table.INGRESS_RULES,
@@ -50,10 +50,10 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     """A fragment other than the first has no ports to match, and goes to INGRESS_ADMIT, which marks it for
     reassembly."""
     RULE = PriorityRange(10, 2011)
-    """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped; if the rule or
-    one of the port's groups logs, the agent gets a copy. The priority is 10 plus twice the rule's own, plus 1
-    if it denies. A rule about a group is a conjunction of its members' addresses and its protocol and
-    ports."""
+    """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped. If a rule of its
+    rank logs, the packet first passes INGRESS_LOG. The priority is 10 plus the rule's rank, which is twice
+    its own priority, plus 1 if it denies. A rule about a group is a conjunction of its members' addresses and
+    its protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches gets the default of the receiver's groups: it goes to INGRESS_ADMIT, or
     is dropped and counted."""
@@ -72,3 +72,18 @@ class IngressAdmitTable(TableDeclaration, table=Table.INGRESS_ADMIT):
     """Any other fragment is committed, gets NEEDS_REASSEMBLY, and goes to RESTORE."""
     NEW = Priority(100)
     """A packet of a new connection is committed, and goes to RESTORE."""
+
+
+class IngressLogTable(TableDeclaration, table=Table.INGRESS_LOG):
+    """A subroutine of INGRESS_RULES, which logs a packet under the most specific rule of the deciding rank.
+
+    The rules' own flows can't log, because those of one rank may overlap, and so must have equal actions.
+    """
+
+    matches = f"reg5 reg6 reg7 ct_state {PROTOCOL} {ADDRESSES} {PORTS}"
+    miss = "return to the calling table"
+
+    RULE = PriorityRange(1, 2322)
+    """The agent gets a copy of a packet that a logging rule matches; of an allowed stateful connection, only
+    of the first. The priority rises with the length of the port prefix, and then with that of the address
+    prefix."""

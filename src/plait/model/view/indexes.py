@@ -25,6 +25,11 @@ def twins(slot: str, rule: Rule) -> Key:
     return Key("twins", f"{slot} {other_side(rule) or ''}")
 
 
+def logging_rules(group: str, rule: Rule) -> Key:
+    """Return the key of a security group's rules that log, and that have the direction and rank of `rule`."""
+    return Key("logging rules", f"{group}/{rule.direction}@{rule.rank}")
+
+
 def number_outside(network: str, protocol: str, number: int) -> Key:
     """Return the key of the ports that are published on an external network under one number."""
     return Key("published by number", f"{network}/{protocol}/{number}")

@@ -17,7 +17,7 @@ from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.slots import slots_of
 from plait.model.view.hooks import FEATURE_VIEW
-from plait.model.view.indexes import number_outside, twins
+from plait.model.view.indexes import logging_rules, number_outside, twins
 from plait.model.view.records import (
     Arrival,
     Attachment,
@@ -153,6 +153,7 @@ def _of_rule(rule: Rule) -> Iterator[Key]:
     yield Key("rules", rule.group)
     if rule.log:
         yield Key("logging", rule.group)
+        yield logging_rules(rule.group, rule)
     if rule.address_set is not None:
         yield Key("uses", f"{rule.address_set}@{rule.rank}")
     if rule.domain is not None:

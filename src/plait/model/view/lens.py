@@ -15,7 +15,7 @@ from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Backend, BackendHealth, Service
 from plait.model.topology import Route
-from plait.model.view.indexes import Members, holders, twins
+from plait.model.view.indexes import Members, holders, logging_rules, twins
 from plait.model.view.kinds import view_kinds
 from plait.model.view.records import (
     LAST_OFPORT,
@@ -365,6 +365,11 @@ class Lens:
         self.reads.add(_common_key("ranks", remote))
         numbers = [(rank, self.conjunction(remote, rank)) for rank in sorted(self._view.ranks(remote))]
         return tuple([(rank, number) for rank, number in numbers if number is not None])
+
+    def has_logging_rules(self, group: str, rule: Rule) -> bool:
+        """Whether a security group has a rule that logs, with the direction and rank of `rule`."""
+        key = logging_rules(group, rule)
+        return bool(self.members(key.kind, key.id))
 
     def conjunction(self, remote: str, rank: int) -> int | None:
         """The conjunction id of a set at a rank; None until it has one."""

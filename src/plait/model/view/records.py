@@ -78,6 +78,7 @@ _CoreKey = Literal[
     "lead in",
     "limited",
     "logging",
+    "logging rules",
     "numbers",
     "ofport",
     "peerings",

@@ -39,7 +39,10 @@ def logged(view: View, packet: Punted) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize(
     ("table", "ofport", "out_port", "direction"),
-    [(Table.INGRESS_RULES, 65001, 7, "ingress"), (Table.EGRESS_RULES, 7, 0, "egress")],
+    [
+        *((table, 65001, 7, "ingress") for table in (Table.INGRESS_RULES, Table.INGRESS_LOG)),
+        *((table, 7, 0, "egress") for table in (Table.EGRESS_RULES, Table.EGRESS_LOG)),
+    ],
 )
 def test_a_line_says_rule_port_and_ends_and_nothing_of_the_contents(
     view: View, table: Table, ofport: int, out_port: int, direction: str
