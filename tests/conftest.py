@@ -1,4 +1,4 @@
-"""Fixtures for all tests: a real Open vSwitch for each worker."""
+"""Fixtures for all tests: a strict simulator, and a real Open vSwitch for each worker."""
 
 import itertools
 import os
@@ -13,9 +13,11 @@ from pathlib import Path
 
 import hypothesis
 import pytest
+from tests.support.overlaps import StrictTable
 from tests.support.privileges import skip_unless_privileged
 from tests.support.tiers import sized
 
+from plait.flows import trace
 from plait.lab.switch import SCHEMA
 from plait.net.vswitch.types import USERSPACE
 
@@ -65,6 +67,14 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     if "PYTEST_XDIST_WORKER" in os.environ and _may_raise_priority():
         os.setpriority(os.PRIO_PROCESS, 0, LEAST if _only_computes(item) or UNIT in item.path.parents else 0)
     return (yield)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _strict_tables() -> Iterator[None]:
+    """No packet that any test simulates may match two flows of one priority with different actions."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(trace, "FlowTable", StrictTable)
+        yield
 
 
 class OpenVSwitch:

@@ -1,11 +1,15 @@
 """Tuple space search finds what a search through all flows finds."""
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from tests.support.tiers import sized
 
 from plait.flows.flow import Flow, flow
 from plait.flows.lookup import FlowTable
+from plait.flows.packet import Packet
+from plait.flows.trace import Delivered, Switch
+from plait.wire.openflow.actions import apply, conjunction, output
 from plait.wire.openflow.oxm import decode_match, match
 
 numbers = st.integers(0, 3)
@@ -38,3 +42,33 @@ def test_the_flow_with_the_highest_priority_is_found(
 
 def test_an_empty_table_is_a_miss() -> None:
     assert FlowTable([]).lookup({"in_port": 1}) is None
+
+
+BY_PORT = flow(0, 10, match(in_port=1), apply(output(2)))
+BY_MAC = flow(0, 10, match(eth_dst=5), apply(output(3)))
+TO_MAC = Packet({"eth_dst": 5}, 64)
+
+
+def test_a_test_fails_when_its_packet_matches_two_flows_of_one_priority() -> None:
+    with pytest.raises(pytest.fail.Exception, match="a packet matches two flows of one priority"):
+        Switch([BY_PORT, BY_MAC], []).trace(TO_MAC, 1)
+
+
+def test_the_simulator_of_commands_picks_one_of_two_such_flows() -> None:
+    assert FlowTable([BY_PORT, BY_MAC]).lookup({"in_port": 1, "eth_dst": 5}) in (BY_PORT, BY_MAC)
+
+
+@pytest.mark.parametrize(
+    "others",
+    [
+        [Flow(BY_MAC.key, BY_PORT.instructions)],
+        [Flow(BY_MAC.key, apply(conjunction(1, 1, 2)))],
+        [flow(0, 10, match(eth_dst=6), b"")],
+        [flow(0, 9, match(in_port=1), b""), flow(0, 9, match(eth_dst=5), apply(output(3)))],
+    ],
+    ids=["equal actions", "a clause", "no match", "a lower priority"],
+)
+def test_an_overlap_is_allowed_where_it_decides_nothing(others: list[Flow]) -> None:
+    (end,) = Switch([BY_PORT, *others], []).trace(TO_MAC, 1).ends
+    assert isinstance(end, Delivered)
+    assert end.ofport == 2
