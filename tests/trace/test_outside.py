@@ -31,7 +31,7 @@ from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, Dropped, End, Punted, Sent
 from plait.flows.tracker import Tracker
-from plait.model.entities import AddressPair, Endpoint, LiveHost, Network, Port, Subnet
+from plait.model.entities import AddressPair, Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
 from plait.model.external import (
     FIRST_SHARED_PORT,
     FloatingAddress,
@@ -311,6 +311,29 @@ def test_unique_local_addresses_leave_as_their_host_unless_all_are_routed() -> N
         gateway = RouterGateway(network="wan", v6=V6Egress.ROUTED, v6_local=local)
         hosts = Hosts({"h1": (Change(Router, "r1", Router(id="r1", name="r1", vni=1001, gateway=gateway)),)})
         _, end = hosts.sent("h1", 1, from_inside(A, tcp(A.ip6, 40000, CLIENT[1], 80)))
+        assert ends_of(out(end)) == ends_of(tcp(seen_as, 40000, CLIENT[1], 80))
+
+
+def test_an_endpoint_s_global_address_is_routed_while_its_unique_local_one_is_translated() -> None:
+    prefix, own = "2001:db8:7::/64", "2001:db8:7::a"
+    gateway = RouterGateway(network="wan", v6=V6Egress.ROUTED, v6_local=V6Egress.NAT66)
+    port = outside_scene.view_of("h1").get(Port, "a")
+    records = (
+        Router(id="r1", name="r1", vni=1001, gateway=gateway),
+        Subnet(id="global", name="global", network="web", prefix=prefix),
+        RouterInterface(
+            router="r1",
+            network="web",
+            subnet="global",
+            prefix=prefix,
+            address="2001:db8:7::1",
+            mac=ROUTER_MAC,
+        ),
+        msgspec.structs.replace(port, addresses=(*port.addresses, FixedAddress("global", own))),
+    )
+    hosts = Hosts({"h1": tuple(Change(type(each), each.id, each) for each in records)})
+    for source, seen_as in ((A.ip6, EXITS["h1"][1]), (own, own)):
+        _, end = hosts.sent("h1", 1, from_inside(A, tcp(source, 40000, CLIENT[1], 80)))
         assert ends_of(out(end)) == ends_of(tcp(seen_as, 40000, CLIENT[1], 80))
 
 

@@ -119,10 +119,11 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     only a reply does."""
     SNAT_TO_POOL = Priority(110)
     """A new connection from routed IPv6 with TO_POOL gets both steps of SNAT, and goes to LEAVE."""
-    SNAT_NEW = Priority(100)
-    """A new connection by a router with distributed SNAT gets both steps of SNAT, and goes to LEAVE."""
-    ROUTED_IPV6 = Priority(100)
+    ROUTED_IPV6 = Priority(105)
     """A packet from an endpoint's routed IPv6 address goes to LEAVE untranslated."""
+    SNAT_NEW = Priority(100)
+    """Any other new connection by a router with distributed SNAT gets both steps of SNAT, and goes to
+    LEAVE."""
     UNIQUE_LOCAL_TO_GATEWAY_HOST = Priority(91)
     """As `TO_GATEWAY_HOST`, for unique local IPv6 sources if the router treats them differently from global
     ones."""
