@@ -1,13 +1,15 @@
 """Connections directly to a backend's port, which the userspace datapath translates only if they collide."""
 
 import pytest
-from tests.trace.scenes.routed_scene import A2, A
+from tests.trace.scenes.routed_scene import A2, B2, A, gateway_mac
 from tests.trace.scenes.scene import switch
 from tests.trace.scenes.service_scene import Kept, in_kernel
 
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.tracker import Tracker, ends_of
+from plait.model.entities import Endpoint
+from plait.model.view.records import Change
 
 from .test_services import SWITCH, address, asking, both
 
@@ -40,3 +42,17 @@ def test_the_kernel_s_tracker_finds_a_collision_itself(version, port, target):
     kept = Kept()
     kept.hear(*in_kernel(kept.view))
     assert send_directly(switch(kept.compiler), Tracker(), version, target)
+
+
+def test_a_routed_ipv6_packet_is_not_taken_for_one_to_an_ipv4_next_hop() -> None:
+    """SERVICE and NEXT_HOP share a register, and a direct connection leaves the number of 2.0.0.x there."""
+    others = [
+        Endpoint(
+            network="db", port=f"p{last}", mac=f"02:00:00:00:77:0{last}", host="h2", ips=(f"2.0.0.{last}",)
+        )
+        for last in range(8)
+    ]
+    kept = Kept(*(Change(Endpoint, each.port, each) for each in others))
+    packet = packets.tcp(mac_number(A.mac), mac_number(gateway_mac("web", 6)), A.ip6, B2.ip6, 8080)
+    (end,) = switch(kept.compiler).trace(packet, A.ofport, tracker=Tracker()).arrivals
+    assert end.packet.fields["eth_dst"] == mac_number(B2.mac)

@@ -16,7 +16,7 @@ from functools import lru_cache
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
 from plait.flows.flow import Flow
-from plait.flows.matches import ARP_REQUEST, SOLICITATION, request_for
+from plait.flows.matches import ARP_REQUEST, ETH_TYPES, SOLICITATION, request_for
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority
 from plait.flows.punt import Punt
@@ -166,4 +166,6 @@ def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def next_hop_key(vni: int, version: int, address: int) -> bytes:
     """Return the key of the NEIGHBOUR flow that resolves a next hop's address in a network to its MAC."""
     register = NEXT_HOP if version == 4 else NEXT_HOP_V6
-    return NeighbourTable.ENDPOINT.key(match(**NETWORK.is_(vni), **register.is_(address)))
+    return NeighbourTable.ENDPOINT.key(
+        match(**NETWORK.is_(vni), eth_type=ETH_TYPES[version], **register.is_(address))
+    )

@@ -70,6 +70,7 @@ from plait.flows.matches import (
     SOLICITATION,
     Fields,
     from_vtep,
+    next_hop_is,
     request_for,
 )
 from plait.flows.packet import BROADCAST_MAC
@@ -79,8 +80,6 @@ from plait.flows.punt import FOREIGN_CLAIMS_METER, Punt, meter_of_asker, punt
 from plait.flows.registers import (
     FROM_TUNNEL,
     NETWORK,
-    NEXT_HOP,
-    NEXT_HOP_V6,
     OUT_PORT,
     OVERSIZE,
     ROUTER,
@@ -374,10 +373,9 @@ def foreign_next_hop_flows(
     """
     if (network := lens.network(id)) is None:
         return
-    next_hop = NEXT_HOP_V6.is_(ipv6_number(address)) if ":" in address else NEXT_HOP.is_(ipv4_number(address))
     set_mac = instructions(apply(set_field("eth_dst", mac_number(mac))), goto(Table.L2))
     for router in stretching_routers(lens, id):
-        routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **next_hop)
+        routed = match(**NETWORK.is_(network.vni), **ROUTER.is_(router.vni), **next_hop_is(address))
         yield priority.flow(routed, set_mac)
 
 
