@@ -342,6 +342,27 @@ def test_a_classifier_drops_the_packets_of_a_port_that_no_router_joins_with_the_
     assert "no router joins" in reason
 
 
+def test_overlapping_classifiers_agree_on_a_receiver_that_no_router_joins_with_the_functions() -> None:
+    """The router `r2` joins a's network with lone's, but not with the functions'."""
+    second_mac = "02:99:00:00:00:02"
+    interfaces = (
+        RouterInterface(
+            router="r2",
+            network=name,
+            subnet=name,
+            prefix=f"10.{NETWORKS[name]}.0.0/24",
+            address=f"10.{NETWORKS[name]}.0.2",
+            mac=second_mac,
+        )
+        for name in ("web", "apart")
+    )
+    classifiers = Classifier(end(A)), Classifier(end(A), end(LONE))
+    chain = replace(INSPECT, sources=(), targets=(), ports=(), classifiers=classifiers, is_one_way=True)
+    world = stored(Router(id="r2", name="r2", vni=1001), *interfaces, chains=[chain])
+    path = send(world, A, tcp(A, LONE, to_mac=second_mac))
+    assert (path.arrivals, [loss.table for loss in path.losses]) == ((), ["chain_end"])
+
+
 @pytest.mark.parametrize("to", ["stranger", "wall0-out"])
 def test_arp_and_nd_between_ports_without_port_security_take_no_chain(to: str) -> None:
     sender = port("open", "side", 11, "h1")

@@ -264,19 +264,22 @@ class _DirectionFlows:
         """Yield the flows that divert a local port's packets into the chain if one of its classifiers
         matches.
 
-        A packet is dropped if no router joins its sender's or its target's network with the functions'.
+        A packet is dropped if no router joins its sender's or its target's network with the functions'. If the
+        sender also has a classifier without a target, the two may overlap. Both then divert the packet, and
+        CHAIN_END drops it.
         """
         lens, priority, first_step = self._lens, _priority(self._chain, self._direction), self._next_step(0)
         if first_step is None:
             return
-        for classifier in _classifiers(self._chain, self._direction):
+        classifiers = list(_classifiers(self._chain, self._direction))
+        to_anybody = {classifier.source.port for classifier in classifiers if classifier.target is None}
+        for classifier in classifiers:
             sender = _local_endpoint(lens, classifier.source.port)
             receiver = None if classifier.target is None else lens.endpoint(classifier.target.port)
             if sender is None or (classifier.target is not None and receiver is None):
                 continue
-            is_joined = all(
-                _is_joined(lens, self._chain, end) for end in (sender, receiver) if end is not None
-            )
+            ends = (sender,) if receiver is None or sender.id in to_anybody else (sender, receiver)
+            is_joined = all(_is_joined(lens, self._chain, end) for end in ends)
             if classifier.version == 6 and not sender.security:
                 yield from _nd_bypass_flows(sender)
             select_member, selection_flows = self._member_selection(first_step)
