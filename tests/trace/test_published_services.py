@@ -12,6 +12,8 @@ from tests.trace.scenes.outside_scene import (
     EXIT_MAC,
     EXITS,
     FLOATING,
+    GATEWAY_MAC,
+    ROUTER_MAC,
     UPLINK,
     A,
     B,
@@ -19,19 +21,22 @@ from tests.trace.scenes.outside_scene import (
     Hosts,
     Inside,
     of,
+    view_of,
 )
 from tests.trace.scenes.scene import unattended
 
+from plait.compile import compile_all
 from plait.flows.address_numbers import mac_number
 from plait.flows.punt import Punt
 from plait.flows.trace import Delivered, Dropped
-from plait.model.entities import FixedAddress
-from plait.model.external import Publication
+from plait.model.entities import FixedAddress, Network, Subnet
+from plait.model.external import HostSnatAddresses, Publication, RouterGateway
 from plait.model.policy import Protocol
+from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.view.records import Change
+from plait.model.view.records import Change, Neighbour, Uplinks
 
-from .test_outside import address, arrived, ends_of, from_inside, from_outside, out, reason_of, tcp
+from .test_outside import address, arrived, changed, ends_of, from_inside, from_outside, out, reason_of, tcp
 
 both = pytest.mark.parametrize("version", [4, 6])
 everywhere = pytest.mark.parametrize(("entry", "endpoint"), [("h1", A), ("h1", B), ("h2", A), ("h2", B)])
@@ -206,3 +211,47 @@ def test_a_backend_on_an_unattended_host_keeps_its_connections_and_gets_no_other
     after.trackers = hosts.trackers
     arrived(after.sent("h1", UPLINK, known)[1], B)
     arrived(after.sent("h1", UPLINK, new)[1], A)
+
+
+@pytest.mark.parametrize("endpoint", [A, B])
+def test_a_port_that_is_published_on_two_external_networks_answers_on_each(endpoint: Inside) -> None:
+    lan_uplink, lan_address, lan_mac, client = UPLINK + 1, "192.168.7.11", "02:ee:00:00:07:11", CLIENT[0]
+    second_mac = "02:99:00:00:00:03"
+    gateway = Neighbour("lan", "192.168.7.1", GATEWAY_MAC)
+    things = (
+        *(SHOP, backend(endpoint, 0), PUBLISHED, msgspec.structs.replace(PUBLISHED, id="q", network="lan")),
+        Network(id="lan", name="lan", vni=901, physical="lan"),
+        Subnet(id="lan4", name="lan4", network="lan", prefix="192.168.7.0/24", gateway=gateway.address),
+        Router(id="r3", name="r3", vni=1003, gateway=RouterGateway(network="lan")),
+        RouterInterface(
+            router="r3",
+            network="web",
+            subnet="web4",
+            prefix="10.1.0.0/24",
+            address="10.1.0.2",
+            mac=second_mac,
+        ),
+    )
+    shared = [Change(type(each), each.id, each) for each in things]
+    snat = HostSnatAddresses(
+        host="h1", network="lan", mac=lan_mac, addresses=(FixedAddress("lan4", lan_address),)
+    )
+    on_h1 = (
+        Change(Uplinks, "", Uplinks((("lan", lan_uplink), ("wan", UPLINK)))),
+        *(Change(type(each), each.id, each) for each in (snat, gateway)),
+    )
+    hosts = Hosts({"h1": (*shared, *on_h1), "h2": tuple(shared)})
+    for uplink, mac, public, port, router_mac in (
+        (UPLINK, EXIT_MAC["h1"], EXITS["h1"][0], 5000, ROUTER_MAC),
+        (lan_uplink, lan_mac, lan_address, 5001, second_mac),
+    ):
+        host, end = hosts.sent("h1", uplink, from_outside(mac, tcp(client, port, public, 8088)))
+        assert (host, end.packet.fields["eth_src"]) == (endpoint.host, mac_number(router_mac))
+        reply = from_inside(endpoint, tcp(endpoint.ip, 8080, client, port))
+        host, end = hosts.sent(host, endpoint.ofport, changed(reply, eth_dst=mac_number(router_mac)))
+        assert (host, end.ofport, ends_of(end.packet)) == (
+            "h1",
+            uplink,
+            ends_of(tcp(public, 8088, client, port)),
+        )
+    assert not compile_all(view_of("h1", *shared, *on_h1)).conflicts()

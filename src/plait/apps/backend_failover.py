@@ -22,7 +22,7 @@ from plait.model.services import Backend
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, group, resubmit
 from plait.wire.openflow.mods import GroupType, bucket
-from plait.wire.openflow.oxm import match
+from plait.wire.openflow.oxm import Value, match
 
 _GROUP_ID_BASES = {
     (Table.OTHER_BACKEND, 4): 0x90000000,
@@ -55,13 +55,14 @@ def with_failover(
     slots: Table,
     number: int,
     version: int,
+    scope: Mapping[str, Value] = {},
 ) -> tuple[dict[int, bytes], list[Flow | Group]]:
     """Return `paths` with a fast-failover group for each local container, and the flows and groups needed.
 
     A group sends a new connection to its container while that link is up, and to another backend otherwise.
     `paths` has the instructions for a new connection, by the first slot of each active backend. `slots` is
     the table to which the buckets resubmit: OTHER_BACKEND or ENTER_OTHER_SLOT. `number` identifies the
-    service's port on this host.
+    service's port on this host. `scope` has further match fields for the flows of `slots`.
     """
     failover_paths, entries = dict(paths), list[Flow | Group]()
     if (
@@ -79,9 +80,8 @@ def with_failover(
     local, unwatched = sorted(ofports), sorted(paths.keys() - ofports.keys())[: len(ofports)]
     to_slot = {slot: LINK.set(_FAILOVER_CHOSEN | slot) + resubmit(slots) for slot in (*local, *unwatched)}
     for slot in to_slot:
-        slot_match = match(
-            eth_type=ETH_TYPES[version], **SERVICE.is_(number), **LINK.is_(_FAILOVER_CHOSEN | slot)
-        )
+        fields: dict[str, Value] = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number), **scope}
+        slot_match = match(**fields, **LINK.is_(_FAILOVER_CHOSEN | slot))
         entries.append(_FAILOVER[slots].flow(slot_match, paths[slot]))
     for index, primary in enumerate(local):
         rotation = (local[index:] + local[:index])[:_MAX_WATCHED]

@@ -247,6 +247,11 @@ def _record_ingress_host(local_host: LiveHost) -> bytes:
     return set_field("ct_mark", CAME_BY_TUNNEL) + label
 
 
+def _to_public(public: PublicAddress) -> dict[str, Value]:
+    """Return the match for packets to the MAC and the IP address at which a port is published."""
+    return {"eth_dst": mac_number(public.mac), **prefix_match(public.address, "dst")}
+
+
 def _port_match_flows(
     publication: Publication,
     public: PublicAddress,
@@ -262,7 +267,7 @@ def _port_match_flows(
     `forward`. A fragment is matched by the port that the agent has written into LINK.
     """
     protocol, number = publication.protocol, publication.number
-    to_public = {"eth_dst": mac_number(public.mac), **prefix_match(public.address, "dst")}
+    to_public = _to_public(public)
     priority = (
         EnterFitTable.PUBLISHED_PORT if publication.service is None else EnterFitTable.PUBLISHED_SERVICE
     )
@@ -428,7 +433,7 @@ def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) 
         from_public = {**prefix_match(public.address, "src"), **reply_fields}
         yield remote.flow(match(**from_tunnel, **from_public), track)
         yield local.flow(match(**in_external, **CT_REPLY, **from_public), track)
-    yield from _backend_choice_flows(lens, published, backends, public.address, zone)
+    yield from _backend_choice_flows(lens, published, backends, public, zone)
     if any(backend.port is None for backend in backends):
         yield from _external_reply_flows(lens, external, version, zone)
 
@@ -465,16 +470,19 @@ def _smallest_mtu_network(lens: Lens, service: Service, backends: tuple[Backend,
 
 
 def _backend_choice_flows(
-    lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], address: str, zone: int
+    lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], public: PublicAddress, zone: int
 ) -> Iterator[Flow | Group]:
     """Yield the flows and groups that choose a published service's backend, and forward packets to it.
 
     A known connection goes to the backend in its `ct_label`, if that is healthy or draining. A new connection
     gets a slot, and is committed in `zone` with the slot's backend. If the slot has no active backend, a
-    second hash chooses one. `address` is the published address.
+    second hash chooses one.
+
+    The flows match the `public` address, because the service's port may also be published at a floating IP or
+    on another external network, with other zones and tunnels.
     """
-    eth_type = ETH_TYPES[version_of(address)]
-    service_match: dict[str, Value] = {"eth_type": eth_type, **SERVICE.is_(published.number)}
+    address = public.address
+    service_match = _to_public(public) | SERVICE.is_(published.number)
     by_mark = instructions(apply(move("ct_mark", LINK.field, 16)), goto(Table.ENTER_SLOT))
     yield EnterBackendTable.ESTABLISHED.flow(match(**service_match, **_BALANCED_MATCH), by_mark)
     receivers = [
@@ -490,7 +498,7 @@ def _backend_choice_flows(
     by_slot = targets_by_slot(backends, active, address, published.port)
     clients = client_table(published.service, published.port, backends, side="outside")
     yield from clients.flows(version_of(address))
-    yield from _new_connection_flows(lens, published, by_slot, clients, address)
+    yield from _new_connection_flows(lens, published, by_slot, clients, public)
     paths: dict[int, bytes] = {}
     for backend, target, receiver in receivers:
         # Store the backend's first slot, not the hashed one, which may be lent to other backends for a while.
@@ -514,6 +522,7 @@ def _backend_choice_flows(
         slots=Table.ENTER_OTHER_SLOT,
         number=published.number,
         version=version_of(address),
+        scope=_to_public(public),
     )
     yield from failover
     for slot, slot_target in enumerate(by_slot):
@@ -543,15 +552,19 @@ def _preferred_backends(lens: Lens, service: Service, active: list[Backend]) -> 
 
 
 def _new_connection_flows(
-    lens: Lens, published: _PublishedService, by_slot: list[Target | None], clients: ClientTable, address: str
+    lens: Lens,
+    published: _PublishedService,
+    by_slot: list[Target | None],
+    clients: ClientTable,
+    public: PublicAddress,
 ) -> Iterator[Flow | Group]:
     """Yield the flows and the select group that choose a slot for a new connection to a published service.
 
     Without an active backend, the packet goes to the agent, which refuses it like a closed port.
     """
     publication, service, _, number, port = published
-    version = version_of(address)
-    new = {"eth_type": ETH_TYPES[version], **SERVICE.is_(number), **NEW}
+    version = version_of(public.address)
+    new = _to_public(public) | SERVICE.is_(number) | NEW
     if not by_slot:
         yield EnterBackendTable.NO_BACKEND.flow(match(**new), NO_PORT)
         return
@@ -564,7 +577,4 @@ def _new_connection_flows(
     # Another gateway host can take a floating IP over, and must choose the same backends.
     if select is not None and publication.floating is None:
         yield select
-        # Match the address, because the service's port may also be published at a floating IP.
-        yield EnterBackendTable.NEW_BY_GROUP.flow(
-            match(**new | prefix_match(address, "dst")), apply(group(select.id))
-        )
+        yield EnterBackendTable.NEW_BY_GROUP.flow(match(**new), apply(group(select.id)))

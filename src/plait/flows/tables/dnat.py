@@ -231,7 +231,7 @@ class EnterSlotTable(TableDeclaration, table=Table.ENTER_SLOT):
 class EnterOtherSlotTable(TableDeclaration, table=Table.ENTER_OTHER_SLOT):
     """A published service's new connection gets its second choice if its slot has no active backend."""
 
-    matches = f"reg10 reg11 {PROTOCOL}"
+    matches = f"reg10 reg11 eth_dst {PROTOCOL} {ADDRESSES}"
     next_tables = (Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT)
     returns = (Return(Table.LEAVE, "A request leaves for an external backend, with a lower TTL."),)
     miss = "drop: the service has no backend"
