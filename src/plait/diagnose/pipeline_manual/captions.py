@@ -18,14 +18,17 @@ from plait.flows.tables.switching import L2Table
 Caption = tuple[Priority | PriorityRange | Table, str]
 
 _FROM_WEB: tuple[Caption, ...] = (
-    (ClassifyTable.ENDPOINT, "The port web selects the network front, a NAT zone, a policy and a domain."),
+    (
+        ClassifyTable.ENDPOINT,
+        "The port selects front, a NAT zone, a policy, and the domain 0x20 of both networks.",
+    ),
     (PortSecurityTable.OWN_ADDRESS, "The source MAC and address are the port's own."),
     (Table.RESOLVE, "The packet is no request that the host answers."),
 )
 _TO_ROUTER: tuple[Caption, ...] = (
     (EgressTable.STATEFUL, "Conntrack looks it up in web's policy zone."),
     (EgressRulesTable.DEFAULT, "No rule matches, and the group web allows egress by default."),
-    (EgressAdmitTable.NEW, "The connection is committed in that zone."),
+    (EgressAdmitTable.NEW, "A copy is committed in that zone, which saves the packet a recirculation."),
     (GatewayTable.ROUTER, "The destination MAC is the router's."),
 )
 _TO_RECEIVER: tuple[Caption, ...] = (

@@ -37,8 +37,18 @@ def document() -> str:
     )
 
 
+def sentence_of(module_name: str, name: str) -> str:
+    """Return the docstring of a priority or a register. Raises ValueError if it has none."""
+    sentence = _docstrings(module_name).get(name, "")
+    if not sentence.endswith("."):
+        raise ValueError(
+            f"{name} of {module_name} has no sentence: add a docstring that ends with a full stop"
+        )
+    return sentence
+
+
 @cache
-def docstrings(module_name: str) -> dict[str, str]:
+def _docstrings(module_name: str) -> dict[str, str]:
     """Return the docstrings of a module's variables, by "NAME" or "Class.NAME". Python does not keep them."""
     body = ast.parse(inspect.getsource(sys.modules[module_name])).body
     scopes = [("", body), *((f"{node.name}.", node.body) for node in body if isinstance(node, ast.ClassDef))]
@@ -72,7 +82,7 @@ def _register_rows() -> Iterator[tuple[str, ...]]:
                 if last > first
                 else f"[{first}]"
             )
-            yield name, f"`{register.field}{bits}`", docstrings(registers.__name__)[name]
+            yield name, f"`{register.field}{bits}`", sentence_of(registers.__name__, name)
 
 
 def _return_rows() -> Iterator[tuple[str, ...]]:
@@ -87,7 +97,7 @@ def _stage_section(stage: ModuleType) -> Iterator[str]:
     yield f"{work} The tables are declared in {_source_link(stage.__name__)}."
     for declaration in tables_of(stage):
         yield f"### {declaration.table.name}"
-        yield f"Table {declaration.table:d}. {_one_line(declaration.__doc__ or '')}"
+        yield f"Table {declaration.table:d}. {inspect.cleandoc(declaration.__doc__ or '')}"
         yield _connections(declaration)
         yield _table(("priority", "name", "packets and actions"), _priority_rows(declaration))
 
@@ -97,7 +107,8 @@ def _connections(declaration: type[TableDeclaration]) -> str:
         table for table in Table if table != declaration.table and declaration.table in _targets(table)
     ]
     lists = ("From", sources), ("To", _targets(declaration.table))
-    return " ".join(f"{word} {_links(tables)}." for word, tables in lists if tables)
+    sentences = [f"{word} {_links(tables)}." for word, tables in lists if tables]
+    return " ".join((*sentences, f"Match fields: `{declaration.matches}`."))
 
 
 def _targets(table: Table) -> list[Table]:
@@ -114,7 +125,7 @@ def _priority_rows(declaration: type[TableDeclaration]) -> Iterator[tuple[str, .
             name += f" ([{module.split('.')[-2]}]({_source_path(module)}))"
         numbers = priority.numbers
         number = f"{numbers[0]}" if len(numbers) == 1 else f"{numbers[0]} to {numbers[-1]}"
-        yield number, name, docstrings(module)[f"{owner.__name__}.{priority.name}"]
+        yield number, name, sentence_of(module, f"{owner.__name__}.{priority.name}")
     yield f"{MISS}", "miss", f"{declaration.miss[0].upper()}{declaration.miss[1:]}."
 
 

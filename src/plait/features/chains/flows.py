@@ -265,8 +265,8 @@ class _DirectionFlows:
         matches.
 
         A packet is dropped if no router joins its sender's or its target's network with the functions'.
-        If the sender also has a classifier without a target, the two may overlap. Both then divert the packet,
-        and CHAIN_END drops it.
+        If the sender also has a classifier without a target, the two may overlap. Both then divert the
+        packet, and CHAIN_END drops it.
         """
         lens, priority, first_step = self._lens, _priority(self._chain, self._direction), self._next_step(0)
         if first_step is None:

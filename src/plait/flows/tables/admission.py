@@ -28,7 +28,7 @@ class ClassifyTable(TableDeclaration, table=Table.CLASSIFY):
     """A bare-metal machine's ARP, ND or DHCP request from the uplink is copied to its patch port, and
     continues to PORT_SECURITY."""
     BARE_METAL_NEIGHBOUR_REPLY = Priority(110)
-    """An ARP or ND reply to a bare-metal machine leaves by the uplink, and announces an alias in place of the
+    """An ARP or ND reply to a bare-metal machine leaves by the uplink, and announces a substitute for the
     router's MAC."""
     ENDPOINT_WITH_DSCP = Priority(110)
     """An IP packet from a local port with a DSCP setting gets that value, and is otherwise treated as by
@@ -60,7 +60,7 @@ class ClassifyTable(TableDeclaration, table=Table.CLASSIFY):
     """A frame from a subport's patch port gets the VLAN tag, and leaves by the parent port."""
     TO_BARE_METAL = Priority(100)
     """A frame of a router or of the host services from a bare-metal machine's patch port leaves by the
-    uplink, from an alias MAC."""
+    uplink, from a substitute MAC."""
     BFD_OUT = Priority(100)
     """A packet of a local BFD session enters the tunnel to the session's peer, with VNI 0."""
     BFD_IN = Priority(100)

@@ -7,8 +7,10 @@ from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
 
 class EnterTable(TableDeclaration, table=Table.ENTER):
     """The destination address and port of an incoming packet select its use: a floating IP, a published port,
-    a reply to SNAT or a routed address. Most flows set the receiver's NETWORK, and compare the packet's size
-    with its MTU.
+    a reply to SNAT or a routed address.
+
+    Most flows set the receiver's NETWORK, and compare the packet's size with its MTU. Each external address
+    has a MAC, which these flows match, too. That separates the flows of equal priority.
     """
 
     matches = f"reg0 reg2 reg11 eth_dst eth_src ip_frag {PROTOCOL} {ADDRESSES} {PORTS}"

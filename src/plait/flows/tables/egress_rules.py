@@ -56,11 +56,11 @@ class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     RULE = PriorityRange(10, 2011)
     """A packet that a rule allows goes to EGRESS_ADMIT, and one that it denies is dropped. If a rule of its
     rank logs, the packet first passes EGRESS_LOG. The priority is 10 plus the rule's rank, which is twice its
-    own priority, plus 1 if it denies. A rule about a group is a conjunction of its members' addresses and its
-    protocol and ports."""
+    own priority (0 to 1000), plus 1 if it denies. A rule about a group is a conjunction of its members'
+    addresses and its protocol and ports."""
     DEFAULT = Priority(5)
-    """A packet that no rule matches gets the default of the sender's groups: it goes to EGRESS_ADMIT, or is
-    dropped and counted."""
+    """A packet that no rule matches goes to EGRESS_ADMIT if all of the sender's groups allow by default, and
+    is otherwise dropped and counted."""
 
 
 class EgressAdmitTable(TableDeclaration, table=Table.EGRESS_ADMIT):

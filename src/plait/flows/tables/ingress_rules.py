@@ -24,7 +24,11 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     The previous table has set OUT_PORT, POLICY and DOMAIN for the receiver, and has passed conntrack in its
     policy zone. Every packet is evaluated, so a changed rule also applies to open connections. A packet in
     its connection's original direction matches the ingress rules. A reply matches the egress rules, with
-    addresses and ports reversed.
+    addresses and ports reversed. If one of the port's groups is stateless, the packet comes from UNTRACKED
+    without conntrack state, and matches the ingress rules even if it is a reply.
+
+    Above the rules are the cases that no rule may override, or that rules can't evaluate: limits, conntrack's
+    verdicts, senders whose groups are not known yet, and fragments without ports.
     """
 
     matches = (
@@ -52,11 +56,11 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     RULE = PriorityRange(10, 2011)
     """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped. If a rule of its
     rank logs, the packet first passes INGRESS_LOG. The priority is 10 plus the rule's rank, which is twice
-    its own priority, plus 1 if it denies. A rule about a group is a conjunction of its members' addresses and
-    its protocol and ports."""
+    its own priority (0 to 1000), plus 1 if it denies. A rule about a group is a conjunction of its members'
+    addresses and its protocol and ports."""
     DEFAULT = Priority(5)
-    """A packet that no rule matches gets the default of the receiver's groups: it goes to INGRESS_ADMIT, or
-    is dropped and counted."""
+    """A packet that no rule matches goes to INGRESS_ADMIT if all of the receiver's groups allow by default,
+    and is otherwise dropped and counted."""
 
 
 class IngressAdmitTable(TableDeclaration, table=Table.INGRESS_ADMIT):

@@ -87,7 +87,7 @@ class BackendTable(TableDeclaration, table=Table.BACKEND):
 class SlotTable(TableDeclaration, table=Table.SLOT):
     """The slot in LINK selects the backend of a new connection.
 
-    This is a table of its own, because only a later table can match the result of a hash.
+    This is a table of its own, because the result of a hash needs a further lookup.
     """
 
     matches = f"reg10 reg11 {PROTOCOL}"

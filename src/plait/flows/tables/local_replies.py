@@ -1,4 +1,4 @@
-"""Local replies: the sender's host answers ARP, ND, DHCP and DNS itself, so that nothing is broadcast."""
+"""Local replies: the sender's host answers ARP, ND, DHCP and DNS itself, so an overlay needs no broadcast."""
 
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priority, Return, TableDeclaration
@@ -6,9 +6,20 @@ from plait.flows.tables.match_fields import ADDRESSES, PROTOCOL
 
 
 class ResolveTable(TableDeclaration, table=Table.RESOLVE):
-    """ARP, ND, DHCP, DNS, IGMP, MLD and pings of the gateway are taken out here, before any security group:
-    they are answered by flows, by the agent or by the host services. All other packets of endpoints continue
-    to SERVICE.
+    """ARP, ND, DHCP, DNS, IGMP, MLD and pings of the gateway are taken out here, before any security group.
+
+    Flows, the agent or the host services answer them, and all other packets of endpoints continue to SERVICE.
+    The table gets all packets of local ports that have passed PORT_SECURITY, and ARP and ND from uplinks.
+    Below, a plain *request* is an ARP request or a neighbour solicitation, and an *announcement* is a
+    gratuitous ARP or an unsolicited advertisement.
+
+    - 210 to 200: replies and announcements from an uplink are delivered, and learned.
+    - 130 to 110: requests that this host must not answer are taken out above the responder.
+    - 100 to 90: the responder answers for each address that the host knows.
+    - 81 to 60: DNS, metadata, health checks, pings, DHCP and multicast reports go to their services.
+    - 59 to 55: an unanswered request is looked up, flooded or sent to the agent. Flows of equal priority are
+      for different kinds of networks: physical, shared at the border, or with on-demand lookup.
+    - 50 and 45: the rest of ARP and ND is dropped.
     """
 
     matches = (
@@ -82,11 +93,11 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     HOST_SERVICES_ADDRESS = Priority(95)
     """A request for an address of the host services gets their MAC, and goes to ANSWER."""
     ADDRESS_CONFLICT = Priority(90)
-    """On a physical network, another machine's ARP request from one of this host's addresses goes to the
-    agent, which withholds the address."""
+    """On a physical network, another machine's ARP request from one of this host's addresses, unless a higher
+    flow answers it, goes to the agent, which withholds the address."""
     DNS_QUERY = Priority(80)
     """A DNS query to the host's resolver gets the sender's alias as its source, and goes by DELIVER to the
-    host services, or to the controller of a host without an agent."""
+    host services. On a host without an agent, it goes to the remote process that programs the switch."""
     BRIDGE_DNS_QUERY = Priority(80)
     """A DNS query of a container on one of Docker's bridges gets a fixed alias, and goes by DELIVER to the
     host services."""

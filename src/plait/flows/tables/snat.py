@@ -6,11 +6,17 @@ from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
 
 
 class ExitTable(TableDeclaration, table=Table.EXIT):
-    """The entrance to an external network, which is in NETWORK.
+    """Packets for the external network in NETWORK are sorted by where they come from.
 
-    Packets come from two sides. Those of local endpoints come from ROUTE, and are looked up in conntrack, in
-    the sender's NAT zone. Those of other hosts come from a tunnel, because this host is their gateway host or
-    relay, has received their client's request, or has their receiver.
+    The flows for tunnelled packets match FROM_TUNNEL, and so are above those for local packets, which do not:
+
+    - 420 to 400: this host is the relay or the gateway host of another host's endpoint.
+    - 211 to 200: this host has received a request for a published port, and a remote endpoint replies.
+    - 160 and 150: another host has received a request from outside, and its receiver is on this host.
+    - 120 to 100: a local endpoint's packet comes from ROUTE, and is looked up in the sender's NAT zone.
+
+    Senders without any egress are dropped first. Sizes are checked before translation, so that an ICMP error
+    quotes the sender's own packet.
     """
 
     matches = (
@@ -27,17 +33,17 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     miss = "drop: this host has no egress to the external network"
 
     SAVE_MTU = Priority(500)
-    """An ICMPv6 "packet too big" goes to the agent, which saves its MTU in ICMP_MTU before conntrack can
-    corrupt it, and resubmits the packet."""
+    """An ICMPv6 "packet too big" without a saved ICMP_MTU goes to the agent, which saves its MTU there before
+    conntrack can corrupt it, and resubmits the packet."""
     RELAYED_EGRESS = Priority(420)
     """On a relay, a tunnelled packet from a relayed floating IP, which its endpoint's host has translated,
     gets the floating IP's MAC and goes to OUTSIDE."""
     GATEWAY_HANDOFF = Priority(410)
-    """On a gateway host, a reply to the router's address that another gateway host has no connection for
-    passes conntrack in the router's zone, to ENTER_BACKEND."""
+    """A reply to the router's address, which another gateway host has tunnelled here because it lacks the
+    connection, passes conntrack in the router's zone, to ENTER_BACKEND."""
     GATEWAY_UNIQUE_LOCAL = Priority(401)
-    """As `GATEWAY_EGRESS`, for unique local IPv6 sources if the router treats them differently from global
-    ones."""
+    """As `GATEWAY_EGRESS`, for sources in fc00::/7 if they get NAT66 while global IPv6 is routed, or the
+    reverse."""
     GATEWAY_EGRESS = Priority(400)
     """Centralized egress: on a gateway host, a packet that was tunnelled with the router's VNI gets SNAT to
     the router's address, unless its source is routed, and goes to LEAVE."""
@@ -62,8 +68,9 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     """A local IPv6 packet to the external subnet's gateway is treated as by `LOCAL_EGRESS`, even if the
     gateway lies in the pool."""
     TO_POOL = Priority(110)
-    """A local IPv6 packet to the pool from which Plait assigns external addresses gets TO_POOL, which forces
-    SNAT, and passes conntrack to EXIT_NEW."""
+    """A local IPv6 packet to the pool of Plait's external addresses gets TO_POOL, and passes conntrack to
+    EXIT_NEW. That forces SNAT even on routed IPv6, because the receiver is an endpoint, whose reply would
+    otherwise take the routers inside."""
     LOCAL_EGRESS = Priority(100)
     """Any other IP packet of a local endpoint passes conntrack, which translates a known connection, to
     EXIT_NEW."""
@@ -72,7 +79,8 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
 class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     """After the lookup in the sender's NAT zone, a new connection gets its external source address.
 
-    A known one has been translated, and continues. SNAT to the host's address has two steps: to the port's
+    From 300 to 150, conntrack has already translated a known connection. From 120 on, a new one takes the
+    most specific kind of egress that its sender has. SNAT to the host's address has two steps: to the port's
     alias in the port's NAT zone, so that tenants with equal addresses stay apart, and then to the host's
     address in the SNAT zone.
     """
@@ -125,8 +133,8 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     """Any other new connection by a router with distributed SNAT gets both steps of SNAT, and goes to
     LEAVE."""
     UNIQUE_LOCAL_TO_GATEWAY_HOST = Priority(91)
-    """As `TO_GATEWAY_HOST`, for unique local IPv6 sources if the router treats them differently from global
-    ones."""
+    """As `TO_GATEWAY_HOST`, for sources in fc00::/7 if they get NAT66 while global IPv6 is routed, or the
+    reverse."""
     TO_GATEWAY_HOST = Priority(90)
     """Any other packet of a router with gateway hosts enters a fast-failover group, which tunnels it to the
     first live gateway host. If that is this host, the packet goes to LEAVE, with SNAT unless its source is
@@ -136,8 +144,9 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
 
 
 class LeaveTable(TableDeclaration, table=Table.LEAVE):
-    """A packet may leave only from an external address that its sender may use, and gets the MAC of that
-    address. Open vSwitch forwards a packet untranslated if SNAT finds no free port, and this table drops it.
+    """A packet may leave only from an external address that its sender may use, and gets that address's MAC.
+
+    The userspace datapath forwards a packet untranslated if SNAT finds no free port, and this table drops it.
     """
 
     matches = f"reg0 reg9 ct_mark ct_state icmpv4_type icmpv6_type in_port tcp_flags {PROTOCOL} {ADDRESSES}"

@@ -9,7 +9,8 @@ from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
 class L2Table(TableDeclaration, table=Table.L2):
     """The MAC table of the network in NETWORK.
 
-    Nothing is learned here: the agent knows every MAC, and unknown ones are dropped.
+    Nothing is learned here, because the agent knows every MAC. An unknown destination is dropped, unless the
+    network is a physical one, or has ports with unknown addresses.
     """
 
     matches = (
