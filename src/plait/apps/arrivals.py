@@ -20,9 +20,10 @@ _METER = packets_per_s(Punt.ARRIVAL, 1000)
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that send the frames of virtual machines that are migrating to this host to the agent.
+    """Yield the flows that detect when a live-migrated virtual machine starts to run on this host.
 
-    The first frame shows the agent that the machine runs locally. One meter limits all these frames.
+    While its port is still bound to the source host, its frames go only to the agent. The first frame shows
+    that the machine now runs here. One meter limits the rate of these frames for all machines.
     """
     arrivals = lens.members("arrivals", "")
     if arrivals:

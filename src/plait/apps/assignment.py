@@ -32,10 +32,10 @@ ALL_DHCP_SERVERS = 0xFF02 << 112 | 0x10002
 """The multicast address of all DHCPv6 servers and relays, ff02::1:2 (RFC 8415, section 7.1)."""
 
 DHCP_REQUEST_BYTES = ETHERNET_HEADER_BYTES + 60 + 8 + MAX_MESSAGE_BYTES
-"""The bytes of a DHCP request that the agent receives: the longest valid message with the longest headers.
-Longer requests are refused."""
+"""The most bytes of a DHCP request that the switch sends to the agent.
+They hold the longest valid message with the longest headers. Longer requests are refused."""
 DISCOVERY_BYTES = 256
-"""The bytes of a router solicitation, or of an ARP or ND packet, that the agent receives."""
+"""The most bytes of a router solicitation, or an ARP or ND packet, that the switch sends to the agent."""
 
 DHCPV6: Fields = {
     "eth_type": ETH_IPV6,
@@ -72,11 +72,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that send a local endpoint's announcements of its allowed address pairs to the agent.
+    """Yield the flows that detect when a local endpoint takes over a virtual IP, as in a VRRP failover.
 
-    They match gratuitous ARP and unsolicited neighbour advertisements for pairs with a single address. The
-    agent then moves the address to the endpoint, as for a VRRP failover. The endpoint's duplicate address
-    detection for such an IPv6 address is dropped.
+    The virtual IP is an allowed address pair with a single address. The endpoint's gratuitous ARP or
+    unsolicited neighbour advertisement for it goes to the agent, which moves the address to the endpoint. The
+    endpoint's IPv6 duplicate address detection for it is dropped, so that the present owner can't object.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

@@ -1,19 +1,20 @@
 """Bare-metal and SR-IOV machines, which are attached directly to a physical network.
 
-The host that the machine's port is bound to serves the machine. The port is a pair of patch ports, as a
-subport is (`flows/trunk.py`), so the host services, routers and floating IPs treat the machine as a local
-endpoint.
+The machine's port is bound to a host, which provides its routers, floating IPs and host services (such as DNS
+and metadata). On that host's switch the port is a pair of patch ports, like a VLAN subport
+(`flows/trunk.py`), so all these treat the machine as a local endpoint.
 
     CLASSIFY   from the uplink and the machine's MAC: to a router or to the host services --> the port
-               its ARP, ND and DHCP requests --> the port, and on like other frames from the uplink
+               its ARP, ND and DHCP requests --> a copy to the port; the original continues as usual
                out of the port, from a router or from the host services --> the uplink
 
 All other frames stay on the physical network, where the machine answers ARP and ND itself. No frame leaves
 the host with the machine's MAC as its source, because physical switches would learn the MAC at this host.
-Routers and services have the same MAC on every host, so the machine sees an alias MAC for each, which belongs
-to its port and moves with the port.
+Routers and services have the same MAC on every host, so the machine sees a substitute MAC for each, which is
+unique to its port and moves with the port to another host.
 
-Limits: security groups can't filter the machine, and the replies of a service's backends bypass its host.
+Limits: security groups can't filter the machine's traffic, and the replies of a load balancer's backends
+bypass its host.
 """
 
 from collections.abc import Iterator
@@ -40,10 +41,12 @@ _REQUESTS = ARP, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that connect a bare-metal machine on the uplink to local routers and host services.
+    """Yield the flows that connect a bare-metal machine on the uplink to this host's routers and services.
 
-    The machine's frames to their MACs, and copies of its ARP, ND and DHCP requests, enter its patch port.
-    Frames in the other direction leave by the uplink, from an alias MAC that belongs to the machine's port.
+    Services include DHCP, DNS and metadata. A patch port represents the machine on the switch. Its frames for
+    a router or service, and copies of its ARP, ND and DHCP requests, pass from the uplink into that port.
+    Frames for the machine leave by the uplink. Their source MAC is replaced by one that is unique to the
+    machine's port, because routers and services have the same MAC on every host.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not endpoint.is_bare_metal:
@@ -78,10 +81,11 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _duplicate_guard_flows(ofport: int, mac: int) -> Iterator[Flow]:
-    """Yield the flows that keep copies of a bare-metal machine's frames from returning to the uplink.
+    """Yield the flows that keep this host from sending a bare-metal machine's frames back to the uplink.
 
-    The physical network has carried the originals already. So copies that this host does not answer are
-    dropped, and router solicitations go only to the agent.
+    Copies of the machine's ARP, ND and DHCP requests enter the switch at `ofport`, so that this host can
+    answer them. The physical network has carried the originals already. So copies that the host does not
+    answer are dropped, and router solicitations go only to the agent.
     """
     for request in (ARP, ANY_SOLICITATION):
         yield ResolveTable.BARE_METAL_UNANSWERED.flow(match(in_port=ofport, **request), b"")

@@ -1,13 +1,17 @@
-"""Flooding to ports with unknown addresses (`model/flooding.py`). Other networks have none of these flows.
+"""Flooding of broadcasts and unknown unicast to the ports that ask for it, like OVN's address `unknown`.
 
-    RESOLVE   an ARP or ND request that the host can't answer --> the agent as always, and L2
-              ARP replies, router solicitations, and DHCP without a lease, of a port without security --> L2
-    L2        a broadcast ARP or ND request --> every port with unknown addresses, past its rules
-              a broadcast; unicast of an unfiltered sender to an unknown MAC --> such ports without security
+Such a port "has unknown addresses" (`model/flooding.py`). A network without one has none of these flows.
 
-A port with security groups receives no ARP from other ports. Its host learns the address from the reply, and
-then answers the request itself (`agent/punts/learning.py`). A port with port security floods requests only
-from its known addresses, because receivers learn the sender's address.
+    RESOLVE   an ARP or ND request that this host can't answer --> L2, and on an overlay also the agent
+              from such a port without port security: ARP replies, router solicitations, and DHCP requests
+              that the agent does not serve --> L2
+    L2        a broadcast ARP or ND request --> all such ports, bypassing their security groups
+              other broadcast and multicast --> those of them without port security
+              unicast to an unknown MAC, from a sender without security groups --> the same ports
+
+A port with security groups receives no ARP replies from other ports. Instead the agent learns the address
+from the reply, and the requester's host then answers the request (`agent/punts/learning.py`). A port with
+port security floods requests only from its known addresses, because receivers learn the sender's address.
 
 On a physical network most MACs are unknown, so unicast is flooded only if it comes from the uplink.
 """
@@ -52,10 +56,11 @@ _TO_L2 = goto(Table.L2)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that flood a network's frames to its ports with unknown addresses.
+    """Yield the flows and groups that flood a network's frames to the ports that ask for flooding.
 
-    All these ports get broadcast ARP and ND requests. Those without port security also get other broadcast,
-    multicast and unknown unicast, of which only IP passes their security groups.
+    These ports are like those with OVN's address `unknown`. All get broadcast ARP and ND requests. Those
+    without port security also get other broadcast, multicast and unknown unicast. Security groups filter only
+    the IP packets among these frames.
     """
     network = lens.network(id)
     if network is None or not _has_flooding(lens, id):
@@ -85,15 +90,20 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _has_flooding(lens: Lens, network: str) -> bool:
-    """Return whether a network has a port with unknown addresses.
+    """Return whether any port of a network asks for flooded frames, as with OVN's address `unknown`.
 
-    The test reads the number of the reserved multicast group, which changes less often than its subscribers.
+    Such ports subscribe to the reserved multicast group `REQUESTS`. Only the group's number is read, and not
+    its subscribers, so that flows are not recompiled whenever a subscriber changes.
     """
     return lens.group_number(network, REQUESTS) is not None
 
 
 def _untracked_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
-    """Return a copy for a local port that bypasses its security groups and conntrack, which takes only IP."""
+    """Return the actions that deliver a flooded ARP, ND or non-IP frame to the local port `ofport`.
+
+    The frame bypasses the port's security groups and conntrack, which can't handle non-IP frames and must not
+    block address resolution. The port's ingress rate limit still applies.
+    """
     is_limited = bool(rate_limit(lens, endpoint, TrafficDirection.INGRESS))
     return PacketCopy(OUT_PORT.set(ofport) + resubmit(Table.DELIVER), is_last=is_limited)
 
@@ -105,10 +115,11 @@ def _flood_flows(
     l2_matches: Sequence[tuple[Priority, Fields]],
     batch_priority: Priority,
 ) -> Iterator[Flow | Group]:
-    """Yield the flows that flood the packets of one protocol in a network, by making `copies` of them.
+    """Yield the flows that flood a network's packets that match `protocol`.
 
-    `l2_matches` has the priority and the further match fields of each flow in L2. If the copies are too many
-    for one flow, their batches get flows in COPIES, with `batch_priority`.
+    `copies` has the actions for each receiving port or host. `l2_matches` has the priority and the further
+    match fields of each flooding flow in the table L2. If the copies are too many for one flow, they are made
+    in batches, by flows with `batch_priority` in the table COPIES.
     """
     packets, fork = {**NETWORK.is_(network.vni), **protocol}, network_fork_group(network.vni)
     l2_copies, batch_flows = batch_copies(copies, packets, batch_priority, fork)
@@ -120,9 +131,10 @@ def _flood_flows(
 
 
 def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
-    """Yield the flows that pass an uplink's non-IP frames, and its ARP and ND replies to unknown MACs, to L2.
+    """Yield the flows that let frames from a physical network's uplink be flooded instead of dropped.
 
-    The agent gets a copy of the replies.
+    They pass non-IP frames, and ARP and ND replies for unknown MACs, to the table L2, which floods them. The
+    agent gets a copy of the replies, to learn the MACs of external next hops.
     """
     yield PortSecurityTable.UPLINK_OTHER.flow(match(in_port=uplink), _TO_L2)
     to_agent_and_l2 = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
@@ -133,10 +145,11 @@ def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that pass a local endpoint's unanswered ARP and ND requests to L2 for flooding.
+    """Yield the flows that flood a local endpoint's ARP and ND requests if this host can't answer them.
 
-    The network must have a port with unknown addresses. If the endpoint's own port accepts all frames, its
-    ARP replies, router solicitations and the DHCP requests that the agent does not serve are flooded, too.
+    There are none unless a port of the network asks for flooding, as with OVN's address `unknown`. If the
+    endpoint's own port does so and has no port security, its ARP replies, its router solicitations and the
+    DHCP requests that the agent does not serve are flooded, too.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not _has_flooding(lens, endpoint.network):
@@ -165,9 +178,10 @@ def _request_from(address: str) -> Fields:
 
 
 def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """Yield the flows that flood the DHCP requests of a port that accepts all frames to other DHCP servers.
+    """Yield the flows that flood a port's DHCP requests, so that a DHCP server on another port can answer.
 
-    Only requests from the port's own MAC go to the agent instead, and only if the port has a lease.
+    The port has no port security, so other machines may be bridged behind it. Requests from the port's own
+    MAC go to the agent instead, if the port has an address in a subnet where Plait serves DHCP.
     """
     yield ResolveTable.FLOODED_DHCP.flow(match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
     dhcp_subnets = {

@@ -25,10 +25,10 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the L2 flows that forward frames for an endpoint's MACs to its local port or its host's tunnel.
+    """Yield the flows that forward frames for an endpoint's MACs to its local port, or to its remote host.
 
-    A local port with security groups receives only IP, which passes its ingress policy first. A local port
-    also gets the flow that counts its frames to unknown MACs.
+    A local port with security groups receives only IP, which must pass their ingress rules. For a local port,
+    one more flow drops and counts the unicast that it sends to unknown MACs.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.is_bare_metal:
@@ -68,12 +68,19 @@ def _destination_matcher(vni: int) -> Callable[[int], bytes]:
 
 @lru_cache(maxsize=4096)
 def _tunnel_instructions(vtep: str) -> bytes:
-    """Return the instructions that tunnel a frame to the host at `vtep`. All its endpoints share them."""
+    """Return the instructions that tunnel a frame to the host whose tunnel address is `vtep`.
+
+    They are cached, because the flows of all endpoints on that host use the same instructions.
+    """
     return instructions(apply(tunnel_to(vtep)), _TO_TRANSPORT)
 
 
 def forwarding_keys(vni: int, mac: str) -> tuple[bytes, ...]:
-    """Return the keys of all L2 flows that could forward to a MAC of a network, whether local or remote."""
+    """Return the table, priority and match of each flow that could forward frames to `mac`.
+
+    The agent looks these keys up to check whether a local or remote endpoint of the network `vni` has the
+    MAC.
+    """
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
     filtered = (
         L2Table.FILTERED_ENDPOINT.key(match(**destination, eth_type=eth_type)) for eth_type in IP_TYPES

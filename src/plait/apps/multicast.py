@@ -2,22 +2,23 @@
 
 The sender's host sends one copy to each local subscriber, and one to each other host with subscribers. Those
 hosts deliver only to their local subscribers, because a packet from a tunnel never enters a tunnel again. A
-copy for a port with security groups must pass its policy like any packet. A multicast group without
+copy for a port with security groups must pass their rules like any packet. A multicast group without
 subscribers has no flow, so its packets are dropped.
 
     L2        makes up to 100 copies; if there are more, one for each batch of 100 --> COPIES
     COPIES    makes the copies of one batch
 
 A meter that drops a copy also cancels all later actions. So a copy for a port with a rate limit passes
-conntrack, whose recirculation gives it an action list of its own. So does a copy that a port tap, such as a
-mirror, copies again, because these actions would not fit beside a hundred others.
+conntrack, whose recirculation gives it an action list of its own. So does a copy for a port whose traffic is
+copied again, as by a mirror, because these actions would not fit beside a hundred others.
 
-Conntrack appends expired fragments of other packets to the packet that passes it (see `tracking.py`). They
-would join all later copies, and leave by their tunnels. So copies that pass conntrack come last.
+The userspace datapath's conntrack releases the fragments of incomplete datagrams, once they expire, along
+with the next packet that passes it (see `tracking.py`). All later actions would apply to these fragments,
+too, and send them into tunnels. So copies that pass conntrack come last.
 
 A router with multicast enabled routes it between its networks: once, on the sender's host.
 
-    GATEWAY   from a subnet of the router to a group, with a TTL above 1 --> L2, with ROUTER set
+    GATEWAY   from a subnet of the router to a group, with a TTL above 1 --> L2, marked for routing
     L2        the copies above, and those for subscribers in the router's other networks
 
 A routed copy belongs to its subscriber's network, so other hosts and security groups treat it as if it had
@@ -25,13 +26,13 @@ been sent there.
 
 Rule 1: only packets from an address of the router's subnet are routed (reverse path forwarding), so an
 endpoint that forwards multicast between the same networks makes no loop.
-Rule 2: physical networks take no part, because every host would route the same packet from its uplink.
+Rule 2: multicast is not routed from or to physical networks, because every host would route the same packet
+from its uplink.
 Rule 3: a packet is routed only if it fits the MTU of all these networks. The switch can't fragment it.
 
-A fork is a copy that the datapath recirculates: it is looked up like a new packet, from COPIES on.
-
-Open vSwitch translates all actions on a packet into one list of datapath actions. The list ends at 64 KiB,
-and later actions are skipped. A recirculated copy has a list of its own.
+Batches exist because Open vSwitch translates all actions on a packet into one list of datapath actions. The
+list ends at 64 KiB, and later actions are skipped. So the packet is recirculated ("forked") for each batch:
+it is looked up like a new packet, from COPIES on, and has a list of its own.
 
 Without conntrack, only one action makes the datapath recirculate a packet: a select group that chooses its
 bucket by the datapath's hash. `FORK` is such a group with a single bucket. It works once for a packet,
@@ -76,22 +77,26 @@ from plait.wire.openflow.mods import GroupType, bucket
 from plait.wire.openflow.oxm import Value, match
 
 COPIES_PER_BATCH = 100
-"""The most copies that one action list makes. A copy takes up to 300 bytes of the 64 KiB that Open vSwitch
-has for the actions of one packet."""
+"""The most copies of a multicast or flooded packet that one list of datapath actions makes.
+A copy takes up to 300 bytes of the 64 KiB to which Open vSwitch limits such a list."""
 _MULTICAST_PREFIXES = {4: "224.0.0.0/4", 6: "ff00::/8"}
 FORK = Group(0x7FFFFFFF, GroupType.SELECT, bucket(resubmit(Table.COPIES), weight=1))
-"""The select group that recirculates a copy to COPIES, so that it gets its own list of datapath actions.
-Every switch has this group."""
+"""The OpenFlow select group whose only purpose is to make the datapath recirculate a packet.
+The packet continues in the table COPIES with a new list of datapath actions, so that multicast to many ports
+stays below Open vSwitch's limit of 64 KiB for one list. Every switch has this group."""
 
 
 _NETWORK_FORK_BASE = 0x8F000000
 
 
 class PacketCopy(NamedTuple):
-    """The actions that make one copy of a multicast or flooded packet, for a port, a tunnel or an uplink.
+    """The actions that send one copy of a multicast or flooded packet to a port, a tunnel or an uplink.
 
     `changes_packet`: the actions modify the packet, so they need a `clone` to keep later copies intact.
-    `is_last`: the copy passes conntrack or a meter, so only other such copies may follow it.
+
+    `is_last`: the copy must follow all ordinary copies, because it passes a meter or conntrack. A meter's
+    drop cancels all later actions. Conntrack may release other packets' expired fragments, which later
+    actions would send to the wrong receivers.
     """
 
     actions: bytes
@@ -121,10 +126,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def batch_copies(
     copies: Iterable[PacketCopy], destination: Mapping[str, Value], priority: Priority, fork: Group = FORK
 ) -> tuple[list[PacketCopy], list[Flow]]:
-    """Return the copies that L2 makes, in their order, and the flows of COPIES for their batches.
+    """Split the `copies` of a multicast or flooded packet into batches that fit the switch's action limit.
 
-    Up to `COPIES_PER_BATCH` copies need no batches. With more, L2 makes only one recirculated copy for each
-    batch.
+    Return the copies for the flow in the table L2, in order, and one flow in COPIES for each batch. Up to
+    `COPIES_PER_BATCH` copies need no batches. With more, L2 recirculates the packet once for each batch, by
+    the group `fork`. The batches' flows have `priority`, and match `destination` and the batch's number.
     """
     ordered = sorted(copies, key=lambda copy: copy.is_last)
     if len(ordered) <= COPIES_PER_BATCH:
@@ -146,10 +152,11 @@ def copies_to(
     *,
     local_copy: Callable[[Lens, ResolvedEndpoint, int, PortFilter], PacketCopy] | None = None,
 ) -> Iterator[PacketCopy]:
-    """Yield a packet copy for each local subscriber in `members`, then one for each host with remote ones.
+    """Yield the actions that copy a multicast or flooded packet to the endpoints `members`.
 
-    On a physical network, one copy for the uplink replaces those for other hosts. `local_copy` builds the
-    copy for a local port; the default passes the port's security groups.
+    Each local port gets a copy, and then each other host with members gets one by tunnel. On a physical
+    network, one copy for the uplink replaces those for other hosts. `local_copy` builds the actions for a
+    local port; by default they apply the port's security groups.
     """
     local_copies: dict[int, PacketCopy] = {}
     remote_vteps: set[str] = set()
@@ -173,7 +180,10 @@ def copies_to(
 
 
 def _local_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
-    """Return the copy for a local port, which passes the port's ingress policy and its ingress rate limit."""
+    """Return the actions that deliver a copy of a multicast or flooded IP packet to the local port `ofport`.
+
+    The copy must pass the ingress rules of the port's security groups (`filter`), and its ingress rate limit.
+    """
     if filter.policy and filter.is_stateful:
         return PacketCopy(ingress_policy_actions(ofport, filter), changes_packet=False, is_last=True)
     next_table = Table.UNTRACKED if filter.policy else Table.DELIVER
@@ -187,9 +197,10 @@ def _local_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: Por
 
 
 def isolated_actions(copy: PacketCopy) -> bytes:
-    """Return a packet copy's actions, inside a `clone` if they would modify the packet for later copies.
+    """Return the actions that send one copy of a multicast packet, so that they don't affect later copies.
 
-    Copies in the buckets of a group need no `clone`, because each bucket works on its own packet.
+    Actions that modify the packet are wrapped in a `clone`. The buckets of an OpenFlow group don't need this,
+    because each bucket works on its own packet.
     """
     return clone(copy.actions) if copy.changes_packet else copy.actions
 
@@ -226,7 +237,11 @@ def route_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _target_networks(lens: Lens, interfaces: Sequence[RouterInterface]) -> list[_TargetNetwork]:
-    """Return the other overlay networks that the routers of a subnet's `interfaces` route multicast into."""
+    """Return the overlay networks into which a subnet's multicast is routed.
+
+    `interfaces` are the router interfaces on the subnet. The targets are these routers' other networks of the
+    same IP version.
+    """
     targets: dict[str, _TargetNetwork] = {}
     for near in interfaces:
         for far in lens.answers_for(near.router):
@@ -240,9 +255,11 @@ def _target_networks(lens: Lens, interfaces: Sequence[RouterInterface]) -> list[
 
 
 def _mtu_check(lens: Lens, network: Network, targets: Sequence[_TargetNetwork]) -> bytes:
-    """Return the action that sets OVERSIZE on multicast that exceeds the smallest MTU of `targets` (rule 3).
+    """Return the action that flags multicast that is too large to be routed into the networks `targets`.
 
-    There is no action if no target network has a smaller MTU than the sender's network.
+    It sets the register bit OVERSIZE if a packet exceeds their smallest MTU. Such a packet stays in the
+    sender's `network`, because the switch can't fragment it (rule 3). There is no action if no target has a
+    smaller MTU than that network.
     """
     sender_mtu_bytes = lens.mtu_bytes(network) or 0
     smallest_mtu_bytes = min(lens.mtu_bytes(target.network) or sender_mtu_bytes for target in targets)
@@ -252,9 +269,10 @@ def _mtu_check(lens: Lens, network: Network, targets: Sequence[_TargetNetwork]) 
 
 
 def _gateway_flows(from_subnet: dict[str, Value], version: int, mark_actions: bytes) -> Iterator[Flow]:
-    """Yield the GATEWAY flows that mark a subnet's multicast for routing, and pass it to L2.
+    """Yield the flows that select a subnet's multicast (`from_subnet`) for routing into other networks.
 
-    A packet with a TTL of 0 or 1 stays in its network, and causes no ICMP error (RFC 1812, 5.3.1).
+    `mark_actions` store the router in a register and check the MTU. The table L2 then makes the routed
+    copies. A packet with a TTL of 0 or 1 stays in its network, and causes no ICMP error (RFC 1812, 5.3.1).
     """
     to_groups = {**from_subnet, **prefix_match(_MULTICAST_PREFIXES[version], "dst"), **MULTICAST}
     yield GatewayTable.MULTICAST.flow(match(**to_groups), instructions(apply(mark_actions), goto(Table.L2)))
@@ -265,10 +283,11 @@ def _gateway_flows(from_subnet: dict[str, Value], version: int, mark_actions: by
 def _routed_copy_flows(
     lens: Lens, network: Network, targets: Sequence[_TargetNetwork], routed_fields: dict[str, Value]
 ) -> Iterator[Flow | Group]:
-    """Yield the flows that copy routed multicast to each group's subscribers in the networks `targets`.
+    """Yield the flows that route multicast from `network` to each group's subscribers in `targets`.
 
-    A routed copy gets the target network, the router's source MAC and a decremented TTL. The same flow makes
-    the copies for subscribers in the sender's own network.
+    `routed_fields` match the packets that may be routed. A copy for a target network gets that network's VNI,
+    the router's MAC as its source, and a decremented TTL. The same flow makes the unrouted copies for
+    subscribers in the sender's own network.
     """
     copies_by_group: dict[str, list[PacketCopy]] = {}
     for target in targets:
@@ -298,14 +317,18 @@ def _routed_copy_flows(
 
 
 def network_fork_group(vni: int) -> Group:
-    """Return a network's OpenFlow group that wraps `FORK`, for flows that recirculate several packet copies.
+    """Return a network's OpenFlow group by which one flow can recirculate a packet several times.
 
-    Recirculation by `FORK` cancels all later actions, even from inside a `clone`. Only a bucket confines this
-    effect.
+    A flow does so once for each batch of multicast or flooded copies. The select group `FORK` recirculates,
+    but cancels all later actions, even from inside a `clone`. This group calls `FORK` from a bucket, so that
+    the flow's later actions still run.
     """
     return Group(_NETWORK_FORK_BASE | vni, GroupType.ALL, bucket(group(FORK.id)))
 
 
 def fork_actions(batch: int, fork: Group = FORK) -> bytes:
-    """Return the actions that recirculate a copy to the flows of COPIES for the batch with this number."""
+    """Return the actions that recirculate a multicast or flooded packet, to make one batch of its copies.
+
+    They store the number `batch` in a register, and the group `fork` recirculates to the table COPIES.
+    """
     return LINK.set(batch) + group(fork.id)

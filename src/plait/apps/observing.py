@@ -1,13 +1,16 @@
-"""The flows of `plait observe`: they filter the copies that taps make (`taps.py`), count drops, and sample.
+"""The flows of `plait observe`, which reports dropped and allowed packets: they filter, count and sample.
 
-    OBSERVE --for each observation--> OBSERVED_PROJECT --> _SOURCE --> _DESTINATION --> _ENDPOINT
-                                                                      --> _TRAFFIC --> SAMPLE --> the agent
+An observation is one run of that command. While it runs, the flows that drop or allow a packet copy it to the
+table OBSERVE (`taps.py`). For each observation, the copy then passes one table for each filter:
+
+    OBSERVE --> OBSERVED_PROJECT --> OBSERVED_SOURCE --> OBSERVED_DESTINATION --> OBSERVED_ENDPOINT
+            --> OBSERVED_TRAFFIC --> SAMPLE --> the agent
 
 The switch filters, and not the agent, so that counts are exact however few samples the meters let through. A
 local port is recognised by its OpenFlow port number, even if it spoofs its address. All other endpoints are
 recognised by their addresses.
 
-Each cause of drops has a meter as its counter. A flow's counter would be up to half a second behind, and Open
+Drops are counted by one meter for each cause. A flow's counter would be up to half a second behind, and Open
 vSwitch credits those packets to the flow that matches them at that later time.
 """
 
@@ -52,14 +55,14 @@ from plait.wire.openflow.oxm import match
 Side = Literal["src", "dst"]
 
 MAX_COUNTED_CAUSES = 1000
-"""The most drop causes that an observation counts separately on one host. Drops with further causes are
-added to the first counter."""
+"""The most drop causes, such as security group rules, that a run of `plait observe` counts separately on one
+host. Drops with further causes share one catch-all counter."""
 _FIRST_METER, _METERS_EACH = 0x10000, 1024
 _SIDES: tuple[Side, ...] = ("src", "dst")
 
 
 class SampleKind(IntEnum):
-    """The kinds of packet samples that the switch sends to the agent.
+    """The kinds of packet samples that the switch sends to the agent for `plait observe`.
 
     Each kind has its own meter, so that a flood of one kind does not hide the others.
     """
@@ -70,8 +73,8 @@ class SampleKind(IntEnum):
     DATAGRAM = 3
     PROBE = 4
     COUNTER = 5
-    """Samples from the meters that count drops. Each passes one packet a second, so that every drop cause has
-    a sample, even during a flood of other drops."""
+    """Samples of dropped packets, at most one a second for each drop cause, such as a security group rule.
+    The meter that counts the cause's drops lets them through, so a flood of other drops can't hide them."""
 
 
 _PACKETS_PER_S = {
@@ -84,12 +87,19 @@ _PACKETS_PER_S = {
 
 
 def drop_counter_meter(observation: Observation, index: int) -> Meter:
-    """Return the meter that counts an observation's drops with the cause `Observed.counted[index]`."""
+    """Return the meter that counts the dropped packets of one cause for a run of `plait observe`.
+
+    `index` is the cause's position in `Observed.counted`. The meter passes one packet a second as a sample.
+    """
     return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + SampleKind.COUNTER + index, 1)
 
 
 def taps_wanted(observations: Iterable[Observation]) -> Tap:
-    """Return the kinds of decisions whose packets these observations need copies of: drop, allow or step."""
+    """Return the kinds of flows that must copy their packets for these runs of `plait observe`.
+
+    The kinds are flows that drop packets and flows that allow them. A live trace, which follows one injected
+    packet, also needs the flows that receive or output packets.
+    """
     wanted = Tap(0)
     for observation in observations:
         wanted |= Tap.STEP if observation.probe is not None else 0
@@ -99,9 +109,10 @@ def taps_wanted(observations: Iterable[Observation]) -> Tap:
 
 
 def affected_owners(view: View) -> Iterator[Key]:
-    """Yield the keys of the entities whose flows must be recompiled when observations change.
+    """Yield the keys of the objects whose flows must be recompiled when `plait observe` starts or stops.
 
-    These are all owners of flows, except the remote endpoints that no observation's filter selects.
+    Any flow may have to copy its packets for the command. So these are all objects that have flows, except
+    remote endpoints that no run's filter selects.
     """
     selectors = [
         selector for observed in view.all(Observed) for _, selector, _ in _filter_stages(observed.observation)
@@ -118,10 +129,10 @@ def affected_owners(view: View) -> Iterator[Key]:
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that offer a copy of each dropped or allowed packet to every running observation.
+    """Yield the flows and meters of `plait observe` that depend on no port or network.
 
-    The observations' own flows and meters follow, as far as they depend on no port or network. These filter
-    by prefix, protocol and L4 port, count drops, and send samples to the agent.
+    They pass the copy of each dropped or allowed packet to every run of the command. For each run they filter
+    the copies by prefix, protocol and L4 port, count the drops, and send samples to the agent.
     """
     all_observed = lens.observed()
     entry_actions = (
@@ -153,10 +164,11 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that select a network's dropped and allowed packets for observations.
+    """Yield the flows by which the filters of `plait observe` recognise the packets of a network.
 
-    The packets get the network's routing domain in DOMAIN, and pass the project filter of its project's
-    observations. Where a filter selects the network, the addresses of its subnets pass that filter.
+    One flow tags the packets with their routing domain (the networks that routers join), because tenants may
+    use the same addresses. An overlay network's packets are visible to runs of the command in its project. A
+    source or destination filter that names the network matches the prefixes of its subnets.
     """
     network, domain = lens.network(id), lens.domain(id)
     if network is None or domain is None:
@@ -174,10 +186,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that select an endpoint's dropped and allowed packets for observations.
+    """Yield the flows by which the filters of `plait observe` recognise the packets of an endpoint.
 
-    A local port's packets pass the project filter only for observations of the port's project. Where a filter
-    selects the endpoint, packets pass by its addresses, and those of a local port also by its port number.
+    A source or destination filter that selects the endpoint matches its IP addresses and, if it is local, its
+    OpenFlow port number. Packets that are dropped or allowed at a local port are visible only to runs of the
+    command in the port's project.
     """
     port, ofport, endpoint = lens.port(id), lens.ofport(id), lens.endpoint(id)
     record = endpoint or port
@@ -211,14 +224,15 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _filter_observations(lens: Lens) -> list[Observation]:
-    """Return the running observations that filter traffic, which excludes live traces of a probe."""
+    """Return the active runs of `plait observe`, without live traces, which follow one injected packet."""
     return [observed.observation for observed in lens.observed() if observed.observation.probe is None]
 
 
 def _filter_stages(observation: Observation) -> Iterator[tuple[Priority, Selector, Sequence[Side]]]:
-    """Yield an observation's source, destination and either-end filters.
+    """Yield the three address filters of a run of `plait observe`: for source, destination and either end.
 
-    Each is a tuple of its flows' priority, its selector, and the sides of a packet that it examines.
+    Each is a tuple: the table and priority of its flows; the endpoints, security groups, networks and
+    prefixes that it selects; and the sides of a packet (`src`, `dst`) that it compares with them.
     """
     yield ObservedSourceTable.MATCH, observation.filter.source, ("src",)
     yield ObservedDestinationTable.MATCH, observation.filter.destination, ("dst",)
@@ -226,12 +240,15 @@ def _filter_stages(observation: Observation) -> Iterator[tuple[Priority, Selecto
 
 
 def _flow(observation: Observation, priority: Priority, fields: Fields, *actions: bytes) -> Flow:
-    """Return a flow that applies `actions` to one observation's packet copies that match `fields`."""
+    """Return a flow for one run of `plait observe` that applies `actions` to packets that match `fields`."""
     return priority.flow(match(**OBSERVATION.is_(observation.number), **fields), apply(*actions))
 
 
 def _pass_flows(observation: Observation, priority: Priority, matches: Iterable[Fields]) -> Iterator[Flow]:
-    """Return the flows that pass an observation's packet copies with any of `matches` to the next table."""
+    """Return the flows by which packets pass one filter of a run of `plait observe`.
+
+    `priority` identifies the filter's table. A packet with any of `matches` continues in the next table.
+    """
     return (_flow(observation, priority, fields, resubmit(priority.table + 1)) for fields in matches)
 
 
@@ -244,14 +261,15 @@ def _lacks(bit: Tap) -> Fields:
 
 
 def _port_match(ofport: int, side: Side) -> Fields:
-    """Return the match fields for copies of packets from (`src`) or to (`dst`) a local port."""
+    """Return the match fields for observed packets from (`src`) or to (`dst`) the switch port `ofport`."""
     return {"in_port": ofport} if side == "src" else {**_has(Tap.AT_RECEIVER), **OUT_PORT.is_(ofport)}
 
 
 def _port_project_flows(observation: Observation, port: Port, ofport: int) -> Iterator[Flow]:
-    """Yield the flows that show an observation a local port's verdicts only if both are in the same project.
+    """Yield the flows that hide a local port's packets from a run of `plait observe` in another project.
 
-    The network in which the verdict is made does not matter.
+    They match the packets that were dropped or allowed at the port, in whichever network. These continue to
+    the run's other filters only if the port belongs to the run's project.
     """
     actions = [resubmit(Table.OBSERVED_SOURCE)] if port.project == observation.project else []
     for fields in (_port_match(ofport, "src") | _lacks(Tap.AT_RECEIVER), _port_match(ofport, "dst")):
@@ -259,9 +277,10 @@ def _port_project_flows(observation: Observation, port: Port, ofport: int) -> It
 
 
 def _prefix_matches(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[Fields]:
-    """Yield the match fields for IP packets from or to `prefixes`, and for ARP and ND that concern them.
+    """Yield the match fields for IP, ARP and ND packets from or to `prefixes`, as `sides` selects.
 
-    ARP matches by its sender or target address, a neighbour solicitation only by its target.
+    `src` matches the IP source or the ARP sender. `dst` matches the IP destination, or the target of ARP or
+    of a neighbour solicitation.
     """
     for prefix, side in product(prefixes, sides):
         fields: Fields = {**prefix_match(prefix, side)}
@@ -278,10 +297,10 @@ def _prefix_matches(prefixes: Iterable[str], sides: Iterable[Side]) -> Iterator[
 def _network_matches(
     lens: Lens, network: str, prefixes: Sequence[str], sides: Sequence[Side]
 ) -> Iterator[Fields]:
-    """Yield the match fields for a network's `prefixes`, within the routing domains that reach the network.
+    """Yield the match fields for packets from or to (`sides`) the addresses `prefixes` of one network.
 
-    Other tenants may use the same addresses. Source matches exclude packets from local ports, which are
-    matched by port number.
+    Other tenants may use the same addresses, so a packet must be in this network or in one that routers join
+    to it. Source matches exclude packets from local ports, which are matched by OpenFlow port number instead.
     """
     domains = {domain for joined in lens.joined(network) if (domain := lens.domain(joined)) is not None}
     for domain, side in product(sorted(domains), sides):
@@ -295,7 +314,7 @@ def _protocol_match(family: int, protocol: Protocol) -> Fields:
 
 
 def _traffic_matches(filter: Filter) -> Iterator[Fields]:
-    """Yield the match fields for the protocol and destination ports that an observation's filter selects."""
+    """Yield the match fields for the IP protocol and L4 destination ports in a filter of `plait observe`."""
     selected = Protocol(filter.protocol)
     if selected is Protocol.ANY and filter.ports is None:
         yield {}
@@ -310,9 +329,10 @@ def _traffic_matches(filter: Filter) -> Iterator[Fields]:
 
 
 def _probe_matches(probe: LiveProbe) -> Iterator[Fields]:
-    """Yield the match fields for a live trace's probe and its reply.
+    """Yield the match fields for the test packet (`probe`) that a live trace injects, and for its reply.
 
-    The matches are loose, because NAT may translate one end. The agent checks the probe's token.
+    Each match has only one address or L4 port, because NAT may translate the others. The agent discards
+    unrelated packets, which lack the probe's random token.
     """
     family = version_of(probe.source)
     for side in _SIDES:
@@ -329,19 +349,25 @@ def _probe_matches(probe: LiveProbe) -> Iterator[Fields]:
 
 
 def sample_rate_meter(observation: Observation, lane: SampleKind) -> Meter:
-    """Return the meter that limits the rate of an observation's samples of one kind."""
+    """Return the meter that limits the packet samples of the kind `lane` for a run of `plait observe`."""
     return packets_per_s(_FIRST_METER + observation.number * _METERS_EACH + lane, _PACKETS_PER_S[lane])
 
 
 def _to_agent(observation: Observation, lane: SampleKind, meter: Meter) -> bytes:
-    """Return the action that sends a packet sample to the agent, with its kind and its observation's id."""
+    """Return the action that sends the start of an observed packet to the agent, rate-limited by `meter`.
+
+    The message carries the sample's kind (`lane`) and the id of the run of `plait observe` that it is for.
+    """
     return punt(Punt.SAMPLE, LOGGED_BYTES, note=bytes((lane,)) + observation.id.encode(), meter=meter)
 
 
 def _sample_flows(
     observation: Observation, lane: SampleKind, priority: Priority, matches: Iterable[Fields]
 ) -> Iterator[Flow | Meter]:
-    """Yield the meter for one kind of samples, and the flows that sample packets with any of `matches`."""
+    """Yield the flows that send packets with any of `matches` to the agent, as samples for `plait observe`.
+
+    The meter that limits the rate of this kind of samples (`lane`) is yielded first.
+    """
     yield (meter := sample_rate_meter(observation, lane))
     yield from (
         _flow(observation, priority, fields, _to_agent(observation, lane, meter)) for fields in matches
@@ -349,9 +375,9 @@ def _sample_flows(
 
 
 def _drop_counter_flows(observed: Observed) -> Iterator[Flow | Meter]:
-    """Yield the flows and meters that count an observation's dropped packets by cause, and sample them.
+    """Yield the flows and meters that count dropped packets by cause for `plait observe`, and sample them.
 
-    The first counter takes all drops whose cause has no counter of its own.
+    Each cause in `observed.counted` has a meter as its counter. The first also counts all unlisted causes.
     """
     observation = observed.observation
     yield (sample_meter := sample_rate_meter(observation, SampleKind.DROP))
@@ -369,9 +395,10 @@ def _drop_counter_flows(observed: Observed) -> Iterator[Flow | Meter]:
 
 
 def _allowed_sample_flows(observation: Observation) -> Iterator[Flow | Meter]:
-    """Yield the flows and meters that sample an observation's allowed packets, except replies.
+    """Yield the flows and meters that send samples of allowed packets to the agent for `plait observe`.
 
-    New connections, other TCP packets and other datagrams each have their own rate limit.
+    Replies are not sampled. New connections, other TCP packets and all remaining packets each have their own
+    rate limit.
     """
     allowed = _has(Tap.ALLOW)
     tcp: list[Fields] = [

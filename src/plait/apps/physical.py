@@ -1,8 +1,10 @@
 """Physical (provider) networks: frames for unknown destinations leave by the uplink instead of being dropped.
 
+The uplink is the switch's port to the LAN or VLAN, like OVN's localnet port. The flows, by table:
+
     RESOLVE   unanswered ARP or ND: from a local endpoint --> the uplink; from the uplink --> all local ports
               a reply from the uplink --> the local endpoint that sent the request
-    ENTER     from the uplink, for none of this host's external addresses --> L2
+    ENTER     from the uplink, for none of this host's external addresses (such as floating IPs) --> L2
     L2        for no local endpoint --> the uplink
 
 Endpoints of other hosts are reached by the uplink, too: no tunnel leads to them, and their own hosts answer
@@ -21,7 +23,7 @@ or may have it (`agent/punts/address_conflicts.py`).
 
     RESOLVE   a request for the address from the uplink --> drop
     and while another machine has the address:
-              a local endpoint's request for the address --> the uplink, so that this machine replies
+              a local endpoint's request for the address --> the uplink, so that the other machine replies
               a request from the address --> drop, because its receivers would learn a local MAC
 
 Source: RFC 5227, section 2.4; RFC 4862, section 5.4.5.
@@ -75,9 +77,10 @@ _TO_AGENT = to_agent(Punt.NEIGHBOUR)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between a physical network's uplink and its local endpoints that all of them share.
+    """Yield the flows that bridge a physical (provider) network between its uplink and the local ports.
 
-    A host without an endpoint in the network gets no flows.
+    Frames for no local port leave by the uplink. IP, ARP and ND from the uplink reach the local ports. A host
+    without a port in the network gets no flows.
     """
     network = lens.network(id)
     uplink = None if network is None else lens.uplink(network)
@@ -88,11 +91,13 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that deliver ARP and ND replies from a physical network's uplink to a local endpoint.
+    """Yield the flows by which a local endpoint on a physical network receives ARP, ND and routed packets.
 
-    Another machine's ARP request from one of the endpoint's IPv4 addresses goes to the agent, as an address
-    conflict. If routers have their external gateway on the network, their egress to the endpoint is
-    hairpinned, because it would not come back from the uplink.
+    ARP and neighbour advertisements from the uplink to the endpoint's MAC go to its port. An ARP request from
+    the uplink whose sender claims one of the endpoint's IPv4 addresses goes to the agent, as a conflict.
+
+    If routers have their external gateway on this network, their packets for the endpoint are delivered
+    inside the host, because the physical switch would not send them back by the same uplink.
     """
     endpoint = lens.endpoint(id)
     network = None if endpoint is None else lens.network(endpoint.network)
@@ -150,9 +155,9 @@ def local_port_outputs(lens: Lens, network: Network) -> bytes:
 def _to_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     """Yield the flows that send a physical network's frames to the uplink unless they are for a local port.
 
-    Unanswered ARP and ND requests, router solicitations, and IGMP and MLD reports leave by the uplink, too.
-    The agent gets a copy of the reports, and of router solicitations if a Plait router advertises a subnet
-    there.
+    ARP and ND requests that this host can't answer, router solicitations, and IGMP and MLD reports leave by
+    the uplink, too. The agent gets a copy of the reports, and of the solicitations if a Plait router sends
+    router advertisements in the network.
     """
     in_network, to_uplink = NETWORK.is_(network.vni), output(uplink)
     for request in (ARP, ANY_SOLICITATION):
@@ -180,11 +185,12 @@ def _to_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow
 
 
 def _from_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
-    """Yield the flows that admit a physical network's frames from the uplink to its local endpoints.
+    """Yield the flows that admit a physical network's frames from the uplink to its local ports.
 
-    IP packets for none of this host's external addresses go to L2. Unanswered ARP and ND requests, broadcast
-    replies, and IGMP and MLD queries are copied to all local ports. So are router advertisements if a subnet
-    has an IPv6 mode, and broadcast DHCP replies unless Plait serves DHCP in the network.
+    IP packets are switched by their MAC, unless they are for this host's external (NAT) addresses. All
+    local ports get the ARP and ND requests that this host can't answer, broadcast ARP and ND replies, and
+    IGMP and MLD queries. They also get router advertisements if a subnet has an `ipv6_mode` (SLAAC or
+    DHCPv6), and broadcast DHCP replies unless Plait serves DHCP in the network.
     """
     in_network, to_endpoints = NETWORK.is_(network.vni), apply(local_port_outputs(lens, network))
     from_uplink: dict[str, Value] = {"in_port": uplink}
@@ -228,10 +234,11 @@ def announcement_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flow that sends egress by the uplink to the MAC of a resolved external next hop.
+    """Yield the flows for an external next hop, such as an upstream router, whose MAC the agent has learned.
 
-    An IPv4 neighbour gets a second flow, which copies its gratuitous ARP requests to the agent and to all
-    local ports, because they may announce a new MAC.
+    Packets that are routed to the next hop get its MAC as their destination, and leave by the uplink. An IPv4
+    next hop's gratuitous ARP requests go to the agent and to all local ports, because they may announce a new
+    MAC.
     """
     neighbour = lens.neighbour(id)
     network = lens.network(neighbour.network) if neighbour is not None else None
@@ -252,7 +259,10 @@ def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def neighbour_from_match(match: bytes) -> tuple[int, str] | None:
-    """Return the VNI and the next hop's address that a flow of the table UPLINK matches, or None."""
+    """Return the network's VNI and the next hop's IP address from the encoded match of a flow in UPLINK.
+
+    This table sets the MACs of external next hops. Return None if the flow is not for a single next hop.
+    """
     fields = decode_match(match)
     vni, next_hop = fields.get(NETWORK.field), fields.get(NEXT_HOP.field)
     parts = [fields.get(part, 0) for part in ("reg12", "reg13", "reg14", "reg15")]
@@ -267,12 +277,12 @@ def neighbour_from_match(match: bytes) -> tuple[int, str] | None:
 
 
 def withheld_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that stop this host from answering ARP or ND for a conflicting external address.
+    """Yield the flows that stop this host from answering ARP or ND for an address that may be a duplicate.
 
-    The address is withheld because another machine has it or may have it. These flows have a higher priority
-    than the address's responder flows. Requests from the uplink are dropped. While the other machine is
-    known, local requests for the address leave by the uplink, and announcements and unanswered requests from
-    the address are dropped.
+    The address is an external one, such as a floating IP, which another machine on the physical network has
+    or may have. Requests for it from the uplink are dropped. Once that machine is known, local requests for
+    the address leave by the uplink, so that the machine replies. Announcements and unanswered requests from
+    the address are then dropped, because their receivers would learn a local MAC.
     """
     withheld = lens.withheld(id)
     network = None if withheld is None else lens.network(withheld.network)

@@ -7,8 +7,8 @@ The agent gets their headers, and learns the addresses that the endpoint has gen
 (docs/design/guests.md). A port without port security (a router, a bridge) may send anything, and its ARP and
 ND requests are answered as for every port.
 
-A VLAN subport is a pair of patch ports: the subport itself, and its trunk end. Its frames are tagged on the
-parent port, and untagged in the pipeline.
+A VLAN subport, as in a Neutron trunk, is a pair of patch ports: the subport itself, and its peer, the trunk
+end. Its frames are tagged on the parent port, and untagged in the pipeline.
 
     CLASSIFY    from the parent port, with the subport's tag --> untagged, into the subport's trunk end
                 out of the trunk end --> tagged, to the parent port
@@ -16,8 +16,9 @@ parent port, and untagged in the pipeline.
 Frames that enter the trunk end come out of the subport, and continue like those of any port
 (`flows/trunk.py`).
 
-Flows that set `in_port` would need no patch ports, but `output:in_port` and the agent's own packets would
-then need a second output path. A helper bridge would need a second set of flows.
+Subports use patch ports because both alternatives need more flows. Rewriting `in_port` would need a second
+output path for `output:in_port` and for the agent's own packets. A separate bridge for trunks would need a
+second set of flows.
 """
 
 import ipaddress
@@ -69,11 +70,11 @@ _SOURCE_HEADER_BYTES = ETHERNET_HEADER_BYTES + 40
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that classify a local port's frames into its network, and check their source addresses.
+    """Yield the flows that assign a local port's untagged frames to its network, and drop spoofed ones.
 
-    CLASSIFY applies the port's egress rate limit, mirrors and DSCP, and sets its registers. PORT_SECURITY
-    admits packets from the port's own addresses and address pairs to RESOLVE, and drops the rest. A port
-    without port security may send any frame.
+    The table CLASSIFY applies the port's egress rate limit, mirrors and DSCP, and loads its network, NAT zone
+    and security groups into registers. PORT_SECURITY admits packets from the port's own addresses and allowed
+    address pairs, and drops the rest. Without port security, any source is admitted.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -147,7 +148,10 @@ def no_ipv6_drop_flow(ofport: int) -> Flow:
 def _admit(
     ofport: int, mac: int, priority: Priority = PortSecurityTable.OWN_ADDRESS, /, **fields: Value
 ) -> Flow:
-    """Return the flow that admits a port's packets with source `mac` and these match `fields` to RESOLVE."""
+    """Return the flow that lets packets from `ofport` pass port security if they have the source MAC `mac`.
+
+    They must also match `fields`. They continue in RESOLVE, the table that answers ARP, ND and DHCP.
+    """
     return priority.flow(match(in_port=ofport, eth_src=mac, **fields), _TO_RESOLVE)
 
 
@@ -162,11 +166,12 @@ def _admit_v4(ofport: int, mac: int, address: int) -> Iterator[Flow]:
 
 
 def _admit_link_local(ofport: int, mac: int) -> Iterator[Flow]:
-    """Yield the flows that admit a port's IPv6 from the link-local address of `mac`, and autoconfiguration.
+    """Yield the flows that let a port's link-local IPv6 and address configuration pass port security.
 
-    Neighbour solicitations, as for duplicate address detection (RFC 4862, 5.4.2), and router solicitations
-    (RFC 4861, 4.1) may come from :: or from any link-local address. DHCPv6 (RFC 8415, 18.2) and MLD reports
-    (RFC 3810, 5.2.13) may come from any link-local address. All replies return to the port itself.
+    All packets must have the source MAC `mac`. Any IPv6 may come from the link-local address derived from it.
+    Neighbour solicitations (RFC 4862, 5.4.2), router solicitations (RFC 4861, 4.1), DHCPv6 (RFC 8415, 18.2)
+    and MLD reports (RFC 3810, 5.2.13) may come from any link-local address, and the solicitations also from
+    `::`. This is safe because all replies return to the port itself.
     """
     yield _admit(ofport, mac, eth_type=ETH_IPV6, ipv6_src=link_local_number(mac))
     for source in (0, _ANY_LINK_LOCAL):
@@ -177,12 +182,13 @@ def _admit_link_local(ofport: int, mac: int) -> Iterator[Flow]:
 
 
 def _admit_pair(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Iterator[Flow]:
-    """Yield the flows that admit a port's IP and ARP from one of its allowed address pairs.
+    """Yield the flows that let IP and ARP from the allowed address pair `mac`, `prefix` pass port security.
 
-    Their priority is below that of the port's own addresses, which the pair's prefix may cover. A prefix may
-    also cover the gateway and other endpoints. On a physical network (`is_physical`), ARP and ND requests
-    leave the host, and neighbours would learn the port's MAC for those addresses: so requests from a prefix
-    are not admitted there.
+    They have a lower priority than the flows for the port's own addresses, which the prefix may contain.
+
+    On a physical network (`is_physical`), ARP and neighbour solicitations from a prefix of several addresses
+    are not admitted. They would leave the host, and neighbours could learn the port's MAC for the gateway or
+    for another endpoint in the prefix.
     """
     network = ipaddress.ip_network(prefix)
     addresses = int(network.network_address), int(network.netmask)
@@ -200,11 +206,11 @@ def _admit_pair(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Ite
 
 
 def _pair_learning_flows(ofport: int, mac: int, prefix: str) -> Iterator[Flow]:
-    """Yield the flow that admits ARP or ND requests from an address pair, and copies them to the agent.
+    """Yield the flow by which the agent learns that a port uses the address of an allowed address pair.
 
-    The pair must be a single address with its own MAC. The agent learns that the port has the address, unless
-    another endpoint has it. It learns from requests because machines behind a bridge seldom announce
-    themselves.
+    ARP or neighbour solicitations from `mac` and this address pass port security, and the agent gets a copy.
+    It binds the address to the port, unless another endpoint has it. It learns from requests because machines
+    behind a bridge seldom announce themselves. There is no flow unless `prefix` is a /32 or /128.
     """
     address, _, prefix_length = prefix.partition("/")
     if prefix_length == "32":
@@ -217,10 +223,11 @@ def _pair_learning_flows(ofport: int, mac: int, prefix: str) -> Iterator[Flow]:
 
 
 def _prefix_learning_flows(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Iterator[Flow]:
-    """Yield the flow that sends ARP or neighbour advertisements for an address pair's prefix to the agent.
+    """Yield the flow by which the agent learns which addresses of an allowed address pair a port uses.
 
-    The agent decides whether the port has the address. ARP also continues to RESOLVE, except on a physical
-    network. A pair with a single address gets no flow.
+    The port's ARP from, or neighbour advertisements for, an address in `prefix` go to the agent, which
+    decides whether to bind the address to the port. ARP also passes port security, except on a physical
+    network (`is_physical`). A /32 or /128 gets no flow.
     """
     network = ipaddress.ip_network(prefix)
     if network.num_addresses == 1:
@@ -241,8 +248,8 @@ def _prefix_learning_flows(ofport: int, mac: int, prefix: str, *, is_physical: b
 def _open_port_learning_flows(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
     """Yield the flows by which the agent learns the addresses of a port without port security.
 
-    All ARP and neighbour solicitations go to RESOLVE. The agent gets a copy unless their source is one of the
-    endpoint's known addresses.
+    All the port's ARP and neighbour solicitations are admitted. The agent gets a copy unless their source is
+    one of the endpoint's known addresses.
     """
     for request in (ARP, ANY_SOLICITATION):
         yield PortSecurityTable.UNKNOWN_SENDER.flow(
@@ -258,7 +265,7 @@ def _open_port_learning_flows(endpoint: ResolvedEndpoint, ofport: int) -> Iterat
 
 
 def _learn_and_admit(ofport: int) -> bytes:
-    """Return the instructions that pass a packet to RESOLVE, and let the agent learn its source address."""
+    """Return the instructions that admit a packet, and copy it to the agent to learn its source address."""
     return instructions(_punt_for_learning(ofport), _TO_RESOLVE)
 
 
@@ -268,10 +275,10 @@ def _punt_for_learning(ofport: int, size_bytes: int = _SOURCE_HEADER_BYTES) -> b
 
 
 def _admit_v6_pairs(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """Yield the flows that admit the neighbour discovery which a port's IPv6 address pairs need.
+    """Yield the flows that let the neighbour discovery of IPv6 allowed address pairs pass port security.
 
-    They match packets from the link-local addresses of the pairs' MACs, solicitations from ::, and
-    unsolicited advertisements of single addresses to all nodes (RFC 4861, 7.2.6).
+    Each pair's MAC may send from its link-local address, and send solicitations from `::`. A pair with a
+    single address may also announce it to all nodes by a neighbour advertisement (RFC 4861, 7.2.6).
     """
     for mac in sorted({mac_number(mac) for prefix, mac in endpoint.pairs if ":" in prefix}):
         yield from _admit_link_local(ofport, mac)

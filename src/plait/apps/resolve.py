@@ -1,13 +1,14 @@
 """The ARP and ND responder: every address of a network is known, so the sender's own host replies.
 
-    request for an endpoint's address --> its MAC is written to eth_dst --> ANSWER builds the reply
-    request for an unknown address    --> the agent repeats it once a flow of `responder_keys` is installed
-    the owner's request for its own address (a probe, RFC 5227; DAD, RFC 4862, 5.4) --> drop: no conflict
+    request for an endpoint's address --> its MAC is written to eth_dst --> the table ANSWER builds the reply
+    request for an unknown address    --> the agent holds it, and reinjects it once a flow can answer it
+    request for the sender's address  --> drop, so that probes (RFC 5227) and DAD (RFC 4862, 5.4) succeed
 
 All addresses share the large flows of ANSWER, so an address takes 32 bytes of instructions instead of 208.
 This matters because addresses make up half of a host's flows.
 
-Routers and services send no ARP or ND requests: the table NEIGHBOUR has the MAC of every endpoint's address.
+Routers and load balancers send no ARP or ND requests for endpoints, because the table NEIGHBOUR has the MAC
+of every endpoint's address.
 """
 
 from collections.abc import Callable, Iterator
@@ -37,8 +38,8 @@ _REPLY_TEMPLATE = (apply(set_field("eth_dst", _PLACEHOLDER_MAC)) + _TO_ANSWER).s
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that answer ARP and ND requests for the addresses of a local or remote endpoint.
 
-    The link-local addresses of its MACs with IPv6 are included. There are no flows while the endpoint's host
-    is unknown. On a physical network only the endpoint's own host answers.
+    They include the link-local address of each MAC that the endpoint uses for IPv6. There are no flows while
+    the endpoint's host is unknown. On a physical network only the endpoint's own host answers.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -71,14 +72,18 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _reply_instructions(mac: int) -> bytes:
-    """Return the instructions that write `mac` to `eth_dst` and go to ANSWER, which replies with that MAC."""
+    """Return the instructions that answer an ARP or ND request with `mac`.
+
+    They store the MAC in `eth_dst`, and go to the table ANSWER, which turns the request into the reply.
+    """
     return mac.to_bytes(6, "big").join(_REPLY_TEMPLATE)
 
 
 def _resolve_v4(vni: int, address: int, mac: int, reply: bytes, *, is_local: bool) -> Iterator[Flow]:
-    """Yield the flow that answers ARP requests for `address` (RFC 826) by the instructions `reply`.
+    """Yield the flow that answers ARP requests for an endpoint's `address` (RFC 826).
 
-    If the owner is a local endpoint, a second flow drops its own probes for the address.
+    `reply` has the instructions that build the reply. If the endpoint `is_local`, a second flow drops the
+    requests for the address from its own `mac`, so that its probes find no false conflict.
     """
     yield ResolveTable.KNOWN_ADDRESS.flow(_arp_request_matcher(vni)(address), reply)
     if is_local:
@@ -87,9 +92,10 @@ def _resolve_v4(vni: int, address: int, mac: int, reply: bytes, *, is_local: boo
 
 
 def _resolve_v6(vni: int, address: int, mac: int, reply: bytes, *, is_local: bool) -> Iterator[Flow]:
-    """Yield the flow that answers neighbour solicitations for `address` (RFC 4861, 7.2.4) with `reply`.
+    """Yield the flow that answers neighbour solicitations for an endpoint's `address` (RFC 4861, 7.2.4).
 
-    If the owner is a local endpoint, a second flow drops its duplicate address detection.
+    `reply` has the instructions that build the reply. If the endpoint `is_local`, a second flow drops the
+    solicitations for the address from its own `mac`, so that its duplicate address detection succeeds.
     """
     yield ResolveTable.KNOWN_ADDRESS.flow(_solicitation_matcher(vni)(address), reply)
     if is_local:
@@ -117,7 +123,10 @@ def address_conflict_flow(vni: int, address: int, **fields: int) -> Flow:
 
 
 def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
-    """Return the keys of all flows that can answer ARP or ND requests for `address` in a network."""
+    """Return the table, priority and match of each flow that could answer ARP or ND for `address`.
+
+    The agent looks these keys up to check whether the address has a responder in the network `vni`.
+    """
     if ":" in address:
         request = _solicitation_matcher(vni)(ipv6_number(address))
     else:
@@ -138,10 +147,11 @@ def _solicitation_matcher(vni: int) -> Callable[[int], bytes]:
 
 
 def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the NEIGHBOUR flows that set the destination MAC of packets whose next hop is this endpoint.
+    """Yield the flows that set the destination MAC of routed or load-balanced packets for an endpoint.
 
-    Only the IP versions for which the network has a router or a service get flows. There are none while the
-    endpoint's host is unknown, so that senders receive an ICMP error.
+    They are static neighbour entries, one for each address, so no ARP or ND is needed. Only the IP versions
+    for which the network has a router or a load balancer get flows. There are none while the endpoint's host
+    is unknown, so that senders receive an ICMP error.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -164,7 +174,10 @@ def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def next_hop_key(vni: int, version: int, address: int) -> bytes:
-    """Return the key of the NEIGHBOUR flow that resolves a next hop's address in a network to its MAC."""
+    """Return the table, priority and match of the flow that resolves the next hop `address` to its MAC.
+
+    `vni` is the next hop's network, and `version` its IP version.
+    """
     register = NEXT_HOP if version == 4 else NEXT_HOP_V6
     return NeighbourTable.ENDPOINT.key(
         match(**NETWORK.is_(vni), eth_type=ETH_TYPES[version], **register.is_(address))

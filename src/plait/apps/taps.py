@@ -1,9 +1,13 @@
-"""Taps: while `plait observe` runs, each flow that drops, allows or outputs packets copies them to OBSERVE.
+"""Copies of packets for `plait observe`, which reports the packets that the switch drops or allows.
+
+While the command runs, each flow that drops, allows or outputs packets gets a tap: a first action that copies
+the packet to the table OBSERVE. The registers TAP and CAUSE record the flow's decision and its cause.
 
     actions of a flow   -->   clone(set TAP and CAUSE, resubmit OBSERVE), the same actions
 
 Rule 1: a tap changes neither the match of its flow nor the packet, so no verdict and no counter changes.
-Rule 2: a drop is recognised by the flow's instructions, so apps know nothing of taps and can't forget one.
+Rule 2: a drop is recognised by the flow's instructions, so the modules that build flows need no code for
+taps, and no drop can be missed.
 """
 
 from enum import IntFlag
@@ -32,19 +36,26 @@ from plait.wire.openflow.parsed import Action, ApplyActions, Controller, GotoTab
 
 
 class Tap(IntFlag):
-    """The flags in the register TAP, which describe the decision that an observed packet was copied at.
-    The register's lowest 8 bits are the table of the deciding flow."""
+    """The flags that record what a flow did with a packet that it copied for `plait observe`.
+
+    The copy carries them in the register TAP, whose lowest 8 bits are the number of the flow's table.
+    """
 
     DROP = 1 << 8
     ALLOW = 1 << 9
     STEP = 1 << 10
-    """The flow is a step on the packet's path, and gives no verdict. Only live traces report such steps."""
+    """The flow received or output the packet, and made no decision to drop or allow it.
+    Only live traces, which follow one injected packet, report such steps."""
     AT_RECEIVER = 1 << 11
-    """The verdict is for the receiving port, in OUT_PORT. Without this flag it is for the input port."""
+    """The packet was dropped or allowed at its destination port, whose number is in the register OUT_PORT.
+    Without this flag, the decision is attributed to the input port."""
     FROM_PORT = 1 << 12
-    """A local port sent the packet, whatever its source address. OBSERVED_SENDER sets this flag."""
+    """The packet came from a local endpoint's port, so source filters match it by that port and not by its
+    address, which may be spoofed. The table OBSERVED_SENDER sets this flag."""
     COPIED = 1 << 13
-    """The tapped flow is in a table after L2, where a multicast packet is one of many copies."""
+    """The packet was observed after the table L2, which replicates multicast for each receiver.
+    Such replicas are ignored, except after the receiver's conntrack lookup, because observing hundreds of
+    them would exceed the switch's limits for one packet."""
 
 
 _REASON_BY_PUNT: dict[int, Reason] = {
@@ -57,7 +68,9 @@ _REASON_BY_PUNT: dict[int, Reason] = {
     Punt.REFUSED: Reason.PORT_SECURITY,
     Punt.SCREENED: Reason.NOT_ADMITTED,
 }
-"""The drop reason for each kind of packet that goes to the agent, but is neither served nor forwarded."""
+"""The drop reason that `plait observe` reports for packets that a flow sends to the agent instead of
+forwarding them, such as those with an expired TTL. Requests that the agent serves, such as DHCP, are not
+drops and have no entry."""
 _TABLES_BY_DROP_REASON = {
     Reason.NOT_ADMITTED: (
         *(Table.CLASSIFY, Table.BORDER, Table.BORDER_TO),
@@ -99,23 +112,28 @@ DROP_CAUSES: tuple[Cause, ...] = tuple(
         (Reason.OTHER, *_TABLES_BY_DROP_REASON, Reason.NO_IPV6_ADDRESS, Reason.TOO_BIG, Reason.TTL_EXPIRED),
     )
 )
-"""All causes of drops other than the rules and default actions of security groups."""
+"""The causes of drops that `plait observe` reports, except security groups' rules and default actions."""
 
 
 def rule_cause(rule: Rule) -> Cause:
-    """Return the cause that observations report for packets that a security group rule allows or drops."""
+    """Return the cause that `plait observe` reports when a security group rule allows or drops a packet."""
     return Cause(Reason.RULE, rule.direction, rule.group, rule.name)
 
 
 def cause_digest(cause: Cause) -> int:
-    """Return the value of the register CAUSE for `cause`: a 64-bit digest, so that no number is allocated."""
+    """Return the 64-bit hash that identifies why a packet was dropped or allowed, for the register CAUSE.
+
+    With a hash, no numbers need to be allocated to causes.
+    """
     return int.from_bytes(blake2b(msgspec.json.encode(cause), digest_size=8).digest(), "big")
 
 
 def tapped_instructions(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> bytes:
-    """Return a flow's instructions, with a first action that copies the packet to the table OBSERVE.
+    """Return a flow's instructions, with a first action that copies the packet for `plait observe`.
 
-    The instructions stay unchanged unless the flow makes a `wanted` kind of decision: drop, allow or step.
+    The copy goes to the table OBSERVE, with the flow's decision and its cause in registers. `wanted` selects
+    the flows that copy: those that drop, that allow, or that receive or output (`Tap.STEP`). Other flows'
+    instructions stay unchanged. `owner` is the object that the flow was compiled for, such as a rule.
     """
     classified = _classify(lens, owner, flow)
     if classified is None or not classified[0] & wanted:
@@ -130,7 +148,11 @@ def tapped_instructions(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> byte
 
 
 def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
-    """Return the kind of a flow's decision (drop, allow or step) and its cause, or None if it makes none."""
+    """Return what a flow does with its packets and why, as `plait observe` reports it.
+
+    The flow drops them, allows them, or receives or outputs them (`Tap.STEP`). Return None for any other
+    flow. `owner` is the object that the flow was compiled for, such as a security group rule.
+    """
     # Expired fragments leave conntrack with the registers of any other packet, even another project's.
     if flow.priority == EXPIRED_FRAGMENTS or flow.table >= Table.OBSERVE:
         return None
@@ -169,7 +191,11 @@ def _last_action(instructions: bytes) -> Action | GotoTable | None:
 
 
 def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
-    """Return the security group rule or default action that a flow of the rule tables implements, or None."""
+    """Return the security group rule or default action that a flow implements, as a cause to report.
+
+    `owner` is the object that the flow was compiled for. Return None unless it is a rule or a policy (a
+    port's set of security groups).
+    """
     if owner.kind == "rule" and (rule := lens.rule(owner.id)) is not None:
         return rule_cause(rule)
     if owner.kind != "policy":
@@ -184,7 +210,8 @@ def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
 def _drop_reason(flow: Flow, last_action: Action | GotoTable | None) -> Reason | None:
     """Return the reason for which a flow drops its packets, or None if it does not drop them.
 
-    The drop of an endpoint's probe or announcement of its own address is expected, and so has no reason.
+    Also return None for the drop of an endpoint's ARP or ND probe or announcement of its own address, because
+    the endpoint expects no reply.
     """
     if isinstance(last_action, Controller):
         return _REASON_BY_PUNT.get(last_action.userdata[0])
