@@ -1,13 +1,13 @@
-"""The apps: pure functions from a host's view to its flows, groups and meters.
+"""The apps: pure functions that generate a host's flows, groups and meters from the cluster's state.
 
-An app runs once for each object of its kind, such as an endpoint, a network or a router. The lens records
-what the app reads, so the app runs again only when one of these records changes. An app never deletes: the
-compiler removes each flow that the app no longer yields. docs/design/pipeline.md is the manual of the tables
-that apps write to. The features' apps are in the features' folders.
+An app runs once for each object of its kind, such as an endpoint, a network or a router. It reads the state
+through a `Lens`, which tracks the reads, so the app runs again only when a record that it has read changes.
+An app never deletes: the compiler removes each flow that the app no longer yields. docs/design/pipeline.md is
+the manual of the tables that apps write to. The features' apps are in the features' folders.
 
 All apps
     catalogue            the list of all apps, with their numbers
-    hooks                the features' additions to the core's flows
+    hooks                the hook by which features copy the packets of local ports
     switch               table misses, and the other flows that every switch has
 
 Ports and switching
@@ -22,13 +22,13 @@ Ports and switching
 
 Tunnels and physical networks
     transport            tunnels, BFD and tunnel probes
-    screen               source validation of confined hosts
+    screen               source validation of tunnelled packets from partly trusted (confined) hosts
     physical             provider networks, and the neighbours on them
     bare_metal           machines that are attached directly to a physical network
 
 Security groups
     security_groups      rules, their conjunctions, defaults and logging
-    tracking             conntrack and fragments of filtered ports
+    tracking             conntrack and fragments of ports with security groups
 
 Routing
     route                distributed routers, ECMP and BGP routes
@@ -39,9 +39,9 @@ Routing
 NAT
     external             the flows that all endpoints share on an external network
     ingress              the actions from an external network to a local endpoint
-    snat                 distributed SNAT and routed IPv6
+    snat                 distributed SNAT, and IPv6 egress without NAT
     floating_ips         one-to-one NAT
-    floating_relay       the relay of floating IPs for hosts without an uplink
+    floating_relay       floating IPs that a gateway host carries for hosts without an uplink
     gateway_hosts        centralized SNAT, and its failover
     gateway_routes       the routes from a gateway host to the inside
     published            DNAT of published ports
@@ -50,7 +50,7 @@ NAT
 
 Load balancing
     balance              a service's virtual IP, and DNAT to its backends
-    backend_choice       the hash or select group that chooses a slot
+    backend_choice       the hash or select group that chooses a backend
     backend_failover     fast-failover groups that skip a stopped container
     affinity             session affinity
     service_connections  later packets, reverse DNAT and refusals
@@ -78,10 +78,10 @@ Produce = Callable[[Lens, str], Iterator[Flow | Group | Meter]]
 
 
 class App(NamedTuple):
-    """A network function: `produce(lens, id)` yields the flows, groups and meters of one object of `kind`.
+    """A flow generator: `produce(lens, id)` yields the flows, groups and meters of one object of `kind`.
 
-    `number` is part of these flows' cookies. With `is_local`, the app is not run for endpoints on other
-    hosts.
+    `lens` gives read access to the cluster's state, and `id` names the object, such as a router. `number` is
+    part of the flows' cookies. With `is_local`, the app is not run for endpoints on other hosts.
     """
 
     number: int
@@ -98,6 +98,6 @@ class PortTap(NamedTuple):
     """
 
     on_send: Callable[[Lens, str], bytes]
-    """Returns the actions for a packet that the port sends, before any table filters the packet."""
+    """Returns the actions that copy a local port's outgoing packet, before port security or rules apply."""
     has_copies: Callable[[Lens, str], bool]
-    """Returns whether the feature copies any packets that the port sends or receives."""
+    """Returns whether a feature, such as port mirroring, copies any packets that a port sends or receives."""

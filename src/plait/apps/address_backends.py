@@ -1,15 +1,15 @@
-"""Backends by address: the router, network and endpoint behind a backend that is an IP address, not a port.
+"""The router, network and endpoint behind a service's backend that is an IP address, not a logical port.
 
 Such a backend is whatever the service's clients reach at the address. After DNAT, a client's packets are
-routed as if the client had sent them to that address, so its egress rules, SNAT and the host uplink's guards
-apply unchanged. The client's NAT zone then holds two connections, the service's and that of SNAT, so a
-packet's conntrack state must be cleared between the two lookups:
+routed as if the client had sent them to that address, so its egress rules, SNAT and the drop flows that
+protect the host apply unchanged. The client's conntrack zone for NAT then holds two connections, the
+service's and that of SNAT, so two tables clear a packet's conntrack state between the lookups:
 
     HAIRPIN    to the address   --> `ct_clear` --> EGRESS
     RESTORE    from the address --> `ct_clear` --> the service's connection (`service_connections.py`)
 
-A published service reaches an address that an endpoint has like any other endpoint. It reaches every other
-address only through the published port's own external network (`published.py`).
+External clients of a published service reach such a backend like any other if an endpoint has the address.
+Otherwise they reach it only through the external network on which they arrived (`published.py`).
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,11 @@ def _is_on_link(lens: Lens, service: Service, address: str) -> bool:
 
 
 def _candidate_routers(lens: Lens, service: Service, address: str) -> list[Router]:
-    """Return the routers on the service's network for `address`'s IP version; none if it is on-link there."""
+    """Return the routers that might lead from a service's network to a backend's `address`, sorted by id.
+
+    These have an interface of the address's IP version on that network. An on-link address needs no router,
+    so its list is empty.
+    """
     destination = span(address)
     if _is_on_link(lens, service, address):
         return []
@@ -69,8 +73,8 @@ def local_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpoint 
 def checkable_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
     """Return the local endpoint that owns a backend's `address`, if the service may health-check it.
 
-    The endpoint must belong to the service's project. Checks come from the endpoint's own subnet, which its
-    rules may trust more than they trust another project.
+    The endpoint must belong to the service's project (tenant). Probes have a source in the endpoint's own
+    subnet, so they could otherwise pass security group rules that block other projects.
     """
     owner = local_owner(lens, service, address)
     port = None if owner is None else lens.port(owner.id)
@@ -78,10 +82,10 @@ def checkable_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpo
 
 
 def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -> ResolvedEndpoint | None:
-    """Return the endpoint, local or remote, that has a backend's port or `address`; None if none is known.
+    """Return the container or VM, on any host, that is a service's `backend`; None if none is known.
 
-    A backend by address has no endpoint in a network with on-demand lookup, because hosts would not agree on
-    it.
+    It is found by the backend's logical port, or by `address` if the backend has no port. Addresses are not
+    resolved in networks whose endpoints hosts fetch on demand, because hosts would not agree on the result.
     """
     if backend.port is not None:
         return lens.endpoint(backend.port)
@@ -90,7 +94,11 @@ def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -
 
 
 def egress_router(lens: Lens, service: Service, address: str, external: Network) -> Router | None:
-    """Return the first router on the service's network that routes `address` to `external`, if any."""
+    """Return the router by which a service reaches a backend's `address` through the network `external`.
+
+    It is the first router by id on the service's network that has its gateway there and routes the address to
+    it. Return None if there is none.
+    """
     for router in _candidate_routers(lens, service, address):
         has_gateway = router.gateway is not None and router.gateway.network == external.id
         if has_gateway and is_outward(router, lens.routes(router.id), lens.subnets(external.id), address):

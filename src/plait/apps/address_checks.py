@@ -1,12 +1,12 @@
-"""Health checks of backends by address: which host checks a backend, and the flows for external backends.
+"""Health checks of backends that are configured as IP addresses: which host probes them, and by which flows.
 
 An endpoint's own host checks its addresses, for services of its project (`host_services.py`). An address
 behind an external network is checked by a host that does SNAT for the service's router: the active gateway
-host, or, without gateway hosts, any host with a SNAT address. Of several such hosts, the first by name
-decides.
+host (OVN's gateway chassis), or, without gateway hosts, any host with a SNAT address. If several hosts check
+a backend, the result of the first by name counts.
 
-Each check has a number, from which its source address is derived. All checks are sent to one fixed alias
-address.
+The checker is one of the *host services*, which share a port on the switch. It sends all probes for external
+backends to one placeholder address, the *alias*. Each check has a source address of its own:
 
     HOST            from the check's source to the alias --> the backend's address, with SNAT --> LEAVE
     ENTER_BACKEND   a reply to the check's source, after reverse SNAT --> from the alias --> the host services
@@ -45,11 +45,11 @@ _HEALTH_CHECK_MARK = 1 << 20
 
 
 class ExternalCheckPath(NamedTuple):
-    """The egress path of this host's health checks of an external backend.
+    """The route and SNAT by which this host's health probes reach a backend outside the cluster.
 
-    The checks pass `router` to the network `external`, with SNAT to the address `public` in the conntrack
-    `zone`. `number` determines their source address before SNAT. `is_shared` is true if other hosts can check
-    the backend, too, because the router has no gateway hosts.
+    The probes pass `router` to the network `external`, with SNAT to the address `public` in the conntrack
+    `zone`. `number` is the check's id on this host, and determines the source address before SNAT.
+    `is_shared` is true if other hosts can probe the backend, too, because the router's SNAT is distributed.
     """
 
     number: int
@@ -63,10 +63,11 @@ class ExternalCheckPath(NamedTuple):
 def external_check_path(
     lens: Lens, service: Service, backend: Backend, address: str
 ) -> ExternalCheckPath | None:
-    """Return the egress path by which this host health-checks a backend's external `address`.
+    """Return the route and SNAT by which this host health-checks a backend's `address` outside the cluster.
 
-    Return None if the backend has no check, if this host is confined or does no SNAT for the router, or if
-    the host uplink's guards forbid the connection.
+    Return None if the backend has no check, if this host does no SNAT for the router or is not trusted to
+    report results (confined), or if the target is a forbidden one, such as the host's own address or tunnel
+    port.
     """
     check, port, number = (
         backend.check_in(service),
@@ -101,16 +102,17 @@ def external_check_path(
 
 
 def _is_host_address(lens: Lens, external: Network, address: str) -> bool:
-    """Return whether `address` is this host's own on `external`, which the host uplink's guards block."""
+    """Return whether `address` is this host's own SNAT address on `external`, which must not be probed."""
     exit = lens.exit(external.id)
     return exit is not None and any(assigned.address == address for assigned in exit.addresses)
 
 
 def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows and meters for this host's health checks of external backends at the addresses `id`.
+    """Yield the flows and meters that carry this host's health probes to backends outside the cluster.
 
-    A probe from the host services gets the backend's address and SNAT, and goes to LEAVE. Its reply passes a
-    meter, and returns to the host services.
+    `id` is the backends' comma-separated IP addresses. The host's checker sends each probe to a placeholder
+    address. The flows replace that with the backend's, apply SNAT, and send the probe towards the uplink.
+    Replies are rate-limited, and return to the checker.
     """
     backends = [backend for backend in lens.backends_at(id) if backend.port is None]
     services = lens.host_services() if backends else None

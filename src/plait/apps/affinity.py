@@ -1,4 +1,6 @@
-"""Session affinity: the switch learns which backend slot each client uses.
+"""Session affinity: the switch learns which backend of a service each client address uses.
+
+A *slot* is a hash bucket that belongs to one backend. AFFINITY and REMEMBER are OpenFlow tables.
 
     a new connection --> a slot, by a hash of its source --> AFFINITY: the client's learned slot replaces it
     a slot that is not from AFFINITY --> REMEMBER: the switch adds a flow for the client to AFFINITY
@@ -24,45 +26,52 @@ from plait.wire.openflow.learning import DELETE_LEARNED, learn, learned_load, le
 from plait.wire.openflow.oxm import match
 
 MAX_CLIENTS = 4096
-"""The most clients that the switch learns for one `ClientTable`.
+"""The most client addresses that the switch learns in one session affinity table of a service.
 
-Further clients get their backend by the hash alone.
+Further clients get their backend by the hash of their address alone.
 """
 
 
 class ClientTable(NamedTuple):
-    """A service's session affinity table: the flows in AFFINITY that map client addresses to backend slots.
+    """A service's session affinity table: learned flows that map each client's address to its backend.
 
-    `number` identifies the table in the register CLIENTS, and `timeout_s` is the flows' idle timeout. With
-    `number` 0 there is no affinity, and all methods return no actions or flows.
+    All services' flows are in the OpenFlow table AFFINITY, and match `number` in the register CLIENTS to stay
+    apart. `timeout_s` is their idle timeout. With `number` 0 there is no affinity, and all methods return no
+    actions or flows.
     """
 
     number: int = 0
     timeout_s: int = 0
 
     def recall(self) -> bytes:
-        """Return the actions that replace LINK with the client's learned slot, if AFFINITY has one."""
+        """Return the actions that send a returning client's new connection to its previous backend.
+
+        They look up the source address among the learned flows. A match overwrites the hash's choice of
+        backend in the register LINK.
+        """
         return self.enable_learning() + resubmit(Table.AFFINITY) if self.number else b""
 
     def enable_learning(self) -> bytes:
-        """Return the action that sets CLIENTS, so that a later `remember` learns the client's slot.
+        """Return the action that flags a packet, so that the switch learns the backend that is chosen for it.
 
-        A match in AFFINITY clears the register again.
+        The flag is this table's number in the register CLIENTS. The flow of an already learned client clears
+        it, so that the client is not learned again.
         """
         return CLIENTS.set(self.number) if self.number else b""
 
     def remember(self, slot: int) -> bytes:
-        """Return the actions that make the switch learn `slot` as the client's backend slot.
+        """Return the actions that make the switch learn a client's backend, for its later connections.
 
-        Nothing is learned if the slot came from AFFINITY, because each learned flow makes the switch
-        revalidate its datapath cache.
+        `slot` is the number of the backend's hash bucket. Nothing is learned if a learned flow has chosen the
+        backend, because each `learn` makes the switch revalidate its datapath cache.
         """
         return LINK.set(slot) + resubmit(Table.REMEMBER) if self.number else b""
 
     def flows(self, version: int) -> Iterator[Flow]:
-        """Yield the flow of REMEMBER that learns each new client's backend slot, for one IP version.
+        """Yield the flow whose `learn` action records each new client's backend, for one IP version.
 
-        The learned flow in AFFINITY matches the client's source address, and loads the slot into LINK.
+        A learned flow matches the client's source address, and loads the number of the backend's hash bucket
+        into the register LINK, which selects the DNAT target.
         """
         if not self.number:
             return
@@ -88,11 +97,11 @@ class ClientTable(NamedTuple):
 def client_table(
     service: Service, port: ServicePort, backends: Iterable[Backend], *, side: str
 ) -> ClientTable:
-    """Return the session affinity table of a service's port; a disabled one if the port has no affinity.
+    """Return the session affinity table of a service's L4 `port`; a disabled one if the port has no affinity.
 
-    Each `side`, "inside" or "outside", has its own table, so that external clients can't fill that of
-    internal ones. If the whole service has affinity, the ports that all backends serve share a table, so that
-    a client has one backend for all these ports.
+    `side` is where the clients are: "inside" or "outside" the cluster. Each side has its own table, so that
+    external clients can't fill that of internal ones. If the whole service has affinity, the ports that all
+    backends serve share a table, so that a client has one backend for all these ports.
     """
     if not service.is_sticky(port):
         return ClientTable()

@@ -1,6 +1,7 @@
-"""Backend selection: a hash puts one of the service's slots into LINK, for each new connection.
+"""Backend selection: the hash that assigns each new connection to one of a service's backends.
 
-Each backend owns as many slots as its weight. There are two ways to hash:
+Each backend owns as many hash buckets, or *slots*, as its weight. The chosen slot's number goes into the
+register LINK, which later flows match to apply DNAT. There are two ways to hash:
 
     `multipath`       the same result on every host and in every version, but the datapath can't cache it
     a select group    cached by the kernel's datapath, but with a hash that no other host can repeat
@@ -34,21 +35,28 @@ _GROUP_ID_BASES = {
     (Table.BORDER_SLOT, 4): 0xD4000000,
     (Table.BORDER_SLOT, 6): 0xD5000000,
 }
-"""The base of a select group's id, by slot table and IP version; the service port's number is added."""
+"""The first id of each range of select groups that choose a service's backend.
+
+There is a range for each table to which buckets resubmit, and each IP version. A group's id is the base plus
+this host's id for the service's L4 port.
+"""
 _TOLERANCES = {16: 1 / 16, 32: 1 / 16, 64: 1 / 16, 128: 1 / 16, 256: 1 / 8}
-"""The largest relative error allowed in a backend's share, by the select group's number of hash values."""
+"""How far a backend's share of a select group may deviate from its weight, as a fraction of that weight.
+
+The key is the number of hash values that Open vSwitch distributes over the group's buckets.
+"""
 
 HashFields = Literal["source", "connection"]
-"""The fields that a hash covers: the source address alone, or the addresses, protocol and ports."""
+"""The fields hashed to choose a backend: the source address alone, or the connection's 5-tuple."""
 
 
 def hash_action(
     service: Service, port: ServicePort, slot_count: int, *, basis: int, fields: HashFields = "connection"
 ) -> bytes:
-    """Return the `multipath` action that hashes a packet's `fields` to one of `slot_count` slots, in LINK.
+    """Return the `multipath` action that chooses a backend by hashing a packet's `fields`.
 
-    A different `basis` gives a different hash. A port with session affinity is always hashed by source
-    address.
+    The action writes a bucket number below `slot_count` into the register LINK. A different `basis` gives a
+    different hash. If the service's L4 `port` has session affinity, only the source address is hashed.
     """
     if service.is_sticky(port):
         fields = "source"
@@ -62,10 +70,11 @@ def first_choice(
     *,
     fields: HashFields = "connection",
 ) -> bytes:
-    """Return the action that puts a new connection's backend slot into LINK, without a select group.
+    """Return the action that chooses a new connection's backend, without a select group.
 
-    The action is a `multipath` hash over all slots. With a single active backend, it sets that backend's
-    slot.
+    `by_slot` has each hash bucket's backend, or None if that takes no new connections. The action writes an
+    index of this list into the register LINK: a `multipath` hash of `fields`, or a constant if there is only
+    one backend.
     """
     only, *more = set(by_slot) - {None}
     return (
@@ -85,14 +94,15 @@ def select_group(
     number: int,
     version: int,
 ) -> Group | None:
-    """Return the select group that chooses a backend's slot by weight, and resubmits to the table `slots`.
+    """Return the select group that spreads new connections to a service's L4 `port` over backends, by weight.
 
-    Return None if `first_choice` must be used: with fewer than two backends, with session affinity, on the
-    userspace datapath, or if a group can't approximate the weights.
+    `by_slot` has each backend once per unit of weight, or None in place of an unusable one. A bucket writes
+    its backend's index into the register LINK, and resubmits to the table `slots`. That table needs a flow
+    for unknown indexes, because a changed group may be installed before its flows. `number`, this host's id
+    for the port, becomes part of the group's id.
 
-    `by_slot` has each slot's active backend, or None. `number` identifies the service's port on this host. A
-    changed group may be installed before the flows of its slots, so `slots` needs a flow that matches all
-    other slots.
+    Return None if `multipath` must be used instead: with fewer than two backends, with session affinity, on
+    the userspace datapath, or if a group can't approximate the weights.
     """
     weights = Counter(backend for backend in by_slot if backend is not None)
     if len(weights) < 2 or service.is_sticky(port) or not has_kernel_datapath(lens):
@@ -111,9 +121,10 @@ def select_group(
 
 @lru_cache(maxsize=256)
 def hash_shares(weights: tuple[int, ...]) -> tuple[int, ...] | None:
-    """Return how many of a select group's hash values each weight gets, by the largest remainder method.
+    """Return how many of a select group's hash values each backend gets, in proportion to `weights`.
 
-    Return None if even 256 values leave a share more than an eighth off its weight (rule 3).
+    Shares are rounded by the largest remainder method, with the fewest values (16 to 256) that are accurate
+    enough. Return None if even 256 values leave a share more than an eighth off its weight (rule 3).
     """
     total = sum(weights)
     for values, tolerance in _TOLERANCES.items():
@@ -128,10 +139,11 @@ def hash_shares(weights: tuple[int, ...]) -> tuple[int, ...] | None:
 
 
 def migration_mark(lens: Lens, id: str) -> bytes:
-    """Return the action that sets MAY_MIGRATE for a local port that may migrate to another host.
+    """Return the action that flags the packets of the local port `id` if its VM may migrate to another host.
 
-    Such packets bypass the select groups, whose hash no other host can repeat (rule 1). The action is empty
-    for other ports, and on the userspace datapath.
+    Flagged connections to services are hashed with `multipath` and not by a select group, so that the next
+    host chooses the same backend (rule 1). The action is empty for other ports, and on the userspace
+    datapath, which uses no select groups for services.
     """
     port = lens.port(id)
     return MAY_MIGRATE.set(1) if port is not None and port.may_migrate and has_kernel_datapath(lens) else b""

@@ -1,8 +1,8 @@
 """Backend failover in the switch: new connections skip a stopped container, even while the agent is down.
 
-    a local container's slot --> a fast-failover group --> the first backend whose link is up
+    a connection hashed to a local container --> a fast-failover group --> the first backend whose link is up
 
-The group's buckets are the slot's backend, further local containers, and last a backend whose link is not
+The group's buckets are that container, further local containers, and last a backend whose link is not
 watched, such as one on another host. A bucket can't translate and commit a connection, so it resubmits to a
 flow that does. That flow leads to no further group.
 
@@ -30,18 +30,23 @@ _GROUP_ID_BASES = {
     (Table.ENTER_OTHER_SLOT, 4): 0xB0000000,
     (Table.ENTER_OTHER_SLOT, 6): 0xC0000000,
 }
-"""The base of a fast-failover group's id, by the table to which its buckets resubmit and by IP version."""
+"""The first id of each range of fast-failover groups, which let new connections skip a stopped backend.
+
+There is a range for each table to which buckets resubmit, and each IP version.
+"""
 _FAILOVER = {
     Table.OTHER_BACKEND: OtherBackendTable.FAILOVER,
     Table.ENTER_OTHER_SLOT: EnterOtherSlotTable.FAILOVER,
 }
 _NUMBER_BITS, _SLOT_BITS = 16, 12
-"""The widths of the service port's number and of the slot in a failover group's id.
+"""The bits that a fast-failover group's id has for the id of a service's L4 port, and for a backend's index.
 
-A service that exceeds either gets no failover groups.
+A service whose values don't fit gets no fast-failover groups.
 """
 _FAILOVER_CHOSEN = 1 << _SLOT_BITS
-"""A flag in LINK: a fast-failover group has chosen the slot in the lower bits, so no further group applies.
+"""A flag in the register LINK: a fast-failover group has chosen the backend whose index is in the lower bits.
+
+The flows that match the flag forward to that backend without a further group, which prevents a loop.
 """
 _MAX_WATCHED = 8
 """The most local backends in one fast-failover group, so that the buckets don't grow quadratically."""
@@ -57,12 +62,14 @@ def with_failover(
     version: int,
     scope: Mapping[str, Value] = {},
 ) -> tuple[dict[int, bytes], list[Flow | Group]]:
-    """Return `paths` with a fast-failover group for each local container, and the flows and groups needed.
+    """Add fast-failover groups to a service, so that new connections skip stopped local containers.
 
-    A group sends a new connection to its container while that link is up, and to another backend otherwise.
-    `paths` has the instructions for a new connection, by the first slot of each active backend. `slots` is
-    the table to which the buckets resubmit: OTHER_BACKEND or ENTER_OTHER_SLOT. `number` identifies the
-    service's port on this host. `scope` has further match fields for the flows of `slots`.
+    `paths` has the instructions that send a new connection to each usable backend, keyed by the backend's
+    first hash bucket. Return a copy in which each local container's entry is a group that watches its link,
+    and the flows and groups to install.
+
+    The buckets resubmit to the table `slots`, where flows run the original instructions. These flows match
+    the IP `version`, `number` (this host's id for the service's L4 port) and the fields in `scope`.
     """
     failover_paths, entries = dict(paths), list[Flow | Group]()
     if (

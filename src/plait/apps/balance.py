@@ -1,7 +1,7 @@
 """Distributed load balancing: the client's host matches a service's virtual IP, and DNATs to a backend.
 
-Each backend owns as many numbered *slots* as its weight, and a hash chooses a slot. A backend is *active* if
-it takes new connections.
+Each backend owns as many numbered hash buckets, or *slots*, as its weight, and a hash chooses a slot. A
+backend is *active* if it takes new connections. A packet passes these tables:
 
     SERVICE        to the service's address --> conntrack, in the client's NAT zone --> BACKEND
     BACKEND        a new connection --> a slot (`backend_choice.py`, `affinity.py`) --> SLOT
@@ -12,14 +12,14 @@ it takes new connections.
 Only the first packet of a connection is hashed. Each slot keeps its number, so `multipath` repeats its choice
 for a connection that has no conntrack entry, even after other backends were added, removed or drained. If no
 backend is active, the switch refuses connections like a closed port. A backend counts as inactive for a port
-that it does not serve, and on other hosts if the service is local.
+that it does not serve, and on other hosts if the service is restricted to backends on the client's host.
 
 Only the first fragment of a packet has port numbers. All fragments match the flow for the service's whole
 address, and conntrack reassembles them, so that fragments of a known connection are translated. For a new
 connection, Linux's conntrack delivers one reassembled packet with its port. Open vSwitch's userspace
 conntrack releases the fragments as they were. Their target port is still unambiguous if the service has a
 single UDP port, or if every backend serves every UDP port at the same number. Otherwise the agent finds the
-port, and resubmits the fragments with their port in LINK. Ports of fragments are not hashed.
+port, and resubmits the fragments with their port in the register LINK. Ports of fragments are not hashed.
 
 Clients in the service's own network reach its address on-link, at the service's MAC:
 
@@ -72,14 +72,18 @@ from plait.wire.openflow.oxm import Value, match
 T = TypeVar("T")
 
 PORT_UNKNOWN = 1 << 24
-"""A flag in the register SERVICE: the packet's destination port is not known yet, as for a fragment.
+"""A flag in the register SERVICE: a packet to a virtual IP has matched none of the service's L4 ports.
 
-The register's lower bits then have the number of the service's first port.
+Examples are IP fragments and ICMP. The register's lower bits still identify the service, by the id of its
+first port.
 """
 
 
 class _NumberedPort(NamedTuple):
-    """A service's port, with its `number` in the register SERVICE and its affinity table `clients`."""
+    """A service's L4 `port`, with the id `number` that this host's flows match in the register SERVICE.
+
+    `clients` is the port's session affinity table, which is disabled by default.
+    """
 
     port: ServicePort
     number: int
@@ -87,7 +91,11 @@ class _NumberedPort(NamedTuple):
 
 
 def service_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that send local clients' packets for a service's addresses by conntrack to BACKEND."""
+    """Yield the flows that match local clients' packets to the virtual IPs of the service `id`.
+
+    The packets pass conntrack, which translates known connections, and continue in the table BACKEND, which
+    chooses a backend for new ones.
+    """
     service, ports = _numbered_ports(lens, id)
     if service is None:
         return
@@ -131,7 +139,10 @@ def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
-    """Yield each address of a backend that a local endpoint receives, with that endpoint's OpenFlow port."""
+    """Yield each IP address of a backend on this host, with the OpenFlow port that leads to it.
+
+    That port's endpoint owns the address, or is the next hop to it.
+    """
     if backend.port is None:
         for address in backend.ips:
             yield from ((address, ofport) for ofport in address_backends.ofports_at(lens, service, address))
@@ -141,15 +152,18 @@ def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator
 
 
 def is_local_backend(lens: Lens, service: Service, backend: Backend) -> bool:
-    """Return whether a backend is a local endpoint, an address behind a local endpoint, or this host."""
+    """Return whether a service's backend is on this host.
+
+    That holds for a local endpoint, an address routed through a local endpoint, and the host's own address.
+    """
     is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
     return is_this_host or any(_local_addresses(lens, service, backend))
 
 
 def _numbered_ports(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
-    """Return a service, and its ports that have a number for the register SERVICE on this host.
+    """Return the service `id` and its L4 ports, each with the number by which this host's flows identify it.
 
-    The service is None if it is unknown or no port has a number.
+    Ports that have no number yet are left out. The service is None if it is unknown or no port is left.
     """
     service = lens.service(id)
     ports = [
@@ -176,9 +190,10 @@ def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -
 
 
 def unchecked_backend_keys(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
-    """Return the keys of the address backends that get no new connections, because no host checks them.
+    """Return the keys of the backends that get no new connections, because no host runs their health check.
 
-    An unchecked backend is skipped only while a checked one can replace it (`passed_over`).
+    This applies only to backends that are configured as an IP address, whose machine may be stopped. Such a
+    backend is skipped only while a checked one can replace it.
     """
     if all(backend.port is not None for backend in backends):
         return set()
@@ -189,7 +204,7 @@ def unchecked_backend_keys(lens: Lens, service: Service, backends: Sequence[Back
 
 
 def health_of_address(lens: Lens, backend: Backend) -> BackendHealth | None:
-    """Return the health check result of a backend that was given by address.
+    """Return the health check result of a backend that is configured as an IP address, not as a logical port.
 
     Return None if there is no result, or if the host that reported it is gone.
     """
@@ -198,20 +213,20 @@ def health_of_address(lens: Lens, backend: Backend) -> BackendHealth | None:
 
 
 class Target(NamedTuple):
-    """A DNAT target: a backend's `address` and `port`, for one address and port of its service.
+    """The backend `address` and L4 `port` to which DNAT translates one virtual IP and port of a service.
 
-    `key` is the backend's `Backend.key`.
+    `key` identifies the backend within its service.
     """
 
     key: str
     address: str
     port: int
     slot: int
-    """The first of the backend's slots, which identifies the backend in the flows."""
+    """The number of the backend's first hash bucket, which also identifies the backend in the flows."""
 
 
 def target_of(backend: Backend, address: str, port: ServicePort) -> Target | None:
-    """Return a backend's DNAT target for a service's `address` and `port`.
+    """Return the backend's address and L4 port to DNAT to, for a service's virtual IP `address` and `port`.
 
     Return None if the backend has no address of that IP version, or does not serve the port.
     """
@@ -226,9 +241,10 @@ def target_of(backend: Backend, address: str, port: ServicePort) -> Target | Non
 def targets_by_slot(
     backends: tuple[Backend, ...], active: list[Backend], address: str, port: ServicePort
 ) -> list[Target | None]:
-    """Return each backend slot's DNAT target for a new connection to a service's `address` and `port`.
+    """Return each hash bucket's DNAT target, for new connections to the virtual IP `address` and L4 `port`.
 
-    An entry is None if no backend in `active` serves the port in that slot. The list is empty if all entries
+    Each of `backends` owns as many buckets (slots) as its weight. An entry is None if the bucket's backend is
+    not in `active`, which take new connections, or does not serve the port. The list is empty if all entries
     would be None.
     """
     targets: list[Target | None] = [None] * (
@@ -242,10 +258,10 @@ def targets_by_slot(
 
 
 def is_healthy(lens: Lens, service: Service, backend: Backend) -> bool:
-    """Return whether a backend is reachable, and its health check has not failed.
+    """Return whether a backend's endpoint and host exist, and its health check has not failed.
 
-    With on-demand lookup, an unknown endpoint counts as reachable until a packet has triggered the service's
-    lookup, so that its connections survive.
+    For a backend that is only an IP address, the check alone decides. Where hosts fetch remote endpoints on
+    demand, a backend that is not fetched yet counts as existing, so that its connections are not flushed.
     """
     if backend.port is None:
         health = None if backend.check_in(service) is None else health_of_address(lens, backend)
@@ -259,9 +275,10 @@ def is_healthy(lens: Lens, service: Service, backend: Backend) -> bool:
 
 
 def _virtual_ip_flows(vni: int, address: str, ports: list[_NumberedPort]) -> Iterator[Flow]:
-    """Yield the flows that send network `vni`'s packets for a service's `address` by conntrack to BACKEND.
+    """Yield the flows that send packets from network `vni` to the virtual IP `address` through conntrack.
 
-    The register SERVICE gets the number of the matched port, or PORT_UNKNOWN if no port matches.
+    They continue in the table BACKEND, which chooses a backend. The register SERVICE tells that table which
+    of the service's L4 `ports` has matched, or has the flag PORT_UNKNOWN if none has.
     """
     to_vip = {**NETWORK.is_(vni), **prefix_match(address, "dst")}
     lookup = ct(nat(), zone=ZONE_OF_NAT, table=Table.BACKEND)
@@ -286,10 +303,11 @@ def _backend_choice_flows(
     address: str,
     active: list[Backend],
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that choose a new connection's slot, and DNAT to the slot's backend.
+    """Yield the flows and groups that hash a new connection to a backend, and DNAT it to that backend.
 
-    If the slot has no active backend, a second hash chooses one. `by_slot` has each slot's target. `active`
-    also has the backends that serve only as failover for a preferred local one.
+    They cover the virtual IP `address` and the L4 port `numbered`. `by_slot` has each hash bucket's backend;
+    where it has None, a second hash chooses another. `active` has all backends that take new connections,
+    including remote ones that serve only as failover for a preferred local one.
     """
     if not by_slot:
         return
@@ -363,11 +381,12 @@ def _fragment_flows(
     *,
     is_unambiguous: bool,
 ) -> Iterator[Flow]:
-    """Yield the flows that choose a slot for a new UDP connection whose first datagram is fragmented.
+    """Yield the flows that choose a backend for a new UDP connection whose first datagram is fragmented.
 
-    A reassembled datagram is matched by its port. A datagram that is still in fragments is treated as one to
-    the first UDP port with backends if `is_unambiguous`; otherwise it goes to the agent, which finds its
-    port.
+    `by_port` has the backends for each L4 port of the virtual IP `address`. A datagram that conntrack has
+    reassembled is matched by its port. One that is still in fragments goes to the agent, which finds its
+    port. If the port does not affect DNAT (`is_unambiguous`), the first UDP port with backends is assumed
+    instead.
     """
     served = [udp_port for udp_port in _udp_ports(by_port) if by_port[udp_port]]
     if not served:
@@ -397,11 +416,11 @@ def _fragment_flows(
 
 
 def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:
-    """Return the backend for each value of the second hash, the fallback for a slot with no active backend.
+    """Return the backends among which a connection is rehashed if its first hash finds no usable backend.
 
-    Without session affinity, the list has only the slots of active backends. With affinity, a client keeps
-    its backend only while that backend keeps its position. So the list has all slots, and the active backends
-    fill the inactive ones in turn.
+    `by_slot` has the backend of each bucket of the first hash, or None. Without session affinity, the result
+    omits the None entries. With affinity, usable backends fill them in turn, because a client keeps its
+    backend only while that backend keeps its position in the list.
     """
     active = [target for target in by_slot if target is not None]
     if not service.is_sticky(port):
@@ -412,9 +431,11 @@ def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) 
 
 @lru_cache(maxsize=4096)
 def _dnat_instructions(address: str, port: int, service_port: int, before: bytes) -> bytes:
-    """Return the instructions that commit a connection with DNAT to `address` and `port`, and go to HAIRPIN.
+    """Return the instructions that commit a new connection with DNAT to a backend's `address` and L4 `port`.
 
-    The actions in `before` run first. The port is not translated if it equals `service_port`.
+    The port is not translated if it equals `service_port`. The actions in `before` run first, to learn
+    session affinity. The packet continues in the table HAIRPIN, which checks whether the backend is the
+    sender.
     """
     dnat = nat("dst", first=packed(address), first_port=None if port == service_port else port)
     return apply(before, ct(dnat, commit=True, zone=ZONE_OF_NAT, table=Table.HAIRPIN))
@@ -425,8 +446,8 @@ def _hairpin_flows(
 ) -> Iterator[Flow]:
     """Yield the flows for a local backend whose connection to its own service is balanced to itself.
 
-    The packet gets SNAT to the service's `address`, and returns by the same port. `local_backends` has each
-    local backend's address and OpenFlow port.
+    The packet gets SNAT to the virtual IP `address`, so that replies pass the switch, and returns by the
+    switch port on which it arrived. `local_backends` has each local backend's address and OpenFlow port.
     """
     if not local_backends:
         return
@@ -440,10 +461,11 @@ def _hairpin_flows(
 
 
 def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that make a service's addresses reachable on-link, on hosts with a port in its network.
+    """Yield the flows that make the virtual IPs of the service `id` reachable on-link in its own network.
 
-    ARP and ND are answered with the service's MAC. After DNAT, a packet to that MAC goes to NEIGHBOUR if its
-    backend is in the same network, and to ROUTE otherwise.
+    ARP and ND are answered with the service's MAC. After DNAT, a packet to that MAC gets its backend's MAC if
+    the backend is in the same network, and is routed otherwise. Hosts without a port in the network get no
+    flows.
     """
     service = lens.service(id)
     if service is None or not lens.takes_part(service.network):
@@ -469,10 +491,11 @@ def service_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _backend_routers(lens: Lens, service: Service) -> dict[str, Router]:
-    """Return the router for each prefix outside a service's network that may contain its backends.
+    """Return, by destination prefix, the router from a service's network to its backends in other networks.
 
-    For the subnets of backends' networks, it is the first router by id on the service's network that reaches
-    them. A backend that was given by address gets a host route.
+    Clients on the service's network send to the service's MAC, so their packets select no router themselves.
+    For a backend's subnet, the result has the first router by id that connects both networks. A backend that
+    is configured as an IP address gets a /32 or /128 prefix.
     """
     routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
     by_prefix: dict[str, Router] = {}

@@ -1,4 +1,4 @@
-"""The list of all apps, including the features', with their numbers and in the order in which they run."""
+"""The list of all apps, the functions that generate flows, with their cookie numbers and their run order."""
 
 from plait.apps import (
     App,
@@ -47,21 +47,29 @@ ENDPOINT_FORWARDING = (
     App(5, "l2", "station", l2.endpoint_flows),
     App(19, "neighbour", "station", resolve.next_hop_flows),
 )
-"""The apps whose flows only forward to an endpoint. For a remote endpoint they drop nothing, so a refill of
-the switch may install them last."""
+"""The apps (flow generators) for an endpoint's ARP and ND replies, L2 forwarding and next-hop MAC.
+
+For a remote endpoint their flows drop nothing, so the agent may install them last in an empty switch.
+"""
 
 PORT_SECURITY = App(3, "port_security", "station", port_security.endpoint_flows, is_local=True)
-"""The app that admits a local port's packets. Its cookies show which port has an OpenFlow port number."""
+"""The app (flow generator) that classifies a local port's packets, and drops those with a spoofed source.
+
+A restarted agent reads its flows' cookies to learn which logical port had each OpenFlow port number.
+"""
 
 RULES = App(21, "rules", "rule", security_groups.rule_flows)
 """The app whose flows apply the rules of security groups, and count each rule's packets."""
 
 DEFAULTS = App(22, "defaults", "policy", security_groups.default_flows)
-"""The app whose flows apply a policy's default to the packets that no rule matches, and count them."""
+"""The app whose flows allow or drop, and count, the packets that no security group rule matches."""
 
 MEMBERS = App(23, "members", "station", security_groups.member_flows)
-"""The app that matches an endpoint's addresses as members of its security groups. No other app of an
-endpoint reads which rules refer to these groups. It runs last, because the compiler may rerun it alone."""
+"""The app (flow generator) that matches an endpoint's addresses for rules that refer to its security groups.
+
+When rules begin or cease to refer to a group, the compiler reruns only this app for the group's members. So
+it runs last, and no other app of an endpoint may depend on these references.
+"""
 
 SERVICES = App(32, "services", "service", balance.service_flows)
 """The app whose flows match a service's virtual IP, and count the packets to it."""
@@ -72,13 +80,19 @@ LOOKUP_CACHES = (
     App(123, "asked endpoints", "station", load("on_demand.flows:endpoint_flows")),
     NEGATIVE_CACHE,
 )
-"""The apps whose flows let packets skip an on-demand lookup that is already done, and count these packets.
-The flows follow from traffic, and not from intent."""
+"""The apps whose flows keep packets from going to the agent again for an endpoint that it has looked up.
+
+They apply where hosts fetch remote endpoints on demand. The flows' counters show which lookups are still in
+use. Which flows exist depends on past traffic, and not only on the configuration.
+"""
 
 DIRECT_CONNECTIONS = App(
     135, "direct connections", "direct connection", load("direct.flows:connection_flows")
 )
-"""The app for single connections of the transport `direct`. The flows' counters show idle ones."""
+"""The app whose flows carry one connection between hosts without a tunnel, by NAT to underlay addresses.
+
+It belongs to the transport `direct`. The agent reads the flows' counters to find idle connections.
+"""
 
 BORDER = (
     App(210, "shared networks", "network", load("border.flows:network_flows")),
@@ -91,7 +105,11 @@ BORDER = (
     App(217, "stretched networks", "network", load("border.gateway_flows:network_flows")),
     App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour_flows")),
 )
-"""The apps of the EVPN border. Their flows follow from BGP routes, so a trace from the store lacks them."""
+"""The apps (flow generators) for EVPN tunnels to machines outside the cluster.
+
+Their flows depend on routes learned by BGP, so a packet trace computed from the stored configuration lacks
+them.
+"""
 
 APPS: tuple[App, ...] = (
     App(1, "switch", "switch", switch.switch_flows),
@@ -185,14 +203,17 @@ APPS: tuple[App, ...] = (
     *BORDER,
     MEMBERS,
 )
-"""All apps. Numbers are part of cookies on switches: never give one to another app."""
+"""All apps (flow generators) that run on every host, except those for `plait observe`.
+
+An app's number is part of its flows' cookies, which outlive an upgrade. Never reuse one for another app.
+"""
 
 OBSERVING: tuple[App, ...] = (
     App(80, "observations", "switch", observing.switch_flows),
     App(81, "observed networks", "network", observing.network_flows),
     App(82, "observed endpoints", "station", observing.endpoint_flows),
 )
-"""The apps that run only while `plait observe` watches this host."""
+"""The apps whose flows filter, count and sample packets, only while `plait observe` watches this host."""
 
 _IN_ORDER: tuple[KeyKind, ...] = (
     *("switch", "confinement"),
@@ -205,5 +226,8 @@ APPS_BY_KIND = {kind: tuple(app for app in APPS if app.kind == kind) for kind in
 REMOTE_APPS_BY_KIND = {
     kind: tuple(app for app in of if not app.is_local) for kind, of in APPS_BY_KIND.items()
 }
-"""By kind of object, the apps that also run for endpoints on other hosts."""
+"""The apps (flow generators) to run, by kind of object, without those that apply only to local ports.
+
+The compiler uses this table for every object that is not an endpoint plugged in on this host.
+"""
 APP_NAMES: dict[int, str] = {app.number: app.name for app in (*APPS, *OBSERVING)}

@@ -1,8 +1,8 @@
 """Direct connections: tracking of connections that a client opens to a backend's own address and port.
 
-They share the client's NAT zone with its connections to services. Their replies would look like those of a
-service's connection from the same source port. So direct connections are tracked, too, and conntrack gives
-the later of two colliding connections another source port.
+Their replies would look like those of a connection to the service's virtual IP from the same source port, and
+would be translated. So both kinds are tracked in the client's conntrack zone for NAT, and conntrack gives the
+later of two colliding connections another source port.
 
     SERVICE    to a backend's address and port --> conntrack in the client's zone --> HAIRPIN --> EGRESS
 
@@ -39,19 +39,28 @@ from plait.wire.openflow.oxm import match
 _DIRECT = 1 << 25
 """A value of the register SERVICE: the packet is addressed to a backend's own address, not to a service."""
 _UNCOMMITTED = _DIRECT | 1
-"""A value of the register SERVICE: a direct packet to a backend has passed conntrack without a commit."""
+"""A value of the register SERVICE: a packet to a backend's own address has passed conntrack without a commit.
+
+Only the userspace datapath uses it, to check a new connection for a collision with a load-balanced one before
+the commit.
+"""
 _SWAPPED = _DIRECT | 2
-"""A value of the register SERVICE: a direct packet's ends are swapped, to look up its reply tuple."""
+"""A value of the register SERVICE: the packet's source and destination are swapped for a conntrack lookup.
+
+The lookup shows whether a new connection to a backend's own address would have the same reply tuple as a
+load-balanced one.
+"""
 
 _UNTRANSLATED_NEW = FIRST, FIRST | State.SOURCE_TRANSLATED
 UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
-"""The instructions that clear a packet's conntrack state, and go to EGRESS."""
+"""The instructions that clear the load balancer's conntrack state, and go to the sender's security groups."""
 
 
 def _conntrack_step(step: int, translation: bytes, *, commit: bool = False) -> bytes:
-    """Return the actions that set the register SERVICE to `step`, and pass conntrack to HAIRPIN.
+    """Return the actions that pass a packet for a backend's own address through the client's conntrack zone.
 
-    Conntrack uses the client's NAT zone, and the NAT action `translation`.
+    `translation` is the `nat` action, if any. The packet continues in the table HAIRPIN, whose flows match
+    `step` in the register SERVICE to know which lookup it has passed.
     """
     return SERVICE.set(step) + ct(translation, commit=commit, zone=ZONE_OF_NAT, table=Table.HAIRPIN)
 
@@ -61,10 +70,11 @@ _TRANSLATE = _conntrack_step(_DIRECT, nat("src"), commit=True)
 
 
 def direct_hairpin_flows(lens: Lens) -> Iterator[Flow]:
-    """Yield the flows of HAIRPIN that send clients' direct connections to backends from conntrack to EGRESS.
+    """Yield the flows that handle the conntrack result for clients' packets to a backend's own address.
 
-    On the userspace datapath, a new connection's reply tuple is looked up first, and its source port is
-    translated only if it collides. All backends share these flows.
+    The packets go on to the client's egress rules. On the userspace datapath, a new connection is first
+    checked for a load-balanced one with the same reply tuple, and committed with another source port only if
+    there is one. All backends share these flows, which are in the table HAIRPIN.
     """
     yield HairpinTable.DIRECT_TRACKED.flow(match(**SERVICE.is_(_DIRECT)), UNTRACKED_TO_EGRESS)
     if has_kernel_datapath(lens):
@@ -86,10 +96,11 @@ def direct_hairpin_flows(lens: Lens) -> Iterator[Flow]:
 def direct_connection_flows(
     lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]
 ) -> Iterator[Flow]:
-    """Yield the flows of SERVICE that track clients' connections to a backend's own `address` and `ports`.
+    """Yield the flows that track connections to a backend's own `address` and L4 `ports` in conntrack.
 
-    They match clients in the networks `vnis`. Fragments are only looked up, and so are TCP packets other than
-    a SYN to a backend of all ports.
+    Untracked, their replies could match a connection to the virtual IP, and get NAT. The flows match clients
+    in the networks `vnis`. Fragments pass conntrack without a commit. If the backend serves all TCP ports,
+    only a SYN commits a TCP connection.
     """
     track = _TRANSLATE if has_kernel_datapath(lens) else _conntrack_step(_UNCOMMITTED, nat())
     for vni in vnis:

@@ -1,4 +1,4 @@
-"""The features' additions to the core's flows."""
+"""The hook by which features, such as port mirroring, add packet copies to the flows of local ports."""
 
 from typing import TYPE_CHECKING
 

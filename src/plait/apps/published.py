@@ -1,4 +1,4 @@
-"""Published ports: DNAT from a port of an external address to an endpoint, or to a service's backends.
+"""Published ports: DNAT from an L4 port of an external address to an endpoint, or to a service's backends.
 
 The external address is this host's own, or a floating IP that this host serves. The *ingress host* receives
 the client's packets; the endpoint may be on any host.
@@ -10,16 +10,17 @@ the client's packets; the endpoint may be on any host.
     fragments            the same paths, once their port is known (`nat_exceptions.py`)
 
 So the endpoint sees the client's address, and only the endpoint's host tracks the connection. In the tunnel,
-a marker in the source MAC identifies the published port, because hosts may publish the same port number for
+a reserved source MAC identifies the published port, because hosts may publish the same port number for
 different endpoints. An ICMP error about a reply is addressed to the ingress host. Only its quoted packet
 identifies the endpoint, so the agent parses it.
 
-Other hosts accept no packet with a client's source address from a confined host, so a confined host forwards
-only to its own endpoints.
+A confined host, which other hosts trust only for its own addresses, forwards only to its own endpoints. The
+other hosts would drop its packets with a client's source address.
 
-For a service's published port, the ingress host chooses the backend, as it does for a local client:
+For a service's published port, the ingress host chooses the backend. It hashes a new connection to a *slot*,
+a hash bucket of which each backend has as many as its weight:
 
-    ENTER_FIT          conntrack lookup in the published zone, which this host's published services share
+    ENTER_FIT          conntrack lookup in the *published zone*, which this host's published services share
     ENTER_BACKEND      known connection --> the slot in its `ct_mark`; new --> a slot (`backend_choice.py`)
     ENTER_SLOT         the slot's backend --> DNAT in the backend's zone, on this host or on the backend's;
                        a draining backend keeps its connections
@@ -109,18 +110,24 @@ from plait.wire.openflow.oxm import Value, match
 
 _MARKER_BYTES = 5
 _BALANCED_MATCH = {"ct_mark": (BALANCED, BALANCED)}
-"""The match for a connection that has a backend, whose slot is in the lower 16 bits of `ct_mark`."""
+"""The match for a connection to a published service that has already been assigned a backend.
+
+The lower 16 bits of `ct_mark` then hold the backend's slot (its hash bucket).
+"""
 _EXTERNAL_BACKEND_MARK = 1 << 19
-"""The `ct_mark` of an SNAT connection from a published port to an external backend."""
+"""The `ct_mark` of connections that a published service forwards with SNAT to a backend outside the cluster.
+
+Flows recognize the backend's replies by this mark, and reverse their DNAT.
+"""
 _FIRST_PACKETS: tuple[tuple[Mapping[str, Value], HashFields, Priority, Priority], ...] = (
     ({}, "connection", EnterBackendTable.NEW, EnterSlotTable.INACTIVE_SLOT),
     (FRAGMENT, "source", EnterBackendTable.NEW_FRAGMENT, EnterSlotTable.INACTIVE_SLOT_FRAGMENT),
 )
-"""The two kinds of packets that open a connection to a published service: any packet, and a fragment.
+"""How a new connection to a published service is hashed to a backend: by default, and for IP fragments.
 
-Each entry has the keywords of `match`, the fields to hash, and the priorities of the flows that compute the
-first and the second hash. Fragments are hashed by source address, because only the first one has ports and
-all must reach the same backend.
+Each entry has the match fields, the fields to hash, and two flow priorities: for the first hash, and for the
+rehash if the first finds no usable backend. Fragments are hashed by source address, because only the first
+one has L4 ports and all must reach the same backend.
 """
 _CLEAR_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
 """The action that replaces `in_port`, so that a packet can leave by the switch port on which it arrived.
@@ -131,10 +138,11 @@ conntrack with `in_port` 0, because it can't find the packet's bridge.
 
 
 def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that forward a published port to its endpoint.
+    """Yield the flows that forward the published port `id`, an L4 port of an external IP, to an endpoint.
 
-    Packets to the port get DNAT if the endpoint is local, and are tunnelled to its host otherwise. A local
-    endpoint also gets the packets and ICMP errors that other ingress hosts tunnel to this host.
+    Packets from outside get DNAT if the endpoint is local, and are tunnelled to its host otherwise. For a
+    local endpoint, the flows also accept the packets and ICMP errors that other hosts have received and
+    tunnelled here.
     """
     publication = lens.publication(id)
     if publication is None or publication.port is None:
@@ -164,19 +172,21 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def marker_mac(publication: str) -> int:
-    """Return the source MAC that identifies a published port in tunnels between hosts.
+    """Return the source MAC that tells the host at a tunnel's far end which published port a packet is for.
 
-    The MAC is a locally administered address, made from a digest of the id `publication`. For a service,
-    digests of the same form identify its backends.
+    VXLAN carries no metadata, so that host selects the DNAT target by this MAC. It is a locally administered
+    address, made from a digest of `publication`: the id of a published port, or a string that identifies a
+    service's backend.
     """
     digest = blake2b(publication.encode(), digest_size=_MARKER_BYTES).digest()
     return 0x02 << 8 * _MARKER_BYTES | int.from_bytes(digest, "big")
 
 
 class _EndpointReceiver(NamedTuple):
-    """An endpoint behind a published port, with the `address` and `port` to which DNAT translates.
+    """A container or VM that receives a published port's traffic, with the `address` and L4 `port` for DNAT.
 
-    `marker` is the source MAC that identifies this target in tunnels between hosts.
+    Clients arrive from the network `external`. If they arrive at another host, that host tunnels their
+    packets with the source MAC `marker`, by which the endpoint's host selects this DNAT target.
     """
 
     external: Network
@@ -190,9 +200,11 @@ class _EndpointReceiver(NamedTuple):
         return nat("dst", first=packed(self.address), first_port=self.port)
 
     def path(self, lens: Lens, commit: bytes = b"") -> bytes | None:
-        """Return the instructions that DNAT a packet to a local endpoint, or tunnel it to a remote one.
+        """Return the instructions that forward an external client's packet to a published port's endpoint.
 
-        The actions in `commit` run first. Return None while this host can't reach the endpoint.
+        A local endpoint gets the packet after DNAT; a remote one's host gets it untranslated, by tunnel.
+        `commit` has actions that run first, to record a service's choice of backend in conntrack. Return None
+        while this host can't reach the endpoint.
         """
         if self.endpoint.ofport is not None:
             local = ingress_target(lens, self.endpoint, self.address, self.external)
@@ -212,10 +224,11 @@ class _EndpointReceiver(NamedTuple):
     def tunnel_ingress_flows(
         self, lens: Lens, protocol: Protocol, *, only_errors: bool = False
     ) -> Iterator[Flow]:
-        """Yield the flows that DNAT to a local endpoint the packets that other ingress hosts have tunnelled.
+        """Yield the flows that DNAT to a local endpoint the clients' packets that other hosts tunnel here.
 
-        The flows match the marker in the source MAC. They also deliver ICMP errors about the endpoint's
-        replies; with `only_errors`, they deliver nothing else.
+        Those hosts have received the packets at a published port, and identify it by a reserved source MAC.
+        The flows also deliver ICMP errors about the endpoint's replies; with `only_errors`, they deliver
+        nothing else.
         """
         local, local_host = ingress_target(lens, self.endpoint, self.address, self.external), lens.here()
         if local is None or local_host is None:
@@ -237,9 +250,10 @@ class _EndpointReceiver(NamedTuple):
 
 
 def _record_ingress_host(local_host: LiveHost) -> bytes:
-    """Return the conntrack actions that mark a connection as tunnelled, and record its ingress host.
+    """Return the `ct(exec)` actions that record which host has tunnelled an external client's packet here.
 
-    The sending host's VTEP is stored in `ct_label`, so that replies return through that host.
+    They set `ct_mark`, and store the tunnel's source address in `ct_label`, so that replies return through
+    that host. `local_host` determines whether that address is IPv4 or IPv6.
     """
     label = (
         move("tun_ipv6_src", "ct_label", 128) if local_host.vtep_is_v6 else move("tun_src", "ct_label", 32)
@@ -261,10 +275,11 @@ def _port_match_flows(
     external: Network,
     network: Network,
 ) -> Iterator[Flow]:
-    """Yield the flows of ENTER and ENTER_FIT that match packets to a published address and port.
+    """Yield the flows that match external clients' packets to a published L4 port at the address `public`.
 
-    ENTER applies `mtu_check`, which also sets NETWORK to `network`. ENTER_FIT executes the instructions
-    `forward`. A fragment is matched by the port that the agent has written into LINK.
+    The table ENTER runs the actions `mtu_check`, which flag oversized packets and move the packet from the
+    network `external` to `network`. The table ENTER_FIT then runs the instructions `forward`. IP fragments
+    are matched by the port number that the agent has found and written into the register LINK.
     """
     protocol, number = publication.protocol, publication.number
     to_public = _to_public(public)
@@ -280,22 +295,28 @@ def _port_match_flows(
 
 
 class _ExternalReceiver(NamedTuple):
-    """An external backend of a published service: an address that no endpoint has.
+    """A published service's backend outside the cluster, such as a server on the physical network.
 
-    `actions` apply DNAT and SNAT to a request, and send it to LEAVE.
+    `actions` DNAT a client's packet to the backend, SNAT it to the published address so that replies return
+    to this host, and send it towards the uplink.
     """
 
     actions: bytes
 
     def path(self, lens: Lens, commit: bytes = b"") -> bytes:
-        """Return the instructions that run `commit`, and send a request with NAT to the external backend."""
+        """Return the instructions that forward a client's packet to a service's backend outside the cluster.
+
+        The packet gets DNAT to the backend and SNAT to the published address, and leaves by the uplink.
+        `commit` has actions that run first, to record the choice of backend in conntrack.
+        """
         return apply(commit, self.actions)
 
 
 class _PublishedService(NamedTuple):
-    """One `port` of a service, published on the network `external`.
+    """One L4 `port` of a load-balanced `service`, exposed to clients on the network `external`.
 
-    `number` identifies the port in this host's register SERVICE; it is not the TCP or UDP port number.
+    `number` is this host's id for that port, which flows match in the register SERVICE; it is not the TCP or
+    UDP port number.
     """
 
     publication: Publication
@@ -305,7 +326,10 @@ class _PublishedService(NamedTuple):
     port: ServicePort
 
     def targets(self, lens: Lens, address: str) -> Iterator[tuple[Backend, Target]]:
-        """Yield each backend that serves the published port in `address`'s IP version, with its target."""
+        """Yield each backend that serves the published L4 port, with the address and port to DNAT to.
+
+        Only backends with an address of the same IP version as `address` are included, healthy or not.
+        """
         for backend in lens.backends(self.service.id):
             if (target := target_of(backend, address, self.port)) is not None:
                 yield backend, target
@@ -313,10 +337,11 @@ class _PublishedService(NamedTuple):
     def receiver(
         self, lens: Lens, backend: Backend, target: Target, public_ip: str
     ) -> _EndpointReceiver | _ExternalReceiver | None:
-        """Return the receiver of a backend's requests: its endpoint, or else its external address.
+        """Return where a published service sends packets for a backend: to an endpoint or out of the cluster.
 
-        `public_ip` is the published address. Return None while the backend has neither a known endpoint nor a
-        permitted external path.
+        `target` is the backend's address and L4 port. Packets that leave the cluster get SNAT to `public_ip`,
+        the published address. Return None while the backend has neither a known endpoint nor a permitted
+        external route.
         """
         receiver = self.endpoint_receiver(lens, backend, target)
         return (
@@ -326,7 +351,10 @@ class _PublishedService(NamedTuple):
         )
 
     def endpoint_receiver(self, lens: Lens, backend: Backend, target: Target) -> _EndpointReceiver | None:
-        """Return a backend's endpoint, local or remote, as a receiver; None if the endpoint is unknown."""
+        """Return the container or VM, on any host, to which a published service sends packets for a backend.
+
+        `target` is the backend's address and L4 port, for DNAT. Return None if no such endpoint is known.
+        """
         publication, endpoint = (
             self.publication,
             address_backends.endpoint_for(lens, self.service, backend, target.address),
@@ -341,10 +369,11 @@ class _PublishedService(NamedTuple):
         )
 
     def _external_receiver(self, lens: Lens, target: Target, source: str) -> _ExternalReceiver | None:
-        """Return an external backend's receiver: DNAT to `target`, SNAT to the published address `source`.
+        """Return the actions, as a receiver, that forward clients' packets to a backend outside the cluster.
 
-        Return None if no router sends the backend's address to the published port's external network, if a
-        conntrack zone is missing, or if the host uplink's guards forbid the connection.
+        They DNAT to `target`, and SNAT to the published address `source`. Return None if no router sends the
+        backend's address to the published port's external network, if a conntrack zone is not allocated yet,
+        or if the target is a forbidden one, such as this host's tunnel port.
         """
         external, floating = self.external, self.publication.floating
         floating_ip = None if floating is None else lens.floating(floating)
@@ -378,10 +407,10 @@ class _PublishedService(NamedTuple):
 
 
 def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that load-balance a service's published port.
+    """Yield the flows and groups that load-balance external clients of the published port `id` to backends.
 
-    As an ingress host, this host chooses a backend for each connection. It also delivers to its local
-    backends the packets that other ingress hosts tunnel to it.
+    This host chooses a backend for each connection that it receives from outside. It also delivers to its
+    local backends the packets that other hosts have load-balanced and tunnelled here.
     """
     publication = lens.publication(id)
     if publication is None or publication.service is None:
@@ -403,10 +432,11 @@ def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that receive a published service's clients on this host, in one IP version.
+    """Yield the flows and groups that load-balance the external clients that arrive at this host's uplink.
 
-    Requests pass conntrack in the published zone and get a backend. Replies of local and remote backends pass
-    the same zone before they leave.
+    They cover one published port of a service, in one IP version. Clients' packets pass conntrack, in a zone
+    that stores each connection's backend, and go to that backend. Replies of local and remote backends pass
+    the same zone before they leave, so that conntrack sees both directions.
     """
     publication, service, external, number, _ = published
     public = public_address(lens, publication, version)
@@ -439,10 +469,11 @@ def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) 
 
 
 def _external_reply_flows(lens: Lens, external: Network, version: int, zone: int) -> Iterator[Flow]:
-    """Yield the flows that reverse DNAT for external backends' replies, and send them to the client by LEAVE.
+    """Yield the flows that reverse DNAT for replies from backends outside the cluster to external clients.
 
-    The replies also pass `zone`, the published zone, where a SYN-ACK marks its connection as accepted. All
-    published ports of an external network share these flows.
+    The replies also pass the conntrack `zone` that tracks the clients' connections. There a SYN-ACK marks its
+    connection as accepted, so that a later reset does not count as a refusal. All published ports of the
+    network `external` share these flows.
     """
     dnat_zone = lens.shared_zone(f"translated/{external.id}")
     if dnat_zone is None:
@@ -472,11 +503,11 @@ def _smallest_mtu_network(lens: Lens, service: Service, backends: tuple[Backend,
 def _backend_choice_flows(
     lens: Lens, published: _PublishedService, backends: tuple[Backend, ...], public: PublicAddress, zone: int
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that choose a published service's backend, and forward packets to it.
+    """Yield the flows and groups that choose a backend for a published service's client, and forward to it.
 
     A known connection goes to the backend in its `ct_label`, if that is healthy or draining. A new connection
-    gets a slot, and is committed in `zone` with the slot's backend. If the slot has no active backend, a
-    second hash chooses one.
+    is hashed to a backend, which is recorded in the conntrack `zone`. If that backend takes no new
+    connections, a second hash chooses another.
 
     The flows match the `public` address, because the service's port may also be published at a floating IP or
     on another external network, with other zones and tunnels.
@@ -545,7 +576,10 @@ def _backend_choice_flows(
 
 
 def _preferred_backends(lens: Lens, service: Service, active: list[Backend]) -> list[Backend]:
-    """Return the local backends among `active` if the service prefers them and has any; else all `active`."""
+    """Return the backends to which this host sends a published service's new connections.
+
+    These are all of `active`, or only those on this host if there are any and the service prefers local ones.
+    """
     if service.orchestration is None or not service.orchestration.prefers_local:
         return active
     return [backend for backend in active if is_local_backend(lens, service, backend)] or active
@@ -558,9 +592,11 @@ def _new_connection_flows(
     clients: ClientTable,
     public: PublicAddress,
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and the select group that choose a slot for a new connection to a published service.
+    """Yield the flows and the select group that choose the backend for a published service's new connections.
 
-    Without an active backend, the packet goes to the agent, which refuses it like a closed port.
+    `by_slot` has each hash bucket's backend, and a hash writes an index of this list into the register
+    LINK. With session affinity, the client's entry in `clients` overrides the hash. If `by_slot` is empty,
+    the packet goes to the agent, which refuses it like a closed port.
     """
     publication, service, _, number, port = published
     version = version_of(public.address)

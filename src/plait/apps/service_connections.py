@@ -1,6 +1,7 @@
 """Load-balanced connections after their first packet: conntrack states, reverse DNAT, and refusals.
 
-All services share the flows for packets that have passed conntrack in the client's NAT zone:
+All services share the flows for packets that have passed conntrack in the client's NAT zone, the zone for the
+translations of the client's switch port. By table:
 
     BACKEND   a reply of a client that is its own backend  --> back to it, from the service's address
               a client's untranslated ICMP error           --> translated --> HAIRPIN
@@ -90,7 +91,10 @@ _KNOWN_STATES = (
 )
 _TRANSLATED = State.SOURCE_TRANSLATED | State.DESTINATION_TRANSLATED
 _UNTRANSLATED_ERROR = State.TRACKED | State.RELATED, State.TRACKED | State.RELATED | State.REPLY | _TRANSLATED
-"""The `ct_state` of a client's ICMP error about a reply, which Linux translates only with `commit`."""
+"""The `ct_state` value and mask of a client's ICMP error to a virtual IP that conntrack has left without NAT.
+
+Linux translates an error about a reply only in a `ct` action with `commit`, so it needs a second pass.
+"""
 
 HAIRPIN_ACTIONS: tuple[bytes, ...] = (
     SWAP_MACS,
@@ -100,11 +104,17 @@ HAIRPIN_ACTIONS: tuple[bytes, ...] = (
     # A second lookup in the same zone happens only after the packet's conntrack state is cleared.
     ct_clear(),
 )
-"""The actions that prepare a packet to return by its input port, after a second conntrack lookup."""
+"""The actions that turn a packet back to its sender, for a client that is load-balanced to itself.
+
+They swap the MACs, select the input port for output, and clear the conntrack state for a second lookup.
+"""
 
 _RESTORE = ct(nat(), zone=ZONE_OF_NAT, table=Table.DELIVER)
 REVERSE_DNAT = apply(_RESTORE)
-"""The instructions that reverse a service's DNAT by conntrack in the client's NAT zone, and go to DELIVER."""
+"""The instructions that restore the virtual IP as the source of a backend's reply to a local client.
+
+Conntrack translates the reply in the client's zone. The table DELIVER then outputs it to the client.
+"""
 BALANCED = 1 << 16
 """A flag in `ct_mark`: the connection to a published service has been assigned a backend."""
 _ACCEPTED = 1 << 18
@@ -119,9 +129,10 @@ _REPLIES_BY_ADDRESS = (
 )
 
 _MAX_COPIES = 32
-"""The most services for which a direct SYN to an external backend is copied to conntrack.
+"""The most copies of a SYN that one flow sends to conntrack, to clear closed connections to services.
 
-The limit bounds the flow's size, because any number of services may have the same address as a backend.
+A SYN sent straight to a backend outside the cluster is copied once for each service that has this backend.
+Any number of services may have it, so the limit bounds the flow's size.
 """
 
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
@@ -130,11 +141,12 @@ _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the load balancer's flows that all services share.
+    """Yield the load balancer's flows that depend on no particular service or backend.
 
-    In BACKEND they match by conntrack state: known connections, hairpin replies, ICMP errors, and new
-    connections without a backend. In HAIRPIN they finish the tracking of direct connections to backends. In
-    RESTORE they reverse DNAT for ICMP errors.
+    For packets to a virtual IP, after conntrack, they forward known connections and ICMP errors, return the
+    replies of a client that is its own backend, and refuse new connections that have no backend (pings are
+    answered). They also reverse DNAT in ICMP errors to clients, and finish the tracking of connections that
+    clients open to a backend's own address.
     """
     hairpin_reply = apply(*HAIRPIN_ACTIONS, ct(nat(), zone=ZONE_OF_NAT, table=Table.DELIVER))
     for eth_type in IP_TYPES:
@@ -151,7 +163,10 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def client_vnis(lens: Lens, service: Service) -> Iterator[int]:
-    """Yield the VNI of each network with a local port that reaches the service, directly or by routers."""
+    """Yield the VNI of each network from which endpoints on this host can reach a service's virtual IP.
+
+    These are the service's network and those that routers join to it, if they have a port on this host.
+    """
     for id in lens.joined(service.network):
         network = lens.network(id) if lens.takes_part(id) else None
         if network is not None:
@@ -159,10 +174,11 @@ def client_vnis(lens: Lens, service: Service) -> Iterator[int]:
 
 
 def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that reverse DNAT for one backend's replies, and track direct connections to its ports.
+    """Yield the flows that restore the virtual IP as the source of one backend's replies to local clients.
 
-    `id` is an endpoint's port, or the addresses of a backend that was given by address (`Backend.at`). The
-    flows cover all services that have this backend.
+    They also track connections to the backend's own address, whose replies could be mistaken for a service's.
+    `id` is the backend's logical port, or its comma-separated IP addresses if it has no port. The flows cover
+    all services that have this backend.
     """
     ports_by_ip: dict[str, set[tuple[Protocol, int]]] = {}
     backends, vnis = lens.backends_at(id), set[int]()
@@ -203,11 +219,12 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
-    """Yield the flows for clients that connect directly to `address`, a backend that was given by address.
+    """Yield the flows that keep connections to a backend's own `address` apart from those to its virtual IP.
 
-    If the address is in a subnet that the service's network reaches, the connection is tracked in the
-    client's zone. Otherwise a copy of each TCP SYN, addressed to the service, clears a closed connection to
-    the service from conntrack.
+    The backend is one that is configured as an IP address. If it is in a subnet that the service's network
+    reaches, such connections are tracked in the client's conntrack zone. Otherwise conntrack gets a copy of
+    each TCP SYN, readdressed to the virtual IP. That removes a closed connection to the service from the same
+    source port, whose entry would translate the backend's replies.
     """
     copies: dict[tuple[int, int], set[bytes]] = {}
     for backend in lens.backends_with(address):
