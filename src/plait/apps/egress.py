@@ -1,13 +1,15 @@
 """A router's egress: packets that match none of its routes go to its external network.
 
+The flows by OpenFlow table. EXIT begins the egress NAT, OUTSIDE picks the next hop, and LOCAL answers pings.
+
     ROUTE     to the external network's prefixes, 0.0.0.0/0 or ::/0, if the router has a gateway --> EXIT
               by a static route with a next hop on the external network --> EXIT; OUTSIDE sets that next hop
               by a route that ends at another router's gateway --> EXIT, as a packet of that router
               a ping of this host's or the router's external address --> LOCAL
     EXIT_NEW  a new connection that was not translated --> its sender gets an ICMP error: no route
 
-Replies of a published port return by the host that received the request, so EXIT also gets packets on hosts
-that have no egress themselves. Floating IPs and routed IPv6 leave by the endpoint's own host, even if the
+With port forwarding, replies return by the host that received the request, so EXIT also gets packets on hosts
+that have no egress themselves. Floating IPs and IPv6 without NAT leave by the endpoint's host, even if the
 router has gateway hosts. They use the gateway hosts only if the endpoint's host has no uplink.
 """
 
@@ -44,7 +46,10 @@ class LocalUplink(msgspec.Struct, frozen=True):
 
 
 def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the OUTSIDE flows that set the next hop of a router's static routes via its external network."""
+    """Yield the flows that send egress to the next hop of a static route, instead of the default gateway.
+
+    They serve those static routes of the router `id` whose next hop is on its external network.
+    """
     router = lens.router(id)
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)
     if router is None or external is None or lens.uplink(external) is None:
@@ -83,14 +88,12 @@ def local_uplink(lens: Lens, network: str) -> LocalUplink | None:
 def egress_route_flows(
     lens: Lens, router: Router, routed_prefixes: Container[str], largest_bytes: int
 ) -> Iterator[Flow]:
-    """Yield the flows that route a router's egress to its external network, by way of EXIT.
+    """Yield a router's routes to its external network: default routes, on-link subnets and static routes.
 
-    They match the default routes, the external subnets and static routes with external next hops, except for
-    `routed_prefixes`, which the router has other routes to. Pings of the host's and the router's external
-    addresses go to LOCAL, and new connections without egress get an ICMP error.
-
-    `largest_bytes` is the largest MTU of the router's networks. If it exceeds the external MTU, oversize
-    packets are marked.
+    `routed_prefixes` are skipped, because the router has internal routes to them. The flows also answer pings
+    of the host's and the router's external addresses, and reject new connections that have no egress with an
+    ICMP error. `largest_bytes` is the largest MTU of the router's networks. If it exceeds the external MTU,
+    packets are checked for size.
     """
     external = None if router.gateway is None else lens.network(router.gateway.network)
     if external is None:
@@ -112,10 +115,11 @@ def egress_route_flows(
 
 
 def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
-    """Yield the flows of a route that leads out by another router's external gateway.
+    """Yield the flows of a route that reaches an external network through another router's gateway.
 
-    Packets to the route's prefix go to EXIT as packets of that other router. There are no flows unless its
-    gateway serves a subnet of `router` in the route's IP version.
+    Packets to the route's prefix are treated as that router's egress, and get its NAT. There are no flows
+    unless its gateway serves a subnet of `router` in the route's IP version. `largest_bytes` is the largest
+    MTU of the inside networks; if it exceeds the external MTU, packets are checked for size.
     """
     gateway_router = None if route.out_by is None else lens.router(route.out_by)
     external = (
@@ -141,8 +145,9 @@ def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes:
 def _egress_actions(lens: Lens, router: Router, external: Network, largest_bytes: int) -> bytes:
     """Return the actions that route a packet into the router's external network.
 
-    They decrement the TTL and set NETWORK. If a packet of `largest_bytes` would not fit the uplink, or the
-    tunnel to a gateway host, they also check the size.
+    They decrement the TTL and load that network's VNI into the register NETWORK. `largest_bytes` is the
+    largest MTU of the inside networks. If it exceeds the MTU of the uplink, or of the tunnel to a gateway
+    host, they also mark oversize packets for an ICMP error.
     """
     actions = dec_ttl() + NETWORK.set(external.vni)
     mtu_bytes = uplink_mtu_bytes(external)
@@ -152,6 +157,9 @@ def _egress_actions(lens: Lens, router: Router, external: Network, largest_bytes
 
 
 def _no_egress_flows(router: Router) -> Iterator[Flow]:
-    """Yield the flows that answer a router's new connections with "no route" if nothing gives them egress."""
+    """Yield the fallback flows that reject a router's new outbound connections with an ICMP "no route" error.
+
+    They apply if no flow for SNAT, a floating IP or forwarding without NAT matches the connection.
+    """
     for eth_type in IP_TYPES:
         yield ExitNewTable.NO_EGRESS.flow(match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)

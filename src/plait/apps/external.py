@@ -1,9 +1,12 @@
 """The flows that all endpoints share on an external network: ingress from its uplink, and egress routing.
 
+Capitals name OpenFlow tables. Egress passes EXIT (conntrack), EXIT_NEW (SNAT), LEAVE (source check), OUTSIDE
+(next hop) and UPLINK (output). Ingress begins in ENTER. A published port is an L4 port with port forwarding.
+
 CLASSIFY   from the uplink --> PORT_SECURITY: ARP and ND --> RESOLVE; IP --> ENTER
            from a tunnel --> EXIT: a request to a published port --> ENTER; its reply --> LEAVE
-EXIT       from a local endpoint --> conntrack, in its port's NAT zone --> EXIT_NEW
-           IPv6 to Plait's own address pool is marked with TO_POOL first
+EXIT       from a local endpoint --> conntrack, in the endpoint's own zone for NAT --> EXIT_NEW
+           IPv6 to the external addresses that Plait assigns is first marked for SNAT (TO_POOL)
 EXIT_NEW   a reply to a request that another host has received --> tunnelled back to that host
 OUTSIDE    on-link --> the next hop is the destination; any other packet --> the external subnet's gateway
 
@@ -42,20 +45,24 @@ from plait.wire.openflow.actions import apply, ct, ct_clear, goto, instructions,
 from plait.wire.openflow.oxm import Value, match
 
 CAME_BY_TUNNEL = 1
-"""The `ct_mark`, in a port's NAT zone, of a connection that another host has received from outside.
+"""The `ct_mark` of an inbound connection that another host received from outside and tunnelled here.
 
-The connection's `ct_label` holds that host's underlay address.
+Replies must return by that host, so the connection's `ct_label` holds its VTEP address. Both are set in the
+conntrack zone for the endpoint's NAT.
 """
 PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
-"""The destination MAC that marks a tunnelled packet as a reply from a published port."""
+"""The destination MAC that marks a forwarded port's reply, in the tunnel to the host that got the request.
+
+That host then sends the reply out to the external client.
+"""
 _CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_NAT, table=Table.EXIT_NEW)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of an external network that are the same for every endpoint.
+    """Yield the base flows between this host and the external network `id`, which all endpoints share.
 
-    They send egress through conntrack, admit packets from the uplink, and choose the next hop outside. A
-    disabled network gets none, so no packet passes it.
+    They send outgoing packets through conntrack, choose their next hop on the external network, and admit
+    packets from the uplink. A disabled network gets no flows, so no packet passes it.
     """
     external = lens.network(id)
     if external is None or external.physical is None or not external.enabled:
@@ -75,14 +82,14 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> Flow:
-    """Return the flow that sends local traffic for a local external address back to ENTER.
+    """Return the flow that turns egress to one of this host's own external addresses around, into ingress.
 
-    `destination` matches the external address, and `mac` is the MAC of that address.
+    `destination` matches the address, such as a floating IP, and `mac` is its MAC. The packet restarts in
+    table ENTER, as if it came from the uplink.
 
     The input port is cleared, because a switch sends no packet out by the port that received it. The
     conntrack state is cleared, because an endpoint that connects to itself is translated twice in one zone,
-    and only an untracked packet is looked up again. A fragment need not be held again: conntrack has held it
-    for its datagram during the first translation.
+    and only an untracked packet is looked up again. A fragment needs no second reassembly.
     """
     to_address = match(**NETWORK.is_(external.vni), **destination)
     return OutsideTable.HAIRPIN.flow(to_address, hairpin_instructions(mac))
@@ -91,10 +98,10 @@ def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> 
 def on_link_hairpin_flows(
     lens: Lens, external: Network, destination: dict[str, Value], mac: int
 ) -> Iterator[Flow]:
-    """Yield the flow by which endpoints on an external network reach an external address of their own host.
+    """Yield the flow by which endpoints attached directly to an external network reach a local NAT address.
 
-    It matches `mac` and `destination`, such as a floating IP, and sends the packet to ENTER as if it came
-    from the uplink. A host without a port on the external network gets no flow.
+    `destination` matches that address, such as a floating IP on this host, and `mac` is its MAC. The packet
+    is handled as if it came from the uplink. A host without an endpoint on the external network gets no flow.
     """
     if lens.takes_part(external.id):
         to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **destination)
@@ -102,7 +109,11 @@ def on_link_hairpin_flows(
 
 
 def hairpin_instructions(mac: int) -> bytes:
-    """Return the instructions that send a local packet to ENTER, as if it came from the uplink for `mac`."""
+    """Return the instructions that turn a local packet into ingress from the external network, sent to `mac`.
+
+    They clear the input port and the conntrack state, and continue in table ENTER, like a packet from the
+    uplink.
+    """
     actions = (
         set_field("eth_dst", mac),
         set_field("in_port", HAIRPIN_IN_PORT),
@@ -114,10 +125,11 @@ def hairpin_instructions(mac: int) -> bytes:
 
 
 def _exit_table_flows(external: Network) -> Iterator[Flow]:
-    """Yield EXIT's general flows for an external network.
+    """Yield the default flows of table EXIT, where packets bound for an external network are dispatched.
 
-    Local egress passes conntrack to EXIT_NEW. Tunnelled requests go to ENTER, and tunnelled replies of
-    published ports to LEAVE. An oversize packet goes to the agent for an ICMP error.
+    A local endpoint's packet passes conntrack, and then SNAT in EXIT_NEW. A packet that another host has
+    tunnelled here is treated as ingress (ENTER), unless it is a forwarded port's reply, which goes out to the
+    client (LEAVE). A packet above the MTU goes to the agent, which sends an ICMP error.
     """
     in_network = NETWORK.is_(external.vni)
     from_tunnel = {**in_network, **FROM_TUNNEL.is_(1)}
@@ -131,9 +143,11 @@ def _exit_table_flows(external: Network) -> Iterator[Flow]:
 
 
 def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    """Yield the flows that set TO_POOL on IPv6 egress to the addresses that Plait assigns from `subnet`.
+    """Yield the flows that mark IPv6 egress to Plait's own addresses in an external subnet, to force SNAT.
 
-    Such packets get SNAT even if their source is routed (`snat.py`). The subnet's gateway is exempt.
+    The mark is the register bit TO_POOL. It applies SNAT even if the router otherwise forwards IPv6 without
+    NAT, because the receiver would reply through the virtual routers instead of the external network
+    (`snat.py`). Packets to the subnet's gateway are not marked.
     """
     if subnet.version == 4:
         return
@@ -147,7 +161,7 @@ def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
 
 
 def _reply_by_tunnel_flow(external: Network, local_host: LiveHost) -> Flow:
-    """Return the flow that tunnels a published port's reply back to the host that received the request.
+    """Return the flow that tunnels a port forwarding reply back to the host that received the request.
 
     The connection's `ct_label` holds that host's VTEP, which has the same IP version as the local VTEP.
     """
@@ -162,7 +176,10 @@ def _reply_by_tunnel_flow(external: Network, local_host: LiveHost) -> Flow:
 
 
 def _uplink_ingress_flows(external: Network, uplink: int) -> Iterator[Flow]:
-    """Yield the flows that admit untagged frames from an uplink: ARP and ND go to RESOLVE, IP to ENTER."""
+    """Yield the flows that admit untagged frames from the OpenFlow port `uplink` to an external network.
+
+    ARP and ND go to the responders (table RESOLVE), and IP goes to the ingress NAT (table ENTER).
+    """
     to_port_security = instructions(apply(NETWORK.set(external.vni)), goto(Table.PORT_SECURITY))
     yield ClassifyTable.UPLINK.flow(match(in_port=uplink, vlan_vid=0), to_port_security)
     for discovery in (ARP, ANY_SOLICITATION, ADVERTISEMENT):
@@ -174,7 +191,10 @@ def _uplink_ingress_flows(external: Network, uplink: int) -> Iterator[Flow]:
 
 
 def _subnet_route_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    """Yield the routes of an external subnet in OUTSIDE: its on-link prefix, and the default route."""
+    """Yield the flows that choose the next hop of egress on an external subnet.
+
+    An on-link destination is its own next hop. Other packets go to the subnet's gateway, if it has one.
+    """
     in_network = NETWORK.is_(external.vni)
     destination_as_next_hop = DESTINATION_AS_NEXT_HOP[subnet.version]
     on_link = match(**in_network, **prefix_match(subnet.prefix, "dst"))
@@ -203,9 +223,11 @@ def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
 
 
 def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that send the host uplink's egress to the kernel, and drop forbidden connections.
+    """Yield the flows that output egress to the host's kernel, if network `id` is the host uplink.
 
-    There are none for other external networks, or while the switch lacks the link to the kernel.
+    The host uplink is an external network on a private link to the kernel. The flows also drop new
+    connections to the host's tunnel and BGP ports and SNAT addresses. There are none while the link is
+    missing.
     """
     external = lens.network(id)
     if external is None or not is_host_uplink(external) or (uplink := lens.uplink(external)) is None:
@@ -218,10 +240,11 @@ def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def is_forbidden(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
-    """Return whether the host uplink forbids a connection to this address and port.
+    """Return whether a connection through the host's kernel to `address` and the L4 `port` must be blocked.
 
-    Forbidden are this host's tunnel and BGP ports, and the private link's addresses except its gateway. Flows
-    that open a connection without passing EXIT_NEW need this check, because they bypass the drop flows there.
+    This applies only if `external` is the host uplink, the private link to the kernel. Blocked are this
+    host's tunnel and BGP ports, and that link's addresses except its gateway. Health checks and port
+    forwarding need this check, because their connections bypass the drop flows in table EXIT_NEW.
     """
     if not is_host_uplink(external):
         return False
@@ -230,11 +253,11 @@ def is_forbidden(lens: Lens, external: Network, protocol: Protocol, address: str
 
 
 def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
-    """Yield the keywords of `match` for connections that no endpoint may open by the host uplink.
+    """Yield the match fields of connections that no endpoint may open through the host's kernel.
 
-    These are GRE, the tunnels' UDP ports, the border's BGP port, and this host's SNAT addresses. The host's
-    nftables table has the same rules for all hosts' ports, and for fragments. The flows still apply when
-    another program removes that table.
+    These are GRE, the tunnels' UDP ports, BGP if this host is an EVPN border, and this host's SNAT addresses
+    on the network `id`. The host's nftables table has the same rules for all hosts' ports, and for fragments.
+    The flows still apply when another program removes that table.
     """
     local_host = lens.here()
     for eth_type in IP_TYPES:

@@ -1,22 +1,23 @@
 """Floating IPs: one-to-one NAT between an external address and an endpoint, on the endpoint's host.
 
-A floating IP of an address that several ports share follows the endpoint that currently holds that address.
+If several endpoints share the inside address, as with VRRP, the floating IP follows its current holder. The
+flows by OpenFlow table:
 
 RESOLVE    ARP or ND --> ANSWER, with the floating IP's own MAC, which stays the same when the endpoint moves
-ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in its port's NAT zone
+ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in its own conntrack zone
 EXIT_NEW   a new connection of the endpoint --> SNAT to the floating IP, in the same zone --> LEAVE
 
 If the endpoint's host has no working uplink, gateway hosts answer ARP and ND, and relay the packets
 (`floating_relay.py`).
 
-A shared floating IP forwards its ports to several endpoints. Its router's gateway hosts hold it:
+A shared floating IP forwards its L4 ports to several endpoints. Its router's gateway hosts serve it:
 
 On each gateway host     the flows of a host's SNAT address (`snat.py`), and port forwarding (`published.py`)
 On the first live one    RESOLVE: ARP or ND for the floating IP --> ANSWER
 
 So the next gateway host takes over when the first fails, as for the router's addresses (`gateway_hosts.py`).
 
-An upstream router may route a floating IP via its router's address, because a BGP speaker announces it so:
+An upstream router may send a floating IP's packets to the virtual router, which BGP announces as next hop:
 
 ENTER      to the router's MAC, on the active gateway host --> ENTER with the floating IP's MAC, or out by the
            uplink to the host that has the floating IP; replies leave from that host
@@ -67,14 +68,14 @@ class LocalFloatingIp(NamedTuple):
     """The endpoint's own address, which the floating IP is translated to."""
     target: IngressTarget
     relayed_by: list[Router]
-    """The routers whose gateway hosts relay the floating IP; empty if it uses this host's uplink."""
+    """The routers whose gateway hosts carry the floating IP's traffic; empty if this host's uplink works."""
 
 
 def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
-    """Return a floating IP with its endpoint and relays, if that endpoint is on this host.
+    """Return the floating IP `id` with the data that its NAT flows need, if its endpoint is on this host.
 
-    Return None, too, if no router connects the endpoint to the external network, or if this host has neither
-    an uplink nor a relay.
+    Return None otherwise, or if no router connects the endpoint to the external network, or if this host has
+    no uplink and no gateway host that carries the traffic instead.
     """
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
@@ -107,7 +108,7 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the NAT flows of a floating IP, if its endpoint is on this host.
 
     Ingress gets DNAT to the endpoint's address and egress gets SNAT to the floating IP, each within its rate
-    limit. Egress leaves by the uplink, or by a relaying gateway host if this host has no working uplink.
+    limit. Egress leaves by the uplink, or by a tunnel to a gateway host if this host has no working uplink.
     """
     local = local_floating_ip(lens, id)
     if local is None:
@@ -154,10 +155,11 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's flows for packets to a floating IP that arrive at its router's MAC.
+    """Yield a gateway host's flows for packets to the floating IP `id` that arrive at the router's MAC.
 
-    Such a packet gets the floating IP's MAC. It passes ENTER again if this host holds or relays the floating
-    IP. Otherwise the active gateway host sends it out by the uplink, to the host that does.
+    An upstream router sends those if BGP announces the router as the floating IP's next hop. The flows
+    rewrite the destination MAC to the floating IP's. If this host serves the floating IP, it then handles the
+    packet as usual. Otherwise the active gateway host sends it back out by the uplink, to the host that does.
     """
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
@@ -186,7 +188,7 @@ def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 class PublicAddress(NamedTuple):
-    """An external address at which this host can publish ports, with its MAC."""
+    """An external address, and its MAC, at which this host accepts connections for port forwarding."""
 
     address: str
     mac: str
@@ -195,7 +197,8 @@ class PublicAddress(NamedTuple):
 def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of a floating IP with port forwarding, if this is a gateway host of its router.
 
-    Each gateway host treats the floating IP like a SNAT address. Only the active one answers ARP and ND.
+    They answer pings, reverse SNAT for replies, and let packets from the floating IP leave. Only the active
+    gateway host answers ARP and ND. The DNAT of each forwarded port is in `published.py`.
     """
     floating = lens.floating(id)
     external = None if floating is None else shared_floating_network(lens, floating)
@@ -209,10 +212,10 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's hairpin SNAT flows for a floating IP.
+    """Yield a gateway host's flows that SNAT inside clients of a floating IP to their router's address.
 
-    They translate IPv4 senders behind a router without SNAT, if the floating IP leads back to a network
-    behind the same router. Otherwise the reply would go to the sender directly, and bypass the floating IP's
+    They apply to IPv4 clients behind a router that has SNAT disabled, if the floating IP's endpoint is behind
+    the same router. Otherwise the endpoint would reply to the client directly, and bypass the floating IP's
     NAT.
     """
     floating = lens.floating(id)
@@ -225,7 +228,10 @@ def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
-    """Return whether this host is the active gateway host of the router that holds a shared floating IP."""
+    """Return whether this host is the active gateway host for a floating IP with port forwarding.
+
+    Such a floating IP belongs to a router, whose first live gateway host answers ARP and ND for it.
+    """
     router = None if floating.router is None else lens.router(floating.router)
     external = shared_floating_network(lens, floating)
     if router is None or router.gateway is None or external is None:
@@ -234,9 +240,10 @@ def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
 
 
 def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:
-    """Return the address of an IP version at which this host publishes a port; None if it does not.
+    """Return the external address at which this host receives a forwarded port's connections, or None.
 
-    The address is the publication's floating IP, or else this host's SNAT address.
+    `publication` is the port forwarding rule. The address is its floating IP, or else this host's SNAT
+    address. Return None if this host does not serve the rule in the IP `version`.
     """
     if publication.floating is not None:
         floating = lens.floating(publication.floating)
@@ -252,9 +259,10 @@ def public_address(lens: Lens, publication: Publication, version: int) -> Public
 
 
 def shared_floating_network(lens: Lens, floating: FloatingAddress) -> Network | None:
-    """Return the external network of a shared floating IP, if this host can hold the address; else None.
+    """Return the external network of a floating IP with port forwarding, if this host serves it.
 
-    This host can if it is a gateway host of the floating IP's router, and has an uplink to that network.
+    Return None unless this host is a gateway host of the floating IP's router, and has an uplink to that
+    network.
     """
     router = None if floating.router is None else lens.router(floating.router)
     external = lens.network(floating.network)

@@ -1,5 +1,8 @@
 """Gateway hosts relay the floating IPs of hosts without a working uplink (`model/uplinks.py`).
 
+Such a gateway host is a relay: it forwards the floating IP's packets between its own uplink and a tunnel to
+the endpoint's host. The reserved `RELAYED_MAC` marks them in the tunnel. The flows by OpenFlow table:
+
 On the endpoint's host, which still does the NAT (`floating_ips.py`)
     OUTSIDE    to `RELAYED_MAC` --> a fast-failover group: the first live relay, with the router's VNI
 On each relay
@@ -35,13 +38,23 @@ from plait.wire.openflow.mods import GroupType
 from plait.wire.openflow.oxm import match
 
 RELAYED_MAC = 0x02_50_4C_00_00_04
-"""The marker of relayed packets in tunnels: the destination MAC to a relay, and the source MAC from it."""
+"""The MAC that marks a floating IP's packets in the tunnel between a gateway host and the endpoint's host.
+
+They take that tunnel if the endpoint's host has no working uplink. It is the destination MAC towards the
+gateway host, and the source MAC from it.
+"""
 _GROUP_BASE = 0x86000000
-"""The id of a router's failover group of relays, without its VNI. Those of `gateway_hosts.py` are lower."""
+"""The base of the OpenFlow ids of the groups that choose a live gateway host for floating IPs' egress.
+
+A router's group id is this base plus its VNI. The group ids of `gateway_hosts.py` are lower.
+"""
 
 
 class RelayedFloatingIp(NamedTuple):
-    """A floating IP that this host relays for an endpoint on `host`, as a gateway host of `routers`."""
+    """A floating IP whose traffic this host carries, because the endpoint's `host` has no working uplink.
+
+    `routers` are the routers for which this host does so, as one of their gateway hosts.
+    """
 
     floating: FloatingAddress
     external: Network
@@ -50,7 +63,10 @@ class RelayedFloatingIp(NamedTuple):
 
 
 def _relays(lens: Lens, host: LiveHost | None, router: Router, external: Network) -> list[str]:
-    """Return the router's live gateway hosts that relay the floating IPs of `host`, by preference."""
+    """Return the router's live gateway hosts that can carry floating IP traffic for `host`, the best first.
+
+    The list is empty if `host` has a working uplink to `external` itself.
+    """
     return [] if host is None else relays_of(host, live_hosts(lens, gateway_hosts(router)), external)
 
 
@@ -65,14 +81,21 @@ def _gateway_routers(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
 
 
 def relaying_routers(lens: Lens, floating: FloatingAddress, external: Network) -> list[Router]:
-    """Return the routers whose gateway hosts relay a floating IP while its endpoint is on this host."""
+    """Return the routers whose gateway hosts carry a local floating IP's traffic in place of this host.
+
+    The list is empty if this host has a working uplink to `external`.
+    """
     return [
         router for router in _gateway_routers(lens, floating) if _relays(lens, lens.here(), router, external)
     ]
 
 
 def relayed_floating_ip(lens: Lens, id: str) -> RelayedFloatingIp | None:
-    """Return a floating IP with its endpoint's host, if this host is its active or standby relay."""
+    """Return the floating IP `id` and its endpoint's host, if this host carries its traffic; else None.
+
+    A gateway host, active or standby, forwards a floating IP's traffic while the endpoint's host has no
+    working uplink.
+    """
     floating, local_host = lens.floating(id), lens.here_is()
     external = None if floating is None else lens.network(floating.network)
     if floating is None or external is None or lens.uplink(external) is None:
@@ -88,16 +111,19 @@ def relayed_floating_ip(lens: Lens, id: str) -> RelayedFloatingIp | None:
 
 
 def is_first_relay(lens: Lens, relayed: RelayedFloatingIp) -> bool:
-    """Return whether this host is a floating IP's first live relay, which answers ARP and ND for it."""
+    """Return whether this host answers ARP and ND for a floating IP whose own host has no working uplink.
+
+    Of the gateway hosts that can carry the floating IP's traffic, the first live one does.
+    """
     _, external, host, routers = relayed
     return any(is_first_live_host(lens, _relays(lens, host, router, external)) for router in routers)
 
 
 def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flow and the fast-failover group that tunnel floating IPs' egress to a router's relay.
+    """Yield the flow and group that tunnel floating IPs' egress to a gateway host.
 
-    The relay is the first live one of the router's gateway hosts that relay for this host. A host with a
-    working uplink has no relays, and gets no flow.
+    Only a host without a working uplink gets them. The fast-failover group picks the first live gateway host
+    of the router `id` that can forward the packets.
     """
     router = lens.router(id)
     if router is None or router.gateway is None or not router.gateway.hosts:
@@ -115,8 +141,8 @@ def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which this gateway host relays a floating IP for a host without a working uplink.
 
-    Ingress is tunnelled untranslated to the endpoint's host. Egress arrives translated by a tunnel, and
-    leaves with the floating IP's MAC. The first live relay also answers ARP and ND.
+    Ingress is tunnelled to the endpoint's host, which does the NAT. Egress arrives from there by tunnel,
+    after SNAT, and leaves with the floating IP's MAC. The first live relaying host also answers ARP and ND.
     """
     relayed = relayed_floating_ip(lens, id)
     network = None if relayed is None else lens.network(relayed.floating.port_network or "")

@@ -1,11 +1,13 @@
 """Centralized SNAT: a router's first live gateway host translates its egress to the router's address.
 
+A gateway host is like OVN's gateway chassis. The flows by OpenFlow table:
+
 On the endpoint's host
     EXIT_NEW        egress that no other flow handles --> a fast-failover group: a tunnel to the first live
                     gateway host, with the router's VNI; the switch itself detects a failure (BFD)
 On every gateway host, active or standby
     CLASSIFY        from a tunnel, with the router's VNI --> EXIT
-    EXIT            SNAT in the router's conntrack zone, or no NAT for routed sources --> LEAVE
+    EXIT            SNAT in the router's conntrack zone, unless it is disabled for the source --> LEAVE
     ENTER           to the router's address --> ENTER_FIT: conntrack reverses SNAT, in the same zone
     ENTER_BACKEND   to an inside address --> by the router's routes (`gateway_routes.py`)
                     without a connection on this host --> the first other live gateway host, whose EXIT looks
@@ -15,7 +17,7 @@ On the active gateway host, which is the first live one
 
 So the switches fail over without their agents: the next gateway host translates the egress that reaches it,
 and its packets show the external network where the router's MAC is. A connection survives if that host can
-translate it to the same port. One step of SNAT is enough, because addresses behind one router are unique.
+keep its source port. One step of SNAT is enough, because addresses behind one router are unique.
 
 A returning gateway host attracts the ingress again, but has no conntrack entries for connections that began
 in its absence, so it forwards their packets to its peer.
@@ -61,13 +63,17 @@ from plait.wire.openflow.oxm import Value, match
 _SNAT_GROUPS = {4: 0x80000000, 6: 0x81000000}
 _HANDOFF_GROUPS = {4: 0x82000000, 6: 0x83000000}
 _ROUTED_GROUPS = {4: 0x84000000, 6: 0x85000000}
-"""The ids of a router's fast-failover groups by IP version, without its VNI. Multicast's ids are lower."""
+"""The bases, by IP version, of the OpenFlow ids of the fast-failover groups that choose a gateway host.
+
+A router's group id is the base plus its VNI. The ids of multicast groups are lower.
+"""
 
 
 class _SourceClass(NamedTuple):
-    """A class of source addresses whose egress a router's gateway treats alike: with SNAT, or routed.
+    """A set of source addresses whose egress a router treats alike: with SNAT, or without if `is_routed`.
 
-    `fields` matches the sources. The class of unique local addresses takes precedence over that of all IPv6.
+    `fields` matches the sources. The set of IPv6 unique local addresses takes precedence over that of all
+    IPv6.
     """
 
     is_unique_local: bool
@@ -76,10 +82,10 @@ class _SourceClass(NamedTuple):
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows and groups of centralized egress for a router with gateway hosts.
+    """Yield the flows and groups that send the external traffic of the router `id` through its gateway hosts.
 
     A host with endpoints behind the router tunnels their egress to the first live gateway host. A gateway
-    host with an uplink translates or routes that egress, and admits the router's ingress.
+    host with an uplink sends that egress out, with SNAT if configured, and admits the router's ingress.
     """
     router = lens.router(id)
     gateway = None if router is None else router.gateway
@@ -102,11 +108,11 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def hairpin_snat_flows(
     lens: Lens, external: Network, address: str, networks: Container[str]
 ) -> Iterator[Flow]:
-    """Yield the flows that SNAT routed IPv4 senders whose connection to a floating IP leads back inside.
+    """Yield the flows that SNAT inside IPv4 clients of the floating IP `address` to their router's address.
 
-    `address` is the floating IP, and `networks` are those of its endpoints. The flows are for the routers
-    without SNAT that reach one of `networks`, and have this host as a gateway host. Without them an endpoint
-    would reply directly to the sender's own address, and nothing would translate the reply.
+    `networks` hold the floating IP's endpoints. The flows are for the routers that have SNAT disabled, reach
+    one of `networks`, and have this host as a gateway host. Without them an endpoint would reply directly to
+    the client's own address, and nothing would translate the reply.
     """
     for router in () if ":" in address else lens.gateways_to(external.id):
         gateway = router.gateway
@@ -131,7 +137,10 @@ def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network
 
 
 def is_first_live_host(lens: Lens, hosts: Sequence[str]) -> bool:
-    """Return whether this host is the first live one of `hosts`, which are gateway hosts by preference."""
+    """Return whether this host is the first live one of the gateway hosts `hosts`, and thus the active one.
+
+    `hosts` lists the most preferred first. BFD decides whether another host is live.
+    """
     states, local_host = lens.peer_states(), lens.here_is()
     # A standby whose BFD sessions are still starting must not draw the active host's traffic to itself.
     presumed_up = [host for host in hosts if lens.host(host) is not None and not states.is_down(host)]
@@ -147,16 +156,20 @@ def live_hosts(lens: Lens, names: Sequence[str]) -> list[LiveHost]:
 
 
 def _hosts_by_preference(lens: Lens, gateway: RouterGateway, external: Network) -> list[str]:
-    """Return the names of a router's gateway hosts, the most preferred first.
+    """Return the names of a router's gateway hosts in failover order, the most preferred first.
 
-    A host without a live record keeps its configured position, because this host's own record may be missing.
+    Hosts whose agent is down, or that can't reach the upstream router, are less preferred. A host that is not
+    registered as alive keeps its configured position, because this host's own registration may be missing.
     """
     live = iter(by_preference(live_hosts(lens, gateway.hosts), external))
     return [name if lens.host(name) is None else next(live).name for name in gateway.hosts]
 
 
 def _source_classes(gateway: RouterGateway, version: int) -> Iterator[_SourceClass]:
-    """Yield the classes of source addresses of an IP version that have egress by a router's gateway hosts."""
+    """Yield the sets of source addresses that may leave by a router's gateway hosts, with or without SNAT.
+
+    IPv4 has at most one set. IPv6 has a second one if the router treats unique local addresses differently.
+    """
     any_source: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
     if version == 4 and (gateway.snat or gateway.routes_v4):
         yield _SourceClass(False, any_source, gateway.routes_v4)
@@ -171,8 +184,8 @@ def _to_gateway_host_flows(
 ) -> Iterator[Flow | Group]:
     """Yield the flow and the fast-failover group that send egress from `sources` to the active gateway host.
 
-    The group tunnels a packet to the router's first live gateway host. If that is this host, the packet goes
-    to LEAVE, with SNAT unless its source is routed.
+    The group tunnels a packet to the router's first live gateway host. If that is this host, the packet
+    leaves here, with SNAT to the router's address unless `sources` are forwarded without NAT.
     """
     preferred = _hosts_by_preference(lens, gateway, external)
     hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
@@ -201,8 +214,8 @@ def _egress_bucket(
 ) -> bytes | None:
     """Return the fast-failover bucket for egress by one gateway host; None while that host is not usable.
 
-    For this host, the bucket runs `local_egress` and watches the uplink. For another host, it tunnels the
-    packet there.
+    For this host, the bucket watches the uplink and runs the actions `local_egress`, such as SNAT. For
+    another host, it tunnels the packet there.
     """
     if host == lens.here_is():
         uplink = lens.uplink(external)
@@ -213,8 +226,8 @@ def _egress_bucket(
 def tunnel_bucket(lens: Lens, external: Network, host: str, vni: int) -> bytes | None:
     """Return the fast-failover bucket that tunnels a packet to another gateway host while its BFD is up.
 
-    `vni` selects how that host handles the packet. Return None if the host is not alive, or if its tunnel or
-    its BFD port is missing.
+    `vni` is the tunnel key: the router's for egress, or the external network's for ingress. Return None if
+    the host is not alive, or if its tunnel or its BFD port is missing.
     """
     peer, bfd_port = lens.host(host), lens.peer_port(host)
     tunnel = None if peer is None else lens.tunnel_to(peer, external.transport)
@@ -242,16 +255,17 @@ def _router_snat_action(
 
 
 def arrival_instructions(router: Router, external: Network) -> bytes:
-    """Return the instructions for egress that other hosts tunnel to a router's gateway host.
+    """Return the instructions by which a gateway host accepts a router's egress from another host's tunnel.
 
-    They set the external NETWORK, ROUTER and FROM_TUNNEL, and go to EXIT.
+    They load the router and its external network into registers, mark the packet as tunnelled, and continue
+    in table EXIT, which applies SNAT.
     """
     set_registers = NETWORK.set(external.vni) + ROUTER.set(router.vni) + FROM_TUNNEL.set(1)
     return instructions(apply(set_registers), goto(Table.EXIT))
 
 
 def _tunnel_classifier_flows(lens: Lens, router: Router, external: Network) -> Iterator[Flow]:
-    """Yield a gateway host's flows that send tunnelled packets with the router's VNI to EXIT."""
+    """Yield a gateway host's flows that accept a router's egress from other hosts' tunnels, by its VNI."""
     for tunnel in lens.tunnels_in(external.transport):
         tunnelled = match(in_port=tunnel, tun_id=router.vni)
         # Other hosts' routed packets have this VNI too, but are addressed to this host's MAC (`route.py`).
@@ -263,9 +277,9 @@ def _gateway_host_flows(
 ) -> Iterator[Flow | Group]:
     """Yield a gateway host's flows for a router's egress and ingress in one IP version.
 
-    Tunnelled egress gets SNAT to the router's address, unless its source is routed. Ingress to that address
-    passes conntrack, which reverses SNAT, and follows the router's routes inward. Every gateway host has
-    these flows, but only the active one answers ARP and ND.
+    Egress from other hosts gets SNAT to the router's address, unless the router forwards its source without
+    NAT. Ingress to that address passes conntrack, which reverses SNAT, and follows the router's routes
+    inward. Every gateway host has these flows, but only the active one answers ARP and ND.
     """
     address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     snat = _router_snat_action(lens, router, gateway, version)
@@ -311,10 +325,11 @@ def _peer_handoff_flows(
     version: int,
     to_router: dict[str, Value],
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and the group that hand a reply without a connection over to a peer gateway host.
+    """Yield the flows and the group that pass replies unknown to the local conntrack to another gateway host.
 
-    A packet that matches `to_router` even after conntrack is tunnelled to the first other live gateway host.
-    A packet that a peer has handed over passes conntrack in the router's zone, to ENTER_BACKEND.
+    After a failover, that host may still have the SNAT connection. `to_router` matches packets to the
+    router's external address; one that still matches after conntrack is tunnelled to the first other live
+    gateway host. There it is looked up in conntrack once more, and is not passed on again.
     """
     zone = lens.shared_zone(f"router/{router.id}")
     peers = [peer for peer in gateway.hosts if peer != lens.here_is()]

@@ -1,5 +1,7 @@
 """Routing from a gateway host to the networks behind a router: replies to SNAT, and untranslated packets.
 
+An untranslated prefix is an inside prefix that the router forwards without NAT. The flows by OpenFlow table:
+
 On every gateway host, active or standby
     ENTER           to the router's MAC and to an untranslated prefix --> ENTER_FIT --> ENTER_BACKEND
                     to the router's MAC, from an untranslated prefix --> drop, as spoofed (RFC 3704)
@@ -10,8 +12,8 @@ On every gateway host, active or standby
 On the endpoint's host
     L2              from `FROM_OUTSIDE_MAC` --> the endpoint, as any packet from outside (`ingress.py`)
 
-Untranslated packets leave no state on the gateway host, so a failover breaks no connection. Their source MAC
-marks them between hosts, because an external sender is a member of no security group, whatever its address.
+Untranslated packets leave no state on the gateway host, so a failover breaks no connection. Between hosts, a
+reserved source MAC marks them as external, so that their sender counts as a member of no security group.
 """
 
 from collections.abc import Iterator
@@ -41,7 +43,10 @@ from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_
 from plait.wire.openflow.oxm import match
 
 FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
-"""The source MAC that marks, between hosts, the ingress that a gateway host has routed without NAT."""
+"""The source MAC that marks external packets which a gateway host forwards inward without NAT.
+
+The endpoint's host then counts the sender as a member of no security group, whatever its IP address.
+"""
 
 
 def inward_route_flows(
@@ -72,9 +77,10 @@ def inward_route_flows(
 
 
 def routed_ingress_mac(host: str, network: Network) -> int:
-    """Return the source MAC that marks packets which a gateway host routes into `network` without NAT.
+    """Return the source MAC that marks external packets which a gateway host forwards without NAT.
 
-    On a physical network each host has its own marker, because physical switches must see a MAC at one host.
+    The mark tells the endpoint's host that the sender is external. If the endpoint's `network` is physical,
+    each gateway `host` has its own MAC, because physical switches must see a MAC at one host only.
     """
     return (
         FROM_OUTSIDE_MAC if network.physical is None else mac_number(mac_of(f"{host}/{network.id}/outside"))
@@ -84,7 +90,7 @@ def routed_ingress_mac(host: str, network: Network) -> int:
 def _router_ping_flows(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, mac: int, version: int
 ) -> Iterator[Flow]:
-    """Yield the flows that answer pings from outside of router interfaces on untranslated subnets."""
+    """Yield the flows that answer external pings to routers' inside addresses, on subnets that use no NAT."""
     served = (interface for interface in lens.served_by(router.id) if interface.version == version)
     for network, subnet in {
         (interface.network, interface.subnet) for interface in served if gateway.is_routed(interface.prefix)
@@ -100,10 +106,10 @@ def _router_ping_flows(
 def _route_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
 ) -> Iterator[Flow]:
-    """Yield the ENTER_BACKEND flows that send ingress for a route's prefix to the route's next hops.
+    """Yield the flows by which a gateway host sends ingress for a route's prefix to the route's next hops.
 
-    With `is_routed`, packets get the source MAC that marks untranslated ingress. A route without a usable
-    next hop drops its packets.
+    They match packets to `mac`, the router's external MAC. `is_routed` means that the prefix uses no NAT; its
+    packets then get a source MAC that marks them as external. A route without a usable next hop drops them.
     """
     to_prefix = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
     source_mac = partial(routed_ingress_mac, lens.here_is()) if is_routed else None
@@ -121,10 +127,11 @@ def _route_flows(
 def _routed_prefix_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int
 ) -> Iterator[Flow]:
-    """Yield a gateway host's flows for a prefix that the router forwards without NAT, in both directions.
+    """Yield a gateway host's flows for an inside prefix that the router forwards without NAT, both ways.
 
-    Egress from the prefix leaves with the router's MAC. Ingress to the prefix is checked against the smallest
-    MTU of the route's next hops, and goes to ENTER_BACKEND. Ingress from the prefix is dropped as spoofed.
+    Egress from the prefix leaves with `mac`, the router's external MAC. Ingress to the prefix is checked
+    against the smallest MTU of the route's next hops, and then routed. Ingress that has its source in the
+    prefix is dropped as spoofed.
     """
     in_external, in_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
     source, destination = prefix_match(route.prefix, "src"), prefix_match(route.prefix, "dst")
@@ -151,10 +158,10 @@ def _routed_prefix_flows(
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that deliver a gateway host's untranslated ingress to a local endpoint.
+    """Yield the flows that deliver external packets, forwarded without NAT, to the local endpoint `id`.
 
-    They recognize such packets by their source MAC, and apply the endpoint's security groups as to any
-    external sender.
+    They recognize such packets by the reserved source MAC that a gateway host gives them, and apply the
+    endpoint's security groups as to any external sender.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

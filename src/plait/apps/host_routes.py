@@ -1,7 +1,8 @@
 """Host-routed subnets: the host's kernel routes them, so their packets cross the host uplink without NAT.
 
 The host uplink is the link between the switch and its host's kernel. `model/view/routed_subnets.py` decides
-which subnets the host routes.
+which subnets the host routes. An internal network is one without egress, as with Docker's `--internal`. The
+flows by OpenFlow table:
 
     RESOLVE    the host's ARP or ND request for a local endpoint --> ANSWER, with the switch's MAC on the link
     ENTER      to that endpoint --> ENTER_FIT --> its security groups, as from any external client
@@ -12,9 +13,9 @@ which subnets the host routes.
     OUTSIDE    to a host-routed subnet --> drop, because the host would route between separate networks
 
 The flows of `snat.py` and `published.py` stay in place, at lower priorities. They serve the connections that
-began before the subnet was routed, the sources that an endpoint forwards, and the ports that other hosts
-publish. Connections are tracked in the port's NAT zone, so that the host uplink's guards and the port's
-connection limits apply to them.
+began before the subnet was routed, the sources that an endpoint forwards, and port forwarding from other
+hosts. Connections are tracked in the endpoint's conntrack zone for NAT, so that its connection limits apply,
+and so that new connections to the host's tunnel and BGP ports are dropped.
 """
 
 from collections.abc import Iterator
@@ -52,10 +53,10 @@ from plait.wire.openflow.oxm import match
 
 
 def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the routes from the IPv4 subnet of the router interface `id` to the host's link-local addresses.
+    """Yield the routes by which endpoints reach their host's link-local IPv4 addresses.
 
-    The cloud's metadata address gets a route, too, if the network may reach it. The routes exist only if the
-    router's external gateway is on the host uplink.
+    They serve the subnet of the router interface `id`, and only if the router's external network is the link
+    to the host's kernel. The cloud's metadata address gets a route, too, if the network may reach it.
     """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
@@ -72,10 +73,11 @@ def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that make the host's kernel the gateway of the host-routed subnets of network `id`.
+    """Yield the flows that send packets for a subnet's gateway address to the host's kernel, which owns it.
 
-    Packets to a subnet's gateway address go to the host, but the switch answers unfragmented pings itself.
-    Other packets that would cross the host uplink towards such a subnet are dropped.
+    They serve those subnets of the network `id` that the kernel routes without NAT, as it does a Docker
+    bridge. The switch answers unfragmented pings of the gateway itself. It drops egress to the subnet's other
+    addresses, because the kernel would route between separate networks.
     """
     if (network := lens.network(id)) is None:
         return
@@ -103,9 +105,10 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that carry packets without NAT between the local endpoint `id` and the host's kernel.
 
-    For each of the endpoint's host-routed addresses, the switch answers the host's ARP or ND requests, sends
-    the host's packets to the endpoint's ingress rules, and lets the endpoint's packets leave. On an internal
-    network, only the host's gateway address may reach the endpoint, and only replies may leave.
+    For each of the endpoint's addresses that the kernel has a route to, the switch answers the kernel's ARP
+    or ND, delivers its packets through the security groups, and lets the endpoint's packets out. If the
+    network has no egress (Docker's `--internal`), only the host may connect, from the subnet's gateway
+    address, and only replies may leave.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -137,16 +140,20 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def routed_addresses(
     lens: Lens, endpoint: ResolvedEndpoint
 ) -> Iterator[tuple[str, RoutedSubnet, LocalUplink]]:
-    """Yield each host-routed address of a local endpoint, with its subnet and the host uplink."""
+    """Yield each address of a local endpoint that the host's kernel routes into the switch without NAT.
+
+    Each comes with its subnet, and with the link between the switch and the kernel.
+    """
     for subnet, external in _host_routed_subnets(lens, endpoint.network):
         addresses = (address for address in endpoint.ips if span(subnet.prefix).covers(span(address)))
         yield from ((address, subnet, external) for address in dict.fromkeys(addresses))
 
 
 def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, LocalUplink]]:
-    """Yield the host-routed subnets of the network `id`, each with the host uplink.
+    """Yield the subnets of the network `id` that the host's kernel routes into the switch without NAT.
 
-    A subnet whose router is gone is left out at once, before the agent has removed its `RoutedSubnet`.
+    Each comes with the link between the switch and the kernel. A subnet whose router is gone is left out at
+    once, before the agent has removed its `RoutedSubnet`.
     """
     network = lens.network(id)
     for network_subnet in lens.subnets(id) if network is not None and network.is_host_routed else ():
@@ -161,9 +168,9 @@ def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, Lo
 
 
 def _route_to_host_flow(vni: int, source: str, destination: str, external: LocalUplink) -> Flow:
-    """Return the ROUTE flow that sends packets from the prefix `source` to `destination` to the host uplink.
+    """Return the flow that routes packets from the prefix `source` to `destination` via the host's kernel.
 
-    The flow matches in the network `vni`, and continues in EXIT.
+    `vni` is the sender's network, and `external` is the link between the switch and the kernel.
     """
     route_match = match(**NETWORK.is_(vni), **prefix_match(source, "src") | prefix_match(destination, "dst"))
     to_host = instructions(apply(NETWORK.set(external.network.vni)), goto(Table.EXIT))
@@ -171,7 +178,10 @@ def _route_to_host_flow(vni: int, source: str, destination: str, external: Local
 
 
 def _host_as_interface(subnet: RoutedSubnet) -> RouterInterface:
-    """Return a `RouterInterface` that represents the host as the gateway of a host-routed subnet."""
+    """Return a stand-in `RouterInterface` for the host's kernel, as the gateway of a subnet that it routes.
+
+    It lets the kernel's packets be delivered to endpoints by the same code as a virtual router's.
+    """
     mac = subnet.router_mac or SERVICES_MAC
     return RouterInterface(
         router=subnet.uplink,

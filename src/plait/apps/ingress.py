@@ -1,10 +1,10 @@
-"""Ingress from an external network to a local endpoint: the actions of ENTER, ENTER_FIT and ENTER_BACKEND.
+"""Ingress from an external network to a local endpoint: the shared actions for MTU check, NAT and delivery.
 
-ENTER sets the receiver's network and checks the packet against its MTU. ENTER_FIT translates the packet in
-the port's NAT zone, and sends it to the receiver's security groups as if a router had forwarded it.
+Table ENTER sets the receiver's network and checks the packet against its MTU. Table ENTER_FIT applies NAT in
+the receiver's own conntrack zone, and sends the packet to its security groups as if a router had forwarded
+it. Replies to SNAT are delivered likewise by table ENTER_BACKEND.
 
-The sender is in no routing domain, so an external machine that uses the address of a security group's member
-does not count as that member.
+An external sender never counts as a member of a security group, even if it uses a member's address.
 """
 
 from collections.abc import Iterator
@@ -29,7 +29,7 @@ class IngressTarget(NamedTuple):
     """The data needed to deliver external traffic to one address of a local endpoint.
 
     `gateway` is the router's interface on the endpoint's subnet, whose MAC becomes the packet's source.
-    `filter` selects the port's security groups.
+    `filter` identifies the security groups that the packet must pass.
     """
 
     mac: str
@@ -42,7 +42,7 @@ class IngressTarget(NamedTuple):
 def ingress_target(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network
 ) -> IngressTarget | None:
-    """Return the target for ingress from `external` to an address of an endpoint.
+    """Return the MAC, switch port and security groups for delivery from `external` to an endpoint's address.
 
     Return None unless the endpoint is plugged in on this host and a router connects its subnet to `external`.
     """
@@ -54,10 +54,10 @@ def ingress_target(
 def ingress_target_via(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, gateway: RouterInterface | None
 ) -> IngressTarget | None:
-    """Return the target for external ingress to an address of an endpoint, through the interface `gateway`.
+    """Return the MAC, switch port and security groups for delivery from outside to an endpoint's address.
 
-    Return None if the endpoint has no local port with a NAT zone, or if its network, its security groups or
-    the router's interface are not known.
+    `gateway` is the router interface that forwards the traffic. Return None if it is None, if the endpoint
+    has no local port with a conntrack zone for NAT, or if its network or security groups are not known.
     """
     ofport = endpoint.ofport
     network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
@@ -69,9 +69,10 @@ def ingress_target_via(
 
 
 class Egress(NamedTuple):
-    """A subnet's egress: its router interface, and the router whose external gateway the subnet uses.
+    """The path by which a subnet reaches an external network.
 
-    That router is the interface's own, or one that its routes lead to.
+    `interface` is a router's interface on the subnet. `router` has the external gateway `gateway`: it is that
+    interface's router, or another one that its routes lead to.
     """
 
     interface: RouterInterface
@@ -100,14 +101,18 @@ def interface_towards(lens: Lens, network: str, address: str, external: Network)
 
 
 def enter_instructions(lens: Lens, network: Network) -> bytes:
-    """Return ENTER's instructions for ingress to `network`: set NETWORK, check the MTU, go to ENTER_FIT."""
+    """Return the instructions that assign a packet from outside to the tenant `network`, and check its MTU.
+
+    The packet continues in table ENTER_FIT, which applies NAT and delivers it.
+    """
     return instructions(apply(enter_actions(lens, network)), goto(Table.ENTER_FIT))
 
 
 def enter_actions(lens: Lens, network: Network, *, at_most_bytes: int | None = None) -> bytes:
-    """Return the actions that set NETWORK for an incoming packet, and mark it if it exceeds the MTU.
+    """Return the actions that assign a packet from outside to the tenant `network`, and check its size.
 
-    `at_most_bytes` is a further limit on the size, such as the MTU of a tunnel.
+    A packet above the network's MTU is marked for an ICMP error. `at_most_bytes` is a further limit on the
+    size, such as the MTU of a tunnel.
     """
     sizes = [size for size in (lens.mtu_bytes(network), at_most_bytes) if size is not None]
     actions = NETWORK.set(network.vni)
@@ -119,12 +124,11 @@ def enter_actions(lens: Lens, network: Network, *, at_most_bytes: int | None = N
 def delivery_instructions(
     target: IngressTarget, *translation: bytes, commit: bool = True, dec: bool = True, before: bytes = b""
 ) -> bytes:
-    """Return the instructions that route ingress to a local endpoint, through its security groups.
+    """Return the instructions that route a packet from outside to a local endpoint, via its security groups.
 
-    `translation` holds the actions for conntrack in the port's NAT zone, such as DNAT. Without any, the
-    packet skips that zone; with `b""`, it is tracked there untranslated. `commit` says whether that
-    connection is committed. `dec` is False if the TTL is already decremented. `before` holds actions that run
-    first.
+    `translation` holds the actions, such as DNAT, to run in the conntrack zone for the endpoint's NAT.
+    Without any, the packet skips that zone; with `b""`, it is tracked there without NAT. `commit` commits the
+    connection in that zone. `dec` decrements the TTL. `before` holds actions that run first.
     """
     actions = before + (dec_ttl() if dec else b"")
     actions += NETWORK.set(target.network.vni)

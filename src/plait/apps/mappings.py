@@ -1,9 +1,9 @@
 """NAT mappings: the conntrack entries to flush when a translation or a service's backend is removed.
 
 After a NAT flow is removed, conntrack goes on translating the connections that it knows. So each object that
-causes NAT (a floating IP, a published port, a SNAT address, a router or a port) has mappings that describe
-its connections. The agent keeps the mappings of removed objects until their connections are flushed. A port's
-own zones are flushed whole when the port is removed (`agent/switch/conntrack.py`).
+causes NAT (a floating IP, a port forwarding rule, a SNAT address, a router or a switch port) has mappings:
+records that select its conntrack entries. The agent keeps the mappings of removed objects until those entries
+are flushed. A switch port's own zones are flushed whole when it is removed (`agent/switch/conntrack.py`).
 
 When a service's backend is unhealthy or removed, the protocol decides which connections are flushed:
 
@@ -42,9 +42,9 @@ _ANY = OneWay()
 
 
 class Mapping(msgspec.Struct, frozen=True):
-    """A NAT mapping on this host, with the conntrack entries to flush when the mapping is removed.
+    """A record of one NAT translation on this host, with the conntrack entries to flush when it is removed.
 
-    `owner` describes the translation in words, for the log. The agent stores mappings on disk, as JSON.
+    `owner` describes the translation in words, for the log. The agent stores these records on disk, as JSON.
     """
 
     owner: str
@@ -52,7 +52,11 @@ class Mapping(msgspec.Struct, frozen=True):
 
 
 class Translations:
-    """The set of this host's NAT mappings, recomputed only for the objects whose inputs have changed."""
+    """The NAT translations that this host is configured for, each with the conntrack entries that it causes.
+
+    The agent flushes those entries when a translation leaves this set. An update recomputes only the objects,
+    such as floating IPs, whose inputs have changed.
+    """
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -64,12 +68,18 @@ class Translations:
         return mapping in self._owners
 
     def touched_by(self, dirty: Iterable[Key]) -> set[Key]:
-        """Return the keys of the objects whose NAT mappings may have changed with the view's keys `dirty`."""
+        """Return the keys of the objects, such as floating IPs, whose NAT translations need recomputing.
+
+        `dirty` holds the keys of the records that have changed in this host's view of the cluster.
+        """
         dirty = set(dirty)
         return self._readers.of(dirty).union(key for key in dirty if key.kind in _MAPPINGS_OF)
 
     def update(self, owners: Iterable[Key]) -> set[Mapping]:
-        """Recompute the NAT mappings of the objects `owners`, and return those that they gained or lost."""
+        """Recompute the NAT translations of some objects, and return the added and removed translations.
+
+        `owners` holds the keys of those objects, such as floating IPs and routers.
+        """
         changed: set[Mapping] = set()
         for owner in owners:
             lens = Lens(self._view)
@@ -90,9 +100,9 @@ class Translations:
 
 
 def mapping_owners(view: View) -> set[Key]:
-    """Return the keys of all objects that may have NAT mappings.
+    """Return the keys of all objects that can cause NAT, and so leave conntrack entries to flush.
 
-    These are the floating IPs, published ports, hosts' SNAT addresses, routers and ports.
+    These are the floating IPs, port forwarding rules, hosts' SNAT addresses, routers and switch ports.
     """
     keys: set[Key] = {Key("floating", floating.id) for floating in view.all(FloatingAddress)}
     keys |= {Key("publication", publication.id) for publication in view.all(Publication)}
@@ -102,19 +112,19 @@ def mapping_owners(view: View) -> set[Key]:
 
 
 def encode_mapping(mapping: Mapping) -> str:
-    """Return a NAT mapping as JSON text, under which the agent stores it."""
+    """Return the record of a NAT translation as JSON text, under which the agent stores it on disk."""
     return msgspec.json.encode(mapping).decode()
 
 
 def decode_mapping(text: str) -> Mapping:
-    """Return the NAT mapping that a stored JSON text describes. Raises msgspec.DecodeError."""
+    """Return the record of a NAT translation from its stored JSON text. Raises msgspec.DecodeError."""
     return msgspec.json.decode(text.encode(), type=Mapping)
 
 
 def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the NAT mapping of the floating IP `id`, if its endpoint is on this host.
+    """Yield the conntrack entries to flush when the floating IP `id` is removed from its local endpoint.
 
-    The mapping covers inbound and outbound connections in the endpoint's NAT zone.
+    One `Mapping` selects both inbound and outbound connections, in the conntrack zone for the endpoint's NAT.
     """
     floating = lens.floating(id)
     if floating is None:
@@ -130,10 +140,10 @@ def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the NAT mappings of the published port `id`, for its local endpoint or its service.
+    """Yield the conntrack entries to flush when the port forwarding rule `id` is removed or retargeted.
 
-    The source of the replies distinguishes a published port's connections from those that the endpoint
-    opened.
+    The target is a local endpoint or a load-balanced service. An endpoint's entries are also selected by the
+    source of their replies, to spare the connections that the endpoint opened itself.
     """
     publication = lens.publication(id)
     if publication is None:
@@ -157,10 +167,11 @@ def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 def _published_service_mappings(
     lens: Lens, publication: Publication, service: str, name: str
 ) -> Iterator[Mapping]:
-    """Yield the NAT mappings of a service's published port: one for the port, and one for each backend.
+    """Yield the conntrack entries to flush when port forwarding to a service ends, or loses a backend.
 
-    The first covers the zone in which this host receives the requests. A backend's covers the zones in which
-    this host translates to that backend, at any backend port, because the service may change the port.
+    One `Mapping` selects the forwarded port's connections in the zone where this host receives them. One for
+    each backend selects those that this host DNATs to it, at any backend port, because the service may change
+    that port. `name` describes the forwarding rule `publication` for the log.
     """
     protocol, to_published_port = publication.protocol.number, OneWay(dst_port=publication.number)
     if (zone := lens.shared_zone(f"published/{publication.network}")) is not None:
@@ -185,9 +196,10 @@ def _published_service_mappings(
 
 
 def _backend_zone(lens: Lens, publication: Publication, backend: Backend, address: str) -> int | None:
-    """Return the conntrack zone in which this host translates a published port to a backend's address.
+    """Return the conntrack zone in which this host DNATs a forwarded port's connections to a backend.
 
-    Return None if the backend is a port of another host, or the shared zone has no number yet.
+    A local endpoint has its own zone, and other backends that are given by address share one. Return None if
+    the backend is a switch port of another host, or if the shared zone is not allocated yet.
     """
     if backend.port is not None:
         return None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
@@ -199,9 +211,10 @@ def _backend_zone(lens: Lens, publication: Publication, backend: Backend, addres
 
 
 def _snat_address_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield a NAT mapping for each of this host's SNAT addresses on an external network.
+    """Yield the conntrack entries to flush when one of this host's SNAT addresses is removed.
 
-    `id` begins with the network's id. Removing an address flushes the network's whole SNAT zone.
+    Each address has one `Mapping`, which selects the external network's whole SNAT zone. `id` has the form
+    `<network id>/<host>`.
     """
     network = id.partition("/")[0]
     snat = lens.exit(network)
@@ -211,9 +224,9 @@ def _snat_address_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _router_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield a NAT mapping for each external address of the router `id`, if this is one of its gateway hosts.
+    """Yield, for each external address of the router `id`, the conntrack entries to flush on its removal.
 
-    Removing an address flushes the router's whole conntrack zone.
+    These are all entries in the router's conntrack zone. Only the router's gateway hosts yield any.
     """
     router = lens.router(id)
     if router is None or router.gateway is None or lens.here_is() not in router.gateway.hosts:
@@ -224,10 +237,11 @@ def _router_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the NAT mappings for the egress of the local port `id`: by SNAT, and from host-routed addresses.
+    """Yield the conntrack entries to flush when the local switch port `id` loses a path to the outside.
 
-    A SNAT mapping covers the port's own NAT zone as well as the shared SNAT zone, because a port may lose its
-    egress without being removed.
+    Each path has one `Mapping`: SNAT to an external network, or routing by the host's kernel without NAT. For
+    SNAT, the port's own zone is flushed as well as the shared SNAT zone, because a port may lose its egress
+    without being removed.
     """
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
@@ -271,14 +285,15 @@ _MAPPINGS_OF: dict[KeyKind, Callable[[Lens, str], Iterator[Mapping]]] = {
     "router": _router_mappings,
     "port": _port_mappings,
 }
-"""The function that yields an object's NAT mappings, for each kind of object that causes NAT."""
+"""For each kind of object that causes NAT, the function that yields its conntrack entries to flush."""
 
 
 def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConnections]:
-    """Return the flush requests for UDP connections to the backends of the service `id`, in any zone.
+    """Return the conntrack flush requests for UDP connections to backends of the service `id`, in any zone.
 
-    If `living`, the requests cover the healthy backends. Otherwise they cover the unhealthy ones, and those
-    that are skipped because no host checks them.
+    If `living`, they select the healthy backends; the caller flushes them once a backend fails. Otherwise
+    they select the unhealthy backends, and those that get no new connections because no host health-checks
+    them.
     """
     service = lens.service(id)
     if service is None:
@@ -322,10 +337,10 @@ def service_snapshot(lens: Lens, id: str) -> ServiceState | None:
 def removed_backend_connections(
     before: ServiceState, after: ServiceState | None, all_services: Iterable[ServiceState]
 ) -> Iterator[FlushConnections]:
-    """Yield the flush requests for non-UDP connections to the backends that a service has lost.
+    """Yield the conntrack flush requests for non-UDP connections to backends removed from a service.
 
-    A lost backend is in `before` but not in `after`, which is None for a deleted service. The requests apply
-    to all conntrack zones, and tenants may use the same addresses. So a pair of virtual IP and backend
+    A removed backend is in `before` but not in `after`, which is None for a deleted service. The requests
+    apply to all conntrack zones, and tenants may use the same addresses. So a pair of virtual IP and backend
     address is skipped if another service in `all_services` has it, too.
     """
     protocols = {port.protocol for port in before.service.balanced_ports} - {Protocol.UDP}
@@ -349,7 +364,7 @@ def removed_backend_connections(
 
 
 def _udp_flush_requests(service: Service, port: ServicePort, backend: Backend) -> Iterator[FlushConnections]:
-    """Yield the flush requests for the UDP connections through a service's port to one backend."""
+    """Yield the conntrack flush requests for UDP connections via a service's L4 `port` to one backend."""
     for vip in service.ips:
         for backend_ip in (ip for ip in backend.ips if (":" in ip) == (":" in vip)):
             yield FlushConnections(

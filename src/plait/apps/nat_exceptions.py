@@ -1,12 +1,13 @@
 """Packets that conntrack can't translate alone: fragments, pings, and "packet too big" errors.
 
-Fragments to an external address of this host need reassembly, because only the first fragment has ports.
+Fragments to an external address of this host need reassembly, because only the first fragment has L4 ports.
+Each line below gives an OpenFlow table, the packets that it matches, and where they go.
 
 ENTER          a fragment, which may be a reply --> ENTER_FIT --> conntrack, until all fragments have arrived
 ENTER_BACKEND  a reply                 --> the endpoint that opened the connection
                a ping                  --> LOCAL
                a reassembled request   --> ENTER. The Linux kernel's conntrack joins the fragments
-               a request in fragments  --> the agent, which writes their port into LINK --> ENTER. Open
+               a request in fragments  --> the agent, which puts their port in a register --> ENTER. Open
                                            vSwitch's userspace conntrack releases the fragments unchanged
 
 Pings collide if two endpoints share a SNAT address and use the same ICMP identifier. That is common, because
@@ -59,27 +60,37 @@ from plait.wire.openflow.actions import apply, ct, goto, instructions, resubmit
 from plait.wire.openflow.oxm import Value, match
 
 _PORT_UNKNOWN = 1
-"""The value of LINK for a fragment whose port is not known yet. Otherwise LINK holds 0 or a port."""
+"""The value of the register LINK for an incoming IP fragment whose L4 destination port is not known yet.
+
+Otherwise LINK holds 0, or the protocol and port that the agent has found (`fragment_link`).
+"""
 RENUMBERED = 1 << 17
-"""The `ct_mark` bit of a ping whose identifier the agent has changed. The low 16 bits hold the original."""
+"""The `ct_mark` bit of a ping whose ICMP identifier the agent has changed, to avoid a collision in SNAT.
+
+The low 16 bits of `ct_mark` hold the original identifier, which the reply gets back.
+"""
 _ECHO_REPLIES = {4: ICMPV4 | {"icmpv4_type": ECHO_REPLY}, 6: ICMPV6 | {"icmpv6_type": ECHO_REPLY_V6}}
 _TOO_BIG = ICMPV6 | {"icmpv6_type": TOO_BIG_V6}
 _SAVE_MTU = to_agent(Punt.MTU_NOTE)
 
 
 def fragment_link(protocol: int, port: int) -> int:
-    """Return the value of the register LINK that tells flows a fragment's protocol and destination port."""
+    """Return a fragment's IP protocol and L4 destination port, packed into one value for the register LINK.
+
+    Flows match that register, because they can't match the L4 ports of a fragment.
+    """
     return protocol << 16 | port
 
 
 def ingress_fragment_flows(
     to_address: Mapping[str, Value], mtu_check: bytes, *, is_published: bool = False
 ) -> Iterator[Flow]:
-    """Yield the flows that reassemble fragments to a shared external address, and dispatch new requests.
+    """Yield the flows that reassemble in conntrack the IP fragments sent to an address that endpoints share.
 
-    `to_address` matches the address, and `mtu_check` holds the actions that check a packet's size in ENTER. A
-    fragmented ping goes to LOCAL. With `is_published`, ports of the address may be forwarded to endpoints, so
-    other requests return to ENTER once their port is known.
+    Only the L4 port selects the endpoint, and only the first fragment has it. `to_address` matches the
+    external address, and `mtu_check` holds the actions that check a packet's size. A fragmented ping is
+    answered. `is_published` means that the address may have port forwarding: other new connections then
+    restart the ingress lookup once their port is known.
     """
     to_reassembly = instructions(apply(mtu_check, LINK.set(_PORT_UNKNOWN)), goto(Table.ENTER_FIT))
     yield EnterTable.FRAGMENT.flow(match(**{**to_address, **FRAGMENT, **LINK.is_(0)}), to_reassembly)
@@ -94,7 +105,11 @@ def ingress_fragment_flows(
 
 
 def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
-    """Yield the flows that let the agent change colliding ping identifiers at this host's SNAT address."""
+    """Yield the flows that let two endpoints ping with one ICMP identifier from this host's SNAT address.
+
+    Conntrack can't translate the second ping, so the agent changes its identifier and restores it in the
+    reply.
+    """
     aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
     yield from _ping_collision_flows(
         NETWORK.is_(external.vni),
@@ -106,7 +121,11 @@ def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
 
 
 def router_ping_flows(external: Network, router: Router, version: int) -> Iterator[Flow]:
-    """Yield the flows that let the agent change colliding ping identifiers at a router's SNAT address."""
+    """Yield the flows that let two endpoints ping with the same ICMP identifier from a router's SNAT address.
+
+    Conntrack can't translate the second ping, so the agent changes its identifier and restores it in the
+    reply.
+    """
     in_router = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
     yield from _ping_collision_flows(
         in_router,
@@ -125,11 +144,11 @@ def _ping_collision_flows(
     collision: Priority,
     reply: Priority,
 ) -> Iterator[Flow]:
-    """Yield the flows that send a ping with a colliding identifier, and its reply, to the agent.
+    """Yield the flows that send a ping to the agent if SNAT failed because its ICMP identifier is in use.
 
-    The agent gives the request another identifier, and restores the original in the reply. `scope` matches
-    the external network and, for centralized SNAT, the router. `untranslated` matches the sources that SNAT
-    has left unchanged.
+    The agent gives the request another identifier. The reply goes to the agent too, which restores the
+    original. `scope` matches the external network and, for centralized SNAT, the router. `untranslated`
+    matches the sources that SNAT has left unchanged. `collision` and `reply` are the two flows' priorities.
     """
     collided = match(**{**scope, **untranslated, **ECHO_REQUESTS[version]})
     yield collision.flow(collided, to_agent(Punt.ECHO_TAKEN))
@@ -138,9 +157,10 @@ def _ping_collision_flows(
 
 
 def mtu_flows() -> Iterator[Flow]:
-    """Yield the flows by which the agent saves an ICMPv6 "packet too big" MTU before NAT, and restores it.
+    """Yield the flows that protect the MTU field of ICMPv6 "packet too big" errors from NAT.
 
-    Every host has these flows, because userspace conntrack can corrupt that MTU.
+    Open vSwitch's userspace conntrack corrupts that field if the error quotes a UDP packet. So the flows send
+    the error to the agent twice: to save the MTU before NAT, and to restore it afterwards.
     """
     yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _SAVE_MTU)
     yield egress_too_big_flow(FROM_TUNNEL.is_(0))
@@ -150,9 +170,10 @@ def mtu_flows() -> Iterator[Flow]:
 
 
 def egress_too_big_flow(sender: Mapping[str, Value]) -> Flow:
-    """Return the EXIT flow by which the agent saves the MTU of an outgoing "packet too big" before NAT.
+    """Return the flow that sends an outgoing ICMPv6 "packet too big" to the agent, which saves its MTU field.
 
-    `sender` matches where the ICMPv6 error comes from: a local endpoint, or a tunnel to this gateway host.
+    NAT in userspace conntrack can corrupt that field, so the agent restores it afterwards. `sender` matches
+    where the error comes from: a local endpoint, or a tunnel to this gateway host.
     """
     return ExitTable.SAVE_MTU.flow(match(**sender, **_TOO_BIG, **ICMP_MTU.is_(0)), _SAVE_MTU)
 
@@ -160,11 +181,12 @@ def egress_too_big_flow(sender: Mapping[str, Value]) -> Flow:
 def ingress_too_big_flows(
     receiver: Mapping[str, Value], zone: int, actions: bytes = b"", *, is_published: bool = False
 ) -> Iterator[Flow]:
-    """Yield the ENTER flow that looks up an incoming ICMPv6 "packet too big" in conntrack, without NAT.
+    """Yield the flow that looks up an incoming ICMPv6 "packet too big" in conntrack before NAT is applied.
 
-    ENTER_FIT can then see whether the error concerns UDP, and have its MTU saved. `receiver` matches an
-    address that is translated in `zone`; an IPv4 address gets no flow. `actions` are those that ENTER applies
-    to other packets for that address. `is_published` selects the priority for a published port.
+    If the error concerns UDP, the next table has the agent save its MTU field, which NAT can corrupt.
+    `receiver` matches an external address that is translated in the conntrack zone `zone`; IPv4 gets no flow.
+    `actions` run first, as for other packets to that address. `is_published` selects the priority for port
+    forwarding.
     """
     if receiver.get("eth_type") != ETH_IPV4:
         conntrack_lookup = apply(actions, ct(zone=zone, table=Table.ENTER_FIT))

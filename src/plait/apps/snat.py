@@ -1,24 +1,25 @@
-"""Distributed SNAT and routed IPv6: how a local endpoint without a floating IP reaches an external network.
+"""How a local endpoint without a floating IP reaches an external network: distributed SNAT, or plain IPv6.
 
 SNAT, NAT66   The source is translated twice. First it becomes the port's alias, an address that is unique on
               this host, in the port's NAT zone, so that tenants with equal addresses never collide. Then it
               becomes the host's SNAT address, in that address's shared zone. Replies reverse both steps.
-routed IPv6   The source stays, and this host answers ND for it on the external network. Packets to Plait's
-              own pool there still get SNAT, because their receivers would reply through the routers inside.
+routed IPv6   No NAT: this host answers ND for the source on the external network. Packets to the pool of
+              addresses that Plait assigns there still get SNAT, because their receivers would reply through
+              the virtual routers.
 
-The flows of the host's SNAT addresses:
+The flows of the host's SNAT addresses, by OpenFlow table:
 
 RESOLVE    ARP or ND for the address --> ANSWER
 ENTER      a ping --> LOCAL; any other packet --> ENTER_FIT: conntrack reverses SNAT in the shared zone
            --> ENTER_BACKEND: the alias selects the endpoint
-EXIT_NEW   a reply from a port that is published at the address --> LEAVE
+EXIT_NEW   a reply from an L4 port that the address forwards --> LEAVE
 LEAVE      from the address --> OUTSIDE, with the address's MAC
 
-A floating IP whose ports are published has the same flows, on the gateway hosts that may hold it.
+A floating IP with port forwarding has the same flows, on the gateway hosts that may hold it.
 
 LEAVE drops a packet whose source is not the sender's external address, because Open vSwitch forwards a packet
-untranslated when no port is free. Limit: endpoints with routed IPv6 can't reach a floating IP outside of
-the external subnet's pool.
+untranslated when no source port is free. Limit: endpoints with routed IPv6 can't reach a floating IP outside
+of the external subnet's pool.
 """
 
 from collections.abc import Iterator, Mapping
@@ -61,8 +62,8 @@ _ESTABLISHED: dict[str, Value] = {"ct_state": (State.TRACKED, State.TRACKED | St
 def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows of this host's SNAT addresses on one external network.
 
-    They answer ARP, ND and pings, reverse SNAT for replies, and let translated packets leave. `id` begins
-    with the network's id and a slash.
+    They answer ARP, ND and pings, reverse SNAT for replies, and let translated packets leave. `id` has the
+    form `<network id>/<host>`.
     """
     uplink = local_uplink(lens, id.partition("/")[0])
     if uplink is None:
@@ -79,11 +80,11 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def shared_address_flows(
     lens: Lens, external: Network, address: str, mac: int, zone: int | None
 ) -> Iterator[Flow]:
-    """Yield the flows of an address that many endpoints share: a SNAT address or a shared floating IP.
+    """Yield the ingress and egress flows of an external address that many endpoints share.
 
-    Pings of the address go to LOCAL, and other ingress passes conntrack in `zone`, which reverses SNAT.
-    Packets from the address leave with `mac`. While `zone` is None, no reply to SNAT is admitted. The flows
-    of the ports that are published at the address are in `published.py`.
+    `address` is a host's SNAT address, or a floating IP with port forwarding. Pings of it are answered. Other
+    ingress passes the conntrack zone `zone`, which reverses SNAT; while `zone` is None, such replies are not
+    admitted. Egress from it leaves with the source `mac`. Port forwarding itself is in `published.py`.
     """
     mtu_bytes = smallest_mtu_bytes(lens, external)
     mtu_check = check_mtu(mtu_bytes)
@@ -115,9 +116,10 @@ def shared_address_flows(
 
 
 def egress_flow(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
-    """Return the LEAVE flow that gives packets from an external address its MAC, and sends them to OUTSIDE.
+    """Return the flow that lets packets from a valid external address leave, with the source MAC `mac`.
 
-    `source` matches the packets. `meter` is the instruction that applies their rate limit (`qos.py`), if any.
+    `source` matches the packets; table LEAVE drops egress that no such flow matches. `meter` is the
+    instruction that applies their rate limit (`qos.py`), if any.
     """
     with_mac = instructions(meter, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
     return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
@@ -134,8 +136,9 @@ def address_responder_flows(vni: int, address: str, mac: int) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a local endpoint's flows for distributed SNAT and routed IPv6.
+    """Yield the flows by which the local endpoint `id` reaches external networks by this host's own uplink.
 
+    Its egress gets SNAT to this host's address, or leaves unchanged if the router forwards IPv6 without NAT.
     Each router that gives one of the endpoint's subnets an external gateway gets its own flows.
     """
     endpoint = lens.endpoint(id)
@@ -170,8 +173,9 @@ def _snat_flows(
 ) -> Iterator[Flow]:
     """Yield the flows that SNAT a local endpoint's egress to the host's address, and translate the replies.
 
-    The source becomes the port's alias first, and then the host's SNAT address. `extra_match` narrows the new
-    connections that are translated, and gives their flow the higher priority `SNAT_TO_POOL`.
+    The source is translated twice: to an address that is unique to the endpoint on this host, because tenants
+    may have equal addresses, and then to the host's SNAT address. `extra_match` narrows the new connections
+    that are translated, and gives their flow a higher priority.
     """
     version = target.gateway.version
     address = uplink.exit.address(version)
@@ -207,9 +211,9 @@ def _routed_ipv6_flows(
 ) -> Iterator[Flow]:
     """Yield the flows that route a local endpoint's IPv6 address to and from the outside, without NAT.
 
-    This host answers ND for the address. Pass `only_router` if another router on the subnet has an external
-    gateway too, and may translate. Then only packets of `only_router` and of established connections leave
-    untranslated, and ingress is committed to conntrack.
+    This host answers ND for the address on the external network. `only_router` is the router that uses no
+    NAT, given if the subnet has a second router with an external gateway, which may use SNAT. Then only that
+    router's packets and established connections leave untranslated, and ingress is committed to conntrack.
     """
     external, mac = uplink.network, mac_number(uplink.exit.mac)
     yield from address_responder_flows(external.vni, address, mac)
