@@ -1,7 +1,8 @@
 """DNS interception: a guest's queries to its network's DNS servers first pass the host's resolver.
 
-A guest is a tenant's port, other than a bare-metal machine. The resolver answers queries for the names of the
-guest's neighbours, and hands all other queries back to the switch.
+A guest is a tenant's port, such as a VM's, but not a bare-metal machine. The resolver answers queries for the
+names of other ports, and hands all other queries back to the switch. It knows a guest by a host-unique
+address (alias), and receives the intercepted queries at the UDP port `DETOUR_PORT`.
 
     RESOLVE   a UDP query to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
     HOST      a response, from port 53 --> the guest, like any other response (`host_services.py`)
@@ -44,14 +45,18 @@ from plait.wire.openflow.oxm import match
 
 _DNS_PORT = 53
 _IS_DETOURED = 1 << 16
-"""The bit of the register DETOURED that marks a DNS query which the resolver has handed back."""
+"""The flag in the register DETOURED for an intercepted DNS query that the host's resolver did not answer.
+
+It keeps the query from being intercepted again when it is resent to its original server.
+"""
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that divert the DNS queries of the local guest port `id` to the host's resolver.
+    """Yield the flows that divert the DNS queries of the local guest (VM) port `id` to the host's resolver.
 
-    They match unfragmented UDP queries to the DNS servers of the network's subnets. Further flows restore the
-    queries that the resolver hands back, and send them on to their server.
+    They match unfragmented UDP queries to the DNS servers that are configured for the network's subnets. The
+    resolver answers for the names of other ports, and returns all other queries to the switch. Further flows
+    restore those and send them to their original server.
     """
     port = lens.port(id)
     if port is None or port.tenant is None or port.is_bare_metal:
@@ -87,19 +92,21 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _can_answer_as(server: str) -> bool:
-    """Return whether the host's resolver can receive queries for the address `server`, and reply from it.
+    """Return whether the host's resolver can intercept queries to the DNS server address `server`.
 
-    The resolver's namespace can't do so for link-local, multicast and loopback addresses.
+    It must receive at that address and reply from it, which its network namespace can't do for link-local,
+    multicast and loopback addresses.
     """
     address = checks.ip(server)
     return not (address.is_link_local or address.is_multicast or address.is_loopback)
 
 
 def _returned_query_flows(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
-    """Yield the flows that resend a guest's DNS query which the host's resolver has handed back unanswered.
+    """Yield the flows that send an intercepted DNS query on to its original server.
 
-    The first flow looks up the original destination MAC in conntrack. The second restores the query's headers
-    and input port, and resubmits it to CLASSIFY.
+    The host's resolver returns a query that it can't answer to `alias`, the sender's host-unique address. The
+    first flow looks up the original destination MAC in conntrack. The second restores the headers and the
+    sender's `ofport`, `mac` and `address`, and restarts the pipeline.
     """
     returned_match = {
         **prefix_match(alias, "dst"),

@@ -4,13 +4,14 @@ Tenants may use equal addresses, so the host services know each endpoint address
 the host (`flows/alias.py`).
 
     a DNS query                  RESOLVE: the source address becomes its alias --> the host services
-                                 on a host without an agent: unchanged --> the host's controller
+                                 on a host without an agent: unchanged --> the OpenFlow controller
     a reply to a health check    RESOLVE: the source address becomes its alias --> the host services
     a packet of the services     HOST: the destination alias becomes the address --> the endpoint
 
 The translation is stateless, so a restart loses nothing. The resolver replies from the address that was
 queried, and health checks come from an address that the endpoint can reach (`model/host_address.py`).
-Security groups apply only to the health checks of backends that were given by address.
+These packets bypass security groups, except for the health checks of load balancer backends that were
+configured by IP address instead of by port id.
 """
 
 from collections.abc import Iterable, Iterator
@@ -58,14 +59,18 @@ _DNS_OVER_UDP = {"ip_proto": PROTO_UDP, "udp_dst": 53}
 _DNS_OVER_TCP = {"ip_proto": PROTO_TCP, "tcp_dst": 53}
 _QUERY_BYTES = 2048
 _PACKETS_PER_CHECK = 200
-"""The reply packets that the meter allows for each health check: twice what a backend can send before the
-check closes, which is one TCP window of 64 KB in each IP version."""
+"""The number of reply packets for each health check that a backend's rate limit allows.
+
+This is twice what a backend can send before the check closes: one TCP window of 64 KB in each IP version.
+"""
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flow that sends packets from the host services' port (DNS, health checks) to the table HOST.
+    """Yield the flow that admits packets from the switch port of the host's DNS resolver and health checker.
 
-    If the host serves DNS and has a host uplink, also yield the DNS flows for containers on Docker's bridges.
+    It sends them to the table HOST, which readdresses them to their endpoint. If the host serves DNS and the
+    switch has an uplink into the host's kernel, also yield the flows by which containers on Docker's own
+    bridges query the resolver.
     """
     services = lens.host_services()
     if services is not None and services.ofport:
@@ -75,10 +80,10 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def _docker_bridge_dns_flows(services: HostServices, uplink: int) -> Iterator[Flow | Meter]:
-    """Yield the flows and the meter by which containers on Docker's own bridges query the host's resolver.
+    """Yield the flows and meter by which containers on Docker's own bridges query the host's DNS resolver.
 
-    Their queries arrive by the host uplink, all from the address `DNS_CLIENT`
-    (`net/host_uplink/docker_dns.py`).
+    Their queries arrive from the host's kernel at the OpenFlow port `uplink`, all with the source address
+    `DNS_CLIENT` (`net/host_uplink/docker_dns.py`). Responses return by the same port.
     """
     yield OUTSIDERS_NAMES_METER
     client_match, rewrite = (
@@ -96,10 +101,10 @@ def _docker_bridge_dns_flows(services: HostServices, uplink: int) -> Iterator[Fl
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that answer ARP, ND and pings for the host services' addresses in the network `id`.
+    """Yield the flows that answer ARP, ND and pings for the host's DNS and health check addresses.
 
-    Each subnet has one such address: its resolver address, or else a link-local one. The flows answer even if
-    no router has the address.
+    Each subnet of the network `id` has one such address: its DNS resolver's, which is usually the gateway
+    address, or else a link-local one. The flows answer even if the subnet has no router.
     """
     network = lens.network(id) if lens.takes_part(id) else None
     services = lens.host_services() if network is not None else None
@@ -126,11 +131,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between the local endpoint `id` and the host services (DNS, health checks).
+    """Yield the flows between the local endpoint `id` and the host's DNS resolver and health checker.
 
-    The endpoint's DNS queries pass a meter and go to the resolver, from the endpoint's alias. Packets of the
-    services to that alias go to the endpoint. On a host without an agent, UDP queries go to the controller
-    instead.
+    DNS queries are rate-limited, and their source is rewritten to a host-unique address (alias), because
+    tenants may use equal addresses. DNS responses and health checks to the alias are rewritten back and
+    delivered. On a host without an agent, UDP queries go to the OpenFlow controller instead.
     """
     endpoint = lens.endpoint(id)
     services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
@@ -149,7 +154,10 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def dns_meter_id(lens: Lens, port: str) -> int:
-    """Return the meter id for a port's DNS queries: its own while it is throttled, or else the shared one."""
+    """Return the id of the meter that rate-limits a port's DNS queries.
+
+    All ports share one meter, but a port that is throttled for sending too many queries has its own.
+    """
     throttle = lens.restraint(port)
     port_meters = () if throttle is None else throttle.meters
     return next(
@@ -158,9 +166,9 @@ def dns_meter_id(lens: Lens, port: str) -> int:
 
 
 def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that send a local backend's health check replies to the host services, and their meter.
+    """Yield the flows and the meter that carry a local load balancer backend's replies to the health checker.
 
-    `id` is the backend's port, or the addresses of a backend that was given by address. Each such id yields
+    `id` is the backend's port id, or its IP addresses if it was configured by address. Each such id yields
     all health check flows of its endpoint, because they share one meter. The flows are separate from
     `endpoint_flows`, so that those stay unchanged when the endpoint becomes a backend or stops being one.
     """
@@ -173,10 +181,11 @@ def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]:
-    """Yield the meter and the flows for the health checks of all backends that one local endpoint serves.
+    """Yield the flows and the meter for health checks of a local endpoint that is a load balancer backend.
 
-    The endpoint's replies pass the meter, and go to the host services from the endpoint's alias. If the
-    endpoint has security groups, checks of backends that were given by address pass its ingress rules.
+    The endpoint's replies are rate-limited, and go to the health checker with a host-unique source address.
+    Checks bypass the endpoint's security groups, except for backends that were configured by IP address
+    instead of by port id.
     """
     if endpoint.ofport is None or not (checked_backends := list(_checked_backends(lens, endpoint))):
         return
@@ -220,10 +229,10 @@ def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow
 def _filtered_ports(
     checked_backends: Iterable[tuple[Backend, Service, HealthCheck]],
 ) -> list[tuple[Protocol, int]]:
-    """Return the protocols and port numbers at which health checks must pass the endpoint's security groups.
+    """Return each (protocol, L4 port) at which health checks are subject to an endpoint's security groups.
 
-    These are the ports that are checked only for backends given by address, and for no backend given by its
-    port.
+    This applies if all of the endpoint's backends that are checked at that L4 port were configured by IP
+    address. A backend that was configured by the endpoint's port id exempts its checks.
     """
     by_address: set[tuple[Protocol, int]] = set()
     by_port: set[tuple[Protocol, int]] = set()
@@ -236,9 +245,10 @@ def _filtered_ports(
 def _checked_backends(
     lens: Lens, endpoint: ResolvedEndpoint
 ) -> Iterator[tuple[Backend, Service, HealthCheck]]:
-    """Yield the health-checked backends that a local endpoint serves, each with its service and its check.
+    """Yield (backend, service, health check) for each health-checked backend that a local endpoint serves.
 
-    A backend names either the endpoint's port or one of its addresses.
+    A load balancer's backend refers to the endpoint by its port id, or, within the service's project, by one
+    of its IP addresses.
     """
     candidates = [("", backend) for backend in lens.backends_at(endpoint.id)]
     candidates += ((address, backend) for address in endpoint.ips for backend in lens.backends_with(address))
@@ -253,11 +263,11 @@ def _checked_backends(
 def _filtered_check_instructions(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network
 ) -> bytes:
-    """Return the instructions that send a health check through an endpoint's ingress rules.
+    """Return the instructions that pass a health check of `address` through its port's security groups.
 
-    The check's source counts as a member of no security group, and the check is dropped while the endpoint's
-    policy is unknown. The rules apply because OpenStack's tenants share a project and may name any address as
-    a backend, so checks must not reveal ports that the rules close.
+    The check's source matches no remote security group, and the check is dropped while the endpoint's groups
+    are unknown. The rules apply because OpenStack's tenants share a project and may name any address as a
+    backend, so checks must not reveal L4 ports that the rules block.
     """
     assert endpoint.ofport is not None
     if (port_filter := filter_of(lens, endpoint)) is None:
@@ -275,9 +285,10 @@ def health_check_meter(id: int, checks: Iterable[HealthCheck]) -> Meter:
 
 
 def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
-    """Yield each address of a local endpoint with its alias, the host-unique address that stands for it.
+    """Yield (address, alias) for each IP address of a local endpoint.
 
-    Only the first 254 addresses of each IP version have an alias.
+    An alias is a host-unique address by which the host's DNS resolver and health checker tell apart tenants
+    with equal addresses. Only the first 254 addresses of each IP version have one.
     """
     assert endpoint.ofport is not None
     for version, alias in ((4, alias_v4), (6, alias_v6)):
@@ -287,9 +298,10 @@ def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
 
 
 def to_services_actions(services: HostServices, alias: str) -> bytes:
-    """Return the actions that address a packet to the host services, with `alias` as its source address.
+    """Return the actions that readdress an endpoint's packet to the host's DNS resolver or health checker.
 
-    The actions set OUT_PORT; the caller sends the packet to DELIVER.
+    They set the destination MAC and OUT_PORT, and replace the source IP by `alias`, the endpoint's
+    host-unique address. The caller sends the packet to DELIVER for output.
     """
     rewrite = set_field("eth_dst", mac_number(services.mac)) + set_address("src", alias)
     return rewrite + OUT_PORT.set(services.ofport)
@@ -301,16 +313,21 @@ def _source_match(ofport: int, address: str) -> dict[str, Any]:
 
 
 def to_endpoint_actions(endpoint: ResolvedEndpoint, ofport: int, address: str) -> bytes:
-    """Return the actions that readdress a packet of the host services to an endpoint's real address and MAC.
+    """Return the actions that readdress a DNS response or health check from the host to an endpoint.
 
-    The actions set OUT_PORT; the caller sends the packet on.
+    They set the destination IP to `address`, the destination MAC to the endpoint's, and OUT_PORT to `ofport`.
+    They don't output the packet.
     """
     mac = mac_number(endpoint.mac_of(address))
     return set_address("dst", address) + set_field("eth_dst", mac) + OUT_PORT.set(ofport)
 
 
 def from_services_flow(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
-    """Return the flow that delivers the host services' packets for `alias` to the endpoint, at `address`."""
+    """Return the flow that delivers the host's packets, such as DNS responses, to an endpoint.
+
+    The host sends them to `alias`, a host-unique address. The flow rewrites that to the endpoint's real
+    `address`, and sends them to the port `ofport`.
+    """
     rewrite = apply(to_endpoint_actions(endpoint, ofport, address))
     return HostTable.TO_ENDPOINT.flow(
         match(**prefix_match(alias, "dst")), instructions(rewrite, goto(Table.DELIVER))
@@ -324,10 +341,11 @@ def _dns_query_flows(
     query_instructions: bytes,
     protocols: Iterable[dict[str, Any]],
 ) -> Iterator[Flow]:
-    """Yield the flows that apply `query_instructions` to an endpoint's DNS queries to the host.
+    """Yield the flows that apply `query_instructions` to an endpoint's queries to the host's DNS resolver.
 
-    The queries come from `address`. The endpoint may query the resolver address of any subnet of its network,
-    or one of the addresses that are the same in all networks.
+    The queries have the source `address`, and one of the UDP or TCP matches in `protocols`. Their destination
+    is the resolver's address in any subnet of the endpoint's network, or one of its fixed addresses, which
+    are the same in all networks.
     """
     assert endpoint.ofport is not None
     network = lens.network(endpoint.network)
@@ -344,8 +362,8 @@ def _dns_query_flows(
 def _check_reply_matches(protocol: Protocol, *, is_v6: bool) -> Iterable[dict[str, Any]]:
     """Return the matches for a backend's replies to a TCP or UDP health check.
 
-    Replies go to one of `CHECK_PORTS`. An ICMP "destination unreachable" also counts as a reply to a UDP
-    check.
+    Replies are recognized by their destination port, because checks use the source port range `CHECK_PORTS`.
+    An ICMP "destination unreachable" also counts as a reply to a UDP check.
     """
     if protocol is Protocol.TCP:
         return ({"ip_proto": PROTO_TCP, "tcp_dst": CHECK_PORTS},)

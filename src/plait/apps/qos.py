@@ -36,9 +36,9 @@ _MIN_BURST_FRAMES = 2
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the rate limit meters of the local port `id`, and the flow that applies its ingress limit.
+    """Yield the rate limit meters of the local port `id`, and the flow that meters the packets to the port.
 
-    `port_security.py` applies the egress limit.
+    `port_security.py` applies the meter for packets from the port.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -87,7 +87,7 @@ def _qos(lens: Lens, endpoint: ResolvedEndpoint) -> Qos | None:
 
 
 def _port_meter(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirection) -> Meter | None:
-    """Return the meter for a port's rate limit in one direction; None without a limit or a meter number."""
+    """Return the meter for a port's rate limit in one direction; None without a limit or a meter id."""
     qos, network = _qos(lens, endpoint), lens.network(endpoint.network)
     if qos is None or network is None or (limit := qos.limit(direction)) is None:
         return None
@@ -97,7 +97,7 @@ def _port_meter(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirect
 def _floating_ip_meter(lens: Lens, id: str, direction: TrafficDirection) -> Meter | None:
     """Return the meter for the rate limit of the floating IP `id` in one direction.
 
-    Return None without a limit or a meter number, or if the floating IP's endpoint is not on this host.
+    Return None if it has no such limit, its endpoint is not on this host, or no meter id is allocated yet.
     """
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None or floating.qos is None:
@@ -110,9 +110,10 @@ def _floating_ip_meter(lens: Lens, id: str, direction: TrafficDirection) -> Mete
 
 
 def _meter(lens: Lens, owner: str, limit: Limit, mtu_bytes: int | None) -> Meter | None:
-    """Return the OpenFlow meter that drops packets above `limit`; None until `owner` has a meter number.
+    """Return the OpenFlow meter that drops packets above the rate `limit`; None until its id is allocated.
 
-    The burst is the limit's own, or else `BURST_S` of its rate, and holds at least two frames of `mtu_bytes`.
+    The id is allocated under the key `owner`, which names a port or floating IP and a direction. The burst
+    size is the limit's own, or else `BURST_S` seconds of traffic, and is at least two frames of `mtu_bytes`.
     """
     number = lens.meter_number(owner)
     if number is None:

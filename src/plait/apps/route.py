@@ -1,12 +1,12 @@
-"""Distributed routing: the sender's host routes a packet once, to the network in which it ends.
+"""Distributed routing: the sender's host routes a packet once, straight into its destination network.
 
 A router's routing table (`router_flows`), by destination:
 
-    its own address, or another router's on a subnet that it reaches --> LOCAL
+    its own address, or another router's on a subnet that it reaches --> LOCAL, which answers pings
     a subnet          --> that subnet's network, by the interface there; the next hop is the destination
     a static route    --> its next hop, an endpoint in one of the router's subnets
-    several next hops --> ECMP: a hash of the connection selects a link in LINK, and NEXT_HOP applies it
-    anything else     --> EXIT, if the router has egress, or a route leads to one that has (`egress.py`)
+    several next hops --> ECMP: a hash of the connection selects a bucket, and NEXT_HOP applies its next hop
+    anything else     --> EXIT, if this router or a next-hop router has an external gateway (`egress.py`)
 
 A next hop is used only while an endpoint has its address. If a route has no such next hop, senders receive an
 ICMP error.
@@ -21,7 +21,7 @@ A router's interface as the gateway of local endpoints (`gateway_flows`):
     a ping of that address                  --> LOCAL, before any security group
     any other packet to the interface's MAC --> ROUTE, with the router's VNI in ROUTER
     to the interface's link-local address   --> LOCAL
-    to the MAC of the host services         --> ROUTE, too, because they had the address before the router
+    to the MAC of the host's DNS resolver   --> ROUTE, too: it had the gateway's address before the router
 
 Every host with an endpoint of the network has these flows, so an endpoint's gateway is always on its host.
 
@@ -80,9 +80,10 @@ is spread over the remaining ones, which keep their own buckets."""
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the routing table of the router `id`, for IPv4 and IPv6, if it has a network on this host.
+    """Yield the routing table of the router `id`, for IPv4 and IPv6, if one of its networks has a local port.
 
-    The table has the router's own addresses, its connected subnets, its static routes and its egress routes.
+    The table has the router's own addresses, its connected subnets, its static routes and its routes to
+    external networks.
     """
     router = lens.router(id)
     if router is None:
@@ -113,10 +114,11 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def _route_flows(
     lens: Lens, router_match: dict[str, int | tuple[int, int]], route: Route, largest_bytes: int
 ) -> Iterator[Flow]:
-    """Yield the flows of one connected or static route, which send its packets to a next hop by NEIGHBOUR.
+    """Yield the flows that forward the packets for one connected or static route's prefix to a next hop.
 
-    Without a usable next hop, the sender gets an ICMP error. While no next hop's network is known, the
-    packets are dropped. `largest_bytes` is the size of the largest packet that can reach the router.
+    `router_match` selects the router. Without a usable next hop, the sender gets an ICMP error. While no next
+    hop's network is known, the packets are dropped. `largest_bytes`, the largest packet that can reach the
+    router, decides whether an MTU check is needed.
     """
     priorities = route_priorities(route.bits)
     destination = prefix_match(route.prefix, "dst")
@@ -135,11 +137,11 @@ def _route_flows(
 def route_links(
     lens: Lens, route: Route, *, largest_bytes: int = 0, mark: SourceMacOf | None = None
 ) -> list[bytes]:
-    """Return the next-hop actions for each ECMP hash bucket (link) of a route.
+    """Return the actions that forward a packet to a route's next hop, as one entry for each ECMP bucket.
 
-    The list has one entry if only one next hop is usable, and none if none is. `largest_bytes` is the size of
-    the largest packet that can arrive; a network with a smaller MTU gets an MTU check. `mark` returns a
-    source MAC to use instead of the interface's.
+    The list has a single entry if only one next hop is usable, and is empty if none is. `largest_bytes` is
+    the size of the largest packet that can arrive; a network with a smaller MTU gets an MTU check. `mark`, if
+    given, returns the source MAC for a next hop's network, which replaces the router interface's.
     """
     hop_actions = [
         _next_hop_actions(lens, hop, network, largest_bytes, mark) if _is_usable(lens, hop) else None
@@ -155,9 +157,9 @@ def ecmp_route_flows(
 ) -> Iterator[Flow]:
     """Yield the flows that forward a route's packets to its next hop, or by ECMP to one of several.
 
-    `links` has the next-hop actions of each hash bucket, and `goto_next` is the instruction that follows
-    them. With several links, one flow hashes the connection into LINK, and a second table has a flow for each
-    link.
+    `route_match` selects the packets. `links` has the next-hop actions of each hash bucket, and `goto_next`
+    is the instruction that follows them. With several buckets, one flow hashes the connection into the
+    register LINK, and a second table has a flow for each bucket.
     """
     # ENTER_FIT has already decremented the TTL of packets from an external network.
     decrement_ttl = dec_ttl() if priorities.prefix.table is Table.ROUTE else b""
@@ -176,14 +178,18 @@ def ecmp_route_flows(
 
 
 def _is_usable(lens: Lens, hop: Hop) -> bool:
-    """Return whether a next hop is usable: its route is connected, or an endpoint has the hop's address."""
+    """Return whether a route's next hop can receive packets: a known endpoint must have its IP address.
+
+    The hop of a connected route has no address, and is always usable.
+    """
     return hop.address is None or lens.has_next_hop(hop.interface.network, hop.address)
 
 
 def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> list[bytes]:
-    """Return the actions of each ECMP hash bucket, with `LINKS_PER_HOP` buckets for each next hop.
+    """Return the next-hop actions of each ECMP hash bucket, with `LINKS_PER_HOP` buckets for each next hop.
 
-    A failed next hop is None in `hop_actions`, and its buckets go to the `usable` next hops in turn.
+    `hop_actions` has each next hop's actions, or None if it has failed. A failed hop's buckets are spread
+    over the working hops' actions (`usable`), so that no other connection moves.
     """
     return [actions or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for actions in hop_actions]
 
@@ -191,9 +197,11 @@ def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> li
 def _next_hop_actions(
     lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: SourceMacOf | None
 ) -> bytes:
-    """Return the actions that route a packet into a next hop's network.
+    """Return the actions that route a packet into `network`, towards the next hop `hop`.
 
-    They set the next hop's address, NETWORK and the source MAC, and check the MTU if a packet can exceed it.
+    They store the next hop's IP address and the network in registers, and set the source MAC: the router
+    interface's, or `mark(network)` if given. They check the MTU if it is below `largest_bytes`, the largest
+    packet that can arrive.
     """
     next_hop = (
         DESTINATION_AS_NEXT_HOP[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
@@ -210,8 +218,8 @@ def _next_hop_actions(
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the router interface `id` acts as the gateway of its subnet on this host.
 
-    They answer ARP, ND and pings for the interface's addresses, and send other packets of the subnet's IP
-    version that are addressed to its MAC to ROUTE.
+    They answer ARP, ND and pings for the interface's addresses. Other IP packets to its MAC go to the routing
+    table, if they have the subnet's IP version.
     """
     interface = lens.interface(id)
     if interface is None or not lens.takes_part(interface.network):
@@ -251,8 +259,8 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the tunnel flows between the router `id` and remote EVPN routers (symmetric IRB).
 
-    IP packets that arrive with the router's VNI and this host's router MAC go to ROUTE. Packets that are
-    routed into that VNI enter the tunnel.
+    Tunnelled IP packets with the router's L3 VNI and this host's router MAC go to the routing table. Packets
+    that are routed to a remote router are encapsulated with that VNI.
     """
     router = lens.router(id)
     if router is None or not router.speaks_bgp:

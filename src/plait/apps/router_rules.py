@@ -40,7 +40,11 @@ from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move
 from plait.wire.openflow.oxm import match
 
 HAIRPIN_IN_PORT = 0
-"""The `in_port` of hairpinned packets, which this host has sent to one of its own external addresses."""
+"""The `in_port` for packets that must be able to return where they came from; no real port has this number.
+
+The main case is a hairpin: an endpoint's outgoing packet to an external address of its own host, such as a
+floating IP, re-enters the pipeline as if it came from the external network.
+"""
 
 QUOTED_BYTES = {
     ETH_IPV4: ETHERNET_HEADER_BYTES + QUOTED_V4_BYTES,
@@ -63,14 +67,18 @@ _NOT_ROUTED = (
 
 _ECHO_TTL = 64
 _MAX_ECHO_BYTES = 1280
-"""The largest reassembled ping that the switch answers itself: IPv6's minimum MTU (RFC 8200, 5)."""
+"""The largest ping of a router that flows answer if it has passed conntrack; the agent answers larger ones.
+
+Conntrack may have reassembled the ping, and flows can't fragment the reply. So the limit is IPv6's minimum
+MTU (RFC 8200, 5).
+"""
 
 
 class RoutePriorities(NamedTuple):
-    """The two flow priorities of a route.
+    """The table and priority for each of the two kinds of flows of a route.
 
-    `prefix` is in the table that matches the destination. `link` is in the table that applies the next hop
-    which the ECMP hash has selected.
+    `prefix` is for the flow that matches the destination prefix. `link` is for the flows of an ECMP route in
+    a second table, which apply the next hop that the hash has selected.
     """
 
     prefix: Priority
@@ -78,9 +86,10 @@ class RoutePriorities(NamedTuple):
 
 
 def route_priorities(bits: int, *, is_learned: bool = False) -> RoutePriorities:
-    """Return the priorities in ROUTE and NEXT_HOP of a route with the prefix length `bits`.
+    """Return the flow priorities of a route with the prefix length `bits`, in the routing and the ECMP table.
 
-    The longest prefix wins. At equal length, a static or connected route wins over one that BGP has learned.
+    The longest prefix wins. At equal length, a static or connected route wins over one from BGP
+    (`is_learned`).
     """
     offset = 2 * bits + (not is_learned)
     return RoutePriorities(RouteTable.PREFIX.at(offset), NextHopTable.PREFIX.at(offset))
@@ -93,7 +102,11 @@ NO_ROUTE, NO_HOST, NO_PORT = (
 
 
 def shared_router_flows() -> Iterator[Flow]:
-    """Yield the flows that all routers share: drops of unroutable addresses, ICMP errors and echo replies."""
+    """Yield the flows that all routers share.
+
+    They drop packets from or to unroutable addresses, send packets with an expired TTL or above the MTU to
+    the agent for an ICMP error, and answer pings of a router's address.
+    """
     yield from _unroutable_flows()
     yield from _icmp_error_flows()
     yield from _echo_reply_flows(4)
@@ -108,7 +121,10 @@ def _unroutable_flows() -> Iterator[Flow]:
 
 
 def _icmp_error_flows() -> Iterator[Flow]:
-    """Yield the flows by which the agent sends an ICMP error for an expired TTL or an exceeded MTU."""
+    """Yield the flows that send a routed packet to the agent if its TTL has expired or it exceeds the MTU.
+
+    The agent replies with the ICMP error.
+    """
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
         expired = to_agent(Punt.TTL_EXPIRED, quoted_bytes)
         for ttl in (0, 1):
@@ -121,10 +137,10 @@ def _icmp_error_flows() -> Iterator[Flow]:
 
 
 def _echo_reply_flows(version: int) -> Iterator[Flow]:
-    """Yield the flows of LOCAL and LARGE_ECHO that turn a ping of one IP version into its reply.
+    """Yield the flows that answer IPv4 or IPv6 pings of a router's address, by rewriting them into replies.
 
-    The size is checked only for an unfragmented ping that has passed conntrack, which may have reassembled
-    it. If it is too large, the agent replies. Other ICMP packets are dropped.
+    Conntrack may have reassembled a ping, and flows can't fragment the reply, so the agent answers if such a
+    ping is too large. Other ICMP packets to the router are dropped.
     """
     icmp, request = ICMP[version], ECHO_REQUESTS[version]
     source, destination = f"ipv{version}_src", f"ipv{version}_dst"

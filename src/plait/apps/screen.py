@@ -3,15 +3,16 @@
 A confined host is a cluster member that may use only the networks and addresses that it was granted.
 WireGuard authenticates the outer source address of its tunnels, so that address identifies the host.
 
-    CLASSIFY   from a confined host's mesh address, unless it is a tunnel probe --> SCREEN
+    CLASSIFY   from a confined host's WireGuard address, unless it is a tunnel probe --> SCREEN
     SCREEN     from a granted address, into its network or one that routers join to it --> L2
                from a granted address, to a router for which this host is a gateway host --> EXIT
-               from a floating IP that this host relays for an endpoint of the confined host --> EXIT
-               a reply from a port that this host publishes for an endpoint of the confined host --> EXIT
+               from a floating IP of the confined host that uses this host's uplink --> EXIT
+               a reply to a connection that this host port-forwards to the confined host --> EXIT
                BFD --> PEERS
                any other packet --> dropped, and reported to the agent
 
-Packets of other hosts never enter SCREEN, which is empty unless a host is confined.
+L2 is the MAC lookup, EXIT leads to external networks, and PEERS delivers to the BFD sessions. Packets of
+other hosts never enter SCREEN, which is empty unless a host is confined.
 """
 
 from collections.abc import Iterator
@@ -55,11 +56,17 @@ from plait.wire.openflow.oxm import match
 
 _REPORTED_BYTES = ETHERNET_HEADER_BYTES + 40
 _NEVER_TUNNELLED = (*ROUTER_ONLY_MATCHES, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6)
-"""Matches for the ND, DHCP and ICMP redirects that a correct host drops or answers, and never tunnels."""
+"""Matches for the ND, DHCP and ICMP redirects that are dropped if a partly trusted host tunnels them.
+
+A correct host answers or drops these packets locally.
+"""
 
 
 class Permit(NamedTuple):
-    """A flow that admits a confined host's packets with the VNI `vni` and the inner source `source`."""
+    """One entry of the allowlist for tunnelled packets from a partly trusted (confined) host.
+
+    `flow` admits the host's packets that have the VNI `vni` and the inner source IP `source`.
+    """
 
     vni: int
     source: str
@@ -67,10 +74,11 @@ class Permit(NamedTuple):
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows that validate the tunnelled packets of the confined host `id`.
+    """Yield the anti-spoofing flows for tunnelled packets from the host `id`, if it is confined.
 
-    BFD and packets from permitted source addresses pass. All others are dropped, and the agent gets their
-    headers through a meter, which is also yielded. A host that is not confined needs no flows.
+    A confined host is trusted only for the networks and addresses that it was granted. BFD and packets from
+    those addresses pass. All others are dropped, and the agent gets their headers through a meter, which is
+    also yielded.
     """
     confinement = lens.get(Confinement, id)
     if confinement is None or not confinement.mesh_address or id == lens.here_is():
@@ -91,9 +99,10 @@ def host_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
-    """Yield a permit for each VNI and source address that this host accepts from a confined host.
+    """Yield the allowlist flows for a partly trusted host's tunnelled packets, by VNI and source IP.
 
-    The confined host must have a mesh address. Only frames without a VLAN tag match.
+    `confinement` lists the host's granted networks and addresses, and must have its WireGuard address, which
+    the flows match as the outer source. Only frames without a VLAN tag match.
     """
     from_host = {**from_vtep(confinement.mesh_address), "vlan_vid": 0}
     source_kinds = (
@@ -107,13 +116,17 @@ def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
 
 
 _PermittedSource = tuple[int, str, Fields, bytes]
-"""A confined host's permitted traffic: its VNI, source address, further match fields, and instructions."""
+"""One kind of tunnelled packet to accept from a partly trusted (confined) host.
+
+The fields are the VNI, the inner source IP, further match fields, and the instructions for accepted packets.
+"""
 
 
 def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the source addresses that a confined host's endpoints may use, with the VNIs that they may reach.
+    """Yield the VNIs and source IPs to accept in tunnelled packets from a partly trusted host's endpoints.
 
-    An endpoint with an IPv6 address may also send from its link-local address, inside its own network.
+    Each address that `confinement` grants to the host is paired with each VNI that its network can reach. An
+    endpoint with an IPv6 address may also send from its link-local address, inside its own network.
     """
     for network in filter(None, map(lens.network, sorted(confinement.networks))):
         if (grant := grant_in(confinement, network)) is None:
@@ -128,10 +141,11 @@ def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_Permitt
 
 
 def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
-    """Yield each VNI with which packets from the network `id` may arrive, and the instructions for them.
+    """Yield each VNI that a tunnelled packet from the network `id` may have, with instructions to accept it.
 
-    The VNIs are those of the network and of the networks that routers join to it, except physical ones, and
-    those of the routers for which this host is the network's gateway host.
+    The sender's host routes first, so these are the VNIs of the network and of all networks that it reaches
+    by routers, except physical ones. Packets for an external network have the router's VNI, which counts if
+    this host is one of the router's gateway hosts.
     """
     for network in filter(None, map(lens.network, lens.joined(id))):
         if network.physical is None:
@@ -144,9 +158,10 @@ def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
 
 
 def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the floating IPs that this host relays for a confined host's endpoints, as permitted sources.
+    """Yield the floating IPs to accept as source addresses in tunnelled packets from a partly trusted host.
 
-    Their packets must have the VNI of a relaying router and the destination RELAYED_MAC, and go to EXIT.
+    If that host has no working uplink, this host may forward (relay) its floating IP traffic to the external
+    network. Such packets must have the router's VNI and the reserved destination MAC RELAYED_MAC.
     """
     for network in sorted(confinement.networks):
         for id in sorted(lens.members("floating of network", network)):
@@ -158,10 +173,11 @@ def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_Perm
 
 
 def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the permitted sources for a confined host's replies from the ports that this host publishes.
+    """Yield the matches that accept a partly trusted host's tunnelled replies to port-forwarded connections.
 
-    Only the endpoint's host has conntrack entries for a published port's connections, so the matches are
-    stateless: the public address, the published port, and the destination PUBLISHED_REPLY_MAC.
+    Clients connect to an external address and L4 port (a published port) at this host, and the target
+    endpoint is on the other host. Only that host has the conntrack entries, so the matches are stateless: the
+    external address and L4 port as the source, and the reserved destination MAC PUBLISHED_REPLY_MAC.
     """
     for external in lens.external_networks():
         for _, publication in sorted(lens.members("publications", external.id).items()):
@@ -175,7 +191,11 @@ def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_P
 
 
 def _granted_targets(lens: Lens, confinement: Confinement, publication: Publication) -> Iterator[str]:
-    """Yield the target addresses of a published port that are granted to a confined host."""
+    """Yield the DNAT targets of a port forwarding (`publication`) that a partly trusted host may use.
+
+    The targets are an endpoint's addresses, or those of a service's backends. `confinement` lists the
+    addresses that the host was granted.
+    """
     targets = [(publication.port_network, address) for address in publication.inside]
     if publication.service and (service := lens.service(publication.service)):
         targets += (
@@ -189,10 +209,11 @@ def _granted_targets(lens: Lens, confinement: Confinement, publication: Publicat
 
 
 def _reply_matches(publication: Publication, version: int) -> list[Fields]:
-    """Return the matches for a published port's replies: packets with its number as their source port.
+    """Return stateless matches for the replies of a port forwarding (`publication`).
 
-    A TCP packet must have ACK or lack SYN, so that it can't open a connection. For other protocols, fragments
-    and ICMP "destination unreachable" errors match, too.
+    Replies have its external L4 port as their source port. A TCP packet must have ACK or lack SYN, so that it
+    can't open a connection. For other protocols, fragments and ICMP "destination unreachable" errors match,
+    too.
     """
     from_port = l4_port_match(publication.protocol, "src", publication.number)
     if publication.protocol is Protocol.TCP:

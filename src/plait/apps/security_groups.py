@@ -1,4 +1,4 @@
-"""Security groups: the flows that allow or drop the packets of filtered ports, and count them by rule.
+"""Security groups: the flows that allow or drop a port's packets by its rules, and count them by rule.
 
 A policy is the set of security groups that a port is in; its number is in the register POLICY. A slot is a
 piece of a rule's traffic that one flow can match: an IP version, a protocol, and a port prefix or ICMP type.
@@ -16,9 +16,9 @@ the set is. The flow of a rule matches the traffic once more, so that each rule 
 with exactly the same effect share one flow. It belongs to the first of them by id, and rules that log come
 before all others.
 
-A member's address matches only within the routing domains of this host's filtered ports, so that tenants with
-equal addresses stay apart. A prefix of an address group matches in all networks. The address of a member on a
-physical network also matches in the other networks of its VRF (`model/vrfs.py`).
+A member's address matches only within its routing domain (the networks that routers join), so that tenants
+with equal addresses stay apart. A prefix of an address group matches in all networks. The address of a member
+on a physical network also matches in the other networks of its VRF (`model/vrfs.py`).
 
 VRRP, OSPF and RIP use link-local addresses over IPv6. So if a member has joined such a protocol's multicast
 group, its link-local addresses match, too, in its own network. Operating systems choose these addresses
@@ -72,7 +72,10 @@ from plait.wire.openflow.actions import apply, conjunction, ct_clear, goto, inst
 from plait.wire.openflow.oxm import match, match_by
 
 _ICMP_REPLY_TYPES = {4: {8: 0, 13: 14, 15: 16, 17: 18}, 6: {128: 129, 139: 140}}
-"""The ICMP reply type for each request type, by IP version (RFC 792, RFC 950, RFC 4443, RFC 4620)."""
+"""The ICMP reply type for each request type, by IP version, so that a rule for a request matches its reply.
+
+Source: RFC 792, RFC 950, RFC 4443, RFC 4620.
+"""
 
 ORIGINAL_DIRECTION: Fields = {"ct_state": (0, State.REPLY)}
 """The match for packets in their connection's original direction, and for packets without conntrack state."""
@@ -92,12 +95,17 @@ _LOG_TABLES: dict[Table, type[EgressLogTable] | type[IngressLogTable]] = {
 }
 _PREFIX_LENGTHS = 129
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
-"""The instruction that sends an allowed packet from EGRESS_RULES or INGRESS_RULES to its ADMIT table."""
+"""For each table of security group rules: the `goto` that sends allowed packets to the conntrack commit."""
 _ClausesByRank = tuple[tuple[int, tuple[bytes, ...]], ...]
-"""Pairs of a rule rank and the `conjunction` instructions of an address at that rank, one for each flow."""
+"""The `conjunction` actions by which one remote address matches security group rules, by rule precedence.
+
+Each pair has a precedence (`Rule.rank`) and the encoded instructions of the address's flows at that level.
+"""
 _CACHE_SIZE = 1024
-"""The size of the clause caches. Thousands of members share their security groups and routing domain, and
-differ only in their address."""
+"""The number of entries in each LRU cache of encoded `conjunction` actions.
+
+Few suffice, because thousands of ports have the same security groups and differ only in their address.
+"""
 _LINK_LOCAL = "fe80::/64"
 _LINK_LOCAL_MULTICAST = "ff02:"
 LOGGED_BYTES = 128
@@ -105,9 +113,10 @@ LOGGED_BYTES = 128
 
 
 class RuleSide(msgspec.Struct, frozen=True):
-    """One of the two lookups of a security group rule: for a connection's original packets, or its replies.
+    """The packets of a connection that a security group rule's flow matches, and the table of that flow.
 
-    `table` is EGRESS_RULES or INGRESS_RULES. `is_original` is false for replies.
+    A rule is installed twice: for the original direction (`is_original`), and reversed for replies. `table`
+    is EGRESS_RULES for packets from the port, and INGRESS_RULES for packets to it.
     """
 
     table: Table
@@ -128,10 +137,11 @@ matches its replies."""
 
 
 def traffic_match(slot: Slot, side: RuleSide) -> Fields | None:
-    """Return the match for the protocol and the ports or ICMP type of a security group rule's slot.
+    """Return the match for a security group rule's IP version, protocol, and L4 ports or ICMP type.
 
-    For replies, the rule's port is matched as the source port. Return None for replies to an ICMP message
-    that has no reply.
+    `slot` is the part of the rule that one flow can match, such as one masked piece of its port range. If
+    `side` is for replies, the rule's port is the source port. Return None for replies to an ICMP type that
+    has none.
     """
     fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
     match slot.protocol:
@@ -146,9 +156,10 @@ def traffic_match(slot: Slot, side: RuleSide) -> Fields | None:
 
 
 def _icmp_match(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
-    """Add the ICMP protocol, type and code of a rule's slot to `fields`, and return them.
+    """Return `fields`, extended by the match for a security group rule's ICMP type and code (in `slot`).
 
-    Replies are matched by the reply type of the rule's request type. Return None if no such reply exists.
+    If `side` is for replies, match the reply type instead, such as echo reply for echo request. Return None
+    if the rule's message has no reply.
     """
     field_prefix = "icmpv4" if slot.family == 4 else "icmpv6"
     fields["ip_proto"] = PROTO_ICMP if slot.family == 4 else PROTO_ICMPV6
@@ -167,9 +178,9 @@ def _icmp_match(slot: Slot, side: RuleSide, fields: Fields) -> Fields | None:
 
 
 def remote_address_match(table: Table, prefix: str) -> Fields:
-    """Return the match for packets whose remote address is in `prefix`, which may be a single address.
+    """Return the match for a security group rule's remote prefix, which may be a single address.
 
-    The remote address is the destination in EGRESS_RULES, and the source in INGRESS_RULES.
+    `prefix` is matched as the destination if `table` is EGRESS_RULES, and as the source in INGRESS_RULES.
     """
     return {**prefix_match(prefix, "dst" if table is Table.EGRESS_RULES else "src")}
 
@@ -177,9 +188,9 @@ def remote_address_match(table: Table, prefix: str) -> Fields:
 def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that allow or drop the packets that the security group rule `id` matches.
 
-    The rule gets flows for each combination of security groups (policy) on this host that includes its group.
-    Of several rules with the same effect in a policy, only the first yields the flows, and rules that log
-    come first.
+    Local ports with the same set of security groups share flows, so the rule gets flows for each such set
+    that includes its group. Of duplicate rules in a set, only one yields flows: one that logs if there is
+    any, and then the first by id.
     """
     rule = lens.rule(id)
     if rule is None:
@@ -196,10 +207,12 @@ def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) -> Iterator[Flow]:
-    """Yield the flows that apply a rule's verdict to one slot of its traffic, in one table and one policy.
+    """Yield the flow that allows or drops a security group rule's packets, and any flow that logs them.
 
-    The remote side is matched by a prefix, or by the `conj_id` of the rule's security group or address group.
-    If any rule of this rank logs, the flow calls the log table, where each such rule has a second flow.
+    `slot` gives the protocol and L4 ports, `side` the table and whether replies are matched, and `policy` the
+    set of security groups whose ports the flows apply to. The remote address is matched by prefix or by
+    `conj_id`. Logging is in a separate table, because overlapping flows of equal priority must have the same
+    actions.
     """
     traffic_fields = traffic_match(slot, side)
     conj_id = 0 if rule.address_set is None else lens.conjunction(rule.address_set, rule.rank)
@@ -227,10 +240,11 @@ def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: P
 
 
 def _specificity(slot: Slot, prefix: str | None) -> int:
-    """Return a number that is higher for a rule with narrower traffic, and then with a longer remote prefix.
+    """Return a rule's priority offset in the log table, where the most specific of overlapping rules wins.
 
-    Port ranges and addresses are both prefixes, so two different rules with the same number match no common
-    packet.
+    A narrower protocol, port range or ICMP type (`slot`) counts first, and then a longer remote `prefix`.
+    Port ranges and addresses are both matched as prefixes, so different rules with the same offset match no
+    common packet.
     """
     traffic_bits = sum(part is not None for part in (slot.icmp_type, slot.icmp_code))
     traffic_bits += (slot.protocol is not Protocol.ANY) + (slot.ports[1].bit_count() if slot.ports else 0)
@@ -238,10 +252,11 @@ def _specificity(slot: Slot, prefix: str | None) -> int:
 
 
 def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the protocol-and-port clauses of the conjunctive matches for rules about remote groups.
+    """Yield the `conjunction` flows that match the protocol and L4 ports of rules with a remote group.
 
-    `id` names a slot: a direction, rank, IP version, protocol and port prefix. All rules with that slot share
-    one flow for each policy (a port's set of security groups). A policy needs no such flow if one of these
+    They are clause 2 of 2; clause 1 matches the addresses of the group's members. `id` encodes a direction,
+    rule precedence, IP version, protocol, and port prefix or ICMP type. All rules with these values share
+    their flows, within each set of security groups that a local port has. A set needs none if one of these
     rules matches any remote address, because that rule decides for all of them.
     """
     rules = lens.slot(id)
@@ -274,11 +289,11 @@ def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def member_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the address clauses by which rules match the endpoint `id` as a member of its security groups.
+    """Yield the `conjunction` flows that match the endpoint `id` as a member of a rule's remote group.
 
-    The endpoint's addresses match within each routing domain of this host's filtered ports that can reach it,
-    and in the other networks of its VRF. If it has joined a link-local IPv6 multicast group, as for VRRP or
-    OSPF, any link-local address with its MAC matches, too.
+    They match its IP addresses only for local ports that can reach it, directly, by routers or in its VRF,
+    because tenants may use equal addresses. If it has joined a link-local IPv6 multicast group, as for VRRP
+    or OSPF, any link-local address with its MAC matches, too.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.groups:
@@ -304,9 +319,11 @@ def member_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def _addresses_in_vrf(
     lens: Lens, vrf: Sequence[Network], home_network: str, addresses: Sequence[str]
 ) -> Iterator[tuple[Network, str]]:
-    """Yield pairs of another network of the VRF and an address that, seen from there, is in `home_network`.
+    """Yield (network, address) for each other network of a VRF in which rules may match a member's address.
 
-    Only networks with filtered ports on this host count. An address is skipped if it is ambiguous in the VRF.
+    The security group member has `addresses` in `home_network`; `vrf` lists the VRF's networks. A network
+    counts only if it has a local port with security groups, and no Plait router joins it to `home_network`.
+    An address is skipped if another reachable network's subnet contains it, too.
     """
     for network in vrf:
         if network.id != home_network and lens.is_filtered(network.id):
@@ -324,32 +341,36 @@ def _addresses_in_vrf(
 
 
 def address_group_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the address clauses by which rules match the prefix `id` as a member of its address groups."""
+    """Yield the `conjunction` flows that match the prefix `id` in rules about its address groups."""
     return prefix_clause_flows(lens, lens.address_groups_with(id), id)
 
 
 def prefix_clause_flows(
     lens: Lens, set_ids: Iterable[str], prefix: str, *, tcp_port: int | None = None
 ) -> Iterator[Flow]:
-    """Yield the conjunction clauses that make a prefix or an address a member of the address sets `set_ids`.
+    """Yield the `conjunction` flows that match `prefix` as the remote address of security group rules.
 
-    The clauses match in all networks. With `tcp_port`, they match only that TCP port of the remote address.
+    These are the rules that name one of the address sets `set_ids`, such as address groups. The flows match
+    in all networks. With `tcp_port`, they match only that TCP port of the remote address.
     """
     return _address_clause_flows(_clauses_by_rank(lens, set_ids), prefix, {}, tcp_port=tcp_port)
 
 
 def _clauses_by_rank(lens: Lens, set_ids: Iterable[str]) -> _ClausesByRank:
-    """Return, by rule rank, the `conjunction` instructions for an address that is in the given groups.
+    """Return the `conjunction` actions by which an address matches the rules that name one of its groups.
 
-    `set_ids` are the ids of security groups or address groups. Only ranks with a rule about one of them
-    appear.
+    `set_ids` are the ids of the address's security groups or address groups. The actions are grouped by rule
+    precedence (rank), because all clauses of a conjunctive match need the same flow priority.
     """
     return _conjunctions(tuple([use for set_id in set_ids for use in lens.uses(set_id)]))
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
 def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _ClausesByRank:
-    """Return the address-clause instructions for each rule rank, given pairs of a rank and a `conj_id`."""
+    """Return the encoded `conjunction(conj_id, 1/2)` actions for a remote address, by rule precedence.
+
+    `uses` has a rule precedence (rank) and a `conj_id` for each conjunctive match that includes the address.
+    """
     by_rank: dict[int, list[int]] = {}
     for rank, conj_id in uses:
         by_rank.setdefault(rank, []).append(conj_id)
@@ -363,10 +384,12 @@ def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _ClausesByRank:
 def _clause_templates(
     clauses_by_rank: _ClausesByRank, domain: int, *, is_v6: bool
 ) -> list[tuple[bytes, Callable[[int], bytes], bytes]]:
-    """Return templates for the address clauses of any one group member in a routing domain.
+    """Return pre-encoded `conjunction` flows for a security group member, which lack only its IP address.
 
-    A template is the start of the flow's key (table and priority), a function that encodes the match for an
-    address, and the flow's instructions.
+    Members share them, so that large groups compile quickly. `clauses_by_rank` has the actions by rule
+    precedence, and `domain` identifies the router-connected networks in which the flows match. A template
+    consists of the encoded table and priority, a function from an address to the encoded match, and the
+    instructions.
     """
     version = 6 if is_v6 else 4
     scope: Fields = {**DOMAIN.is_(domain), "eth_type": ETH_TYPES[version]}
@@ -390,9 +413,10 @@ def _address_clause_flows(
     mac: int | None = None,
     tcp_port: int | None = None,
 ) -> Iterator[Flow]:
-    """Yield the conjunction clauses that match `prefix` as the remote address, in both rule tables.
+    """Yield the `conjunction` flows that match `prefix` as the remote address of egress and ingress rules.
 
-    `scope` holds further match fields, such as the network. `mac` and `tcp_port` restrict the remote end.
+    `clauses_by_rank` has their actions by rule precedence, and `scope` further match fields, such as the
+    network. `mac` and `tcp_port`, if given, must be those of the remote end.
     """
     for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src")):
         fields = {
@@ -413,12 +437,12 @@ def _address_clause_flows(
 
 
 def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that allow or drop packets which no security group rule matches, in both directions.
+    """Yield the flows that allow or drop packets from and to a port if no security group rule matches.
 
-    `id` is a policy: the ids of a port's security groups, joined by commas. The default is to deny if any of
-    the groups denies. Such drops have flows, too, so that they are counted, and the agent receives samples of
-    the drops at Compose's containers. If any of the groups is stateless, further flows send IP packets from
-    EGRESS to EGRESS_RULES without conntrack state.
+    `id` lists the port's security groups, joined by commas. The default is to deny if any of them denies.
+    Drops have explicit flows, so that they are counted; for Docker Compose's containers, the agent also
+    receives samples. If a group is stateless, further flows make the port's outgoing IP packets skip
+    conntrack.
     """
     policy_number = lens.policy_number(id) if lens.is_policy(id) else None
     group_ids = id.split(",")
@@ -453,10 +477,10 @@ def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def default_verdict(groups: Sequence[Group | None], direction: Direction) -> tuple[Action, str]:
-    """Return the default action for a port in the given security groups, and the id of a group that sets it.
+    """Return the action for packets that match no security group rule, and the id of the deciding group.
 
-    The default is to allow only if all groups allow. A group that is not known yet (None) denies. The id is
-    empty if no known group has the resulting default.
+    The action is to allow only if all `groups` allow by default in `direction`. A group that is not known yet
+    (None) denies. The id is empty if no known group has the resulting default.
     """
     defaults = {None if group is None else default_of(group, direction) for group in groups}
     action = Action.ALLOW if defaults == {Action.ALLOW} else Action.DENY
@@ -484,8 +508,9 @@ def log_meters(lens: Lens, id: str) -> Iterator[Meter]:
 def log_action(lens: Lens, groups: Iterable[str], note: str) -> bytes:
     """Return the action that sends a copy of a packet to the agent, for the security group log.
 
-    `note` identifies the rule or default that decided. The copy passes the log meter of the first of the
-    groups' projects that has one, or else the host's shared log meter.
+    `note` identifies the rule or default that decided. The copy is rate-limited by a project's log meter:
+    that of the first security group in `groups` whose project has one. Otherwise the host's shared log meter
+    applies.
     """
     numbers = (lens.log_number(group.project) for group in map(lens.group, groups) if group is not None)
     meter = next((meter_of_logs(number) for number in numbers if number is not None), None)
@@ -495,11 +520,12 @@ def log_action(lens: Lens, groups: Iterable[str], note: str) -> bytes:
 def verdict_branches(
     side: RuleSide, action: Action, *, punt_actions: bytes, is_tracked: bool
 ) -> Iterator[tuple[Fields, bytes]]:
-    """Yield pairs of a `ct_state` match and the instructions that apply a policy's default, and log it.
+    """Yield (`ct_state` match, instructions) for each flow that allows or drops packets which match no rule.
 
-    `punt_actions` copy the packet to the agent (`log_action`), and are empty if nothing is logged. They apply
-    to every denied packet, and to no allowed reply. If `is_tracked`, packets have conntrack state, and only
-    the first packet of an allowed connection is copied; otherwise every allowed packet is.
+    `action` is the verdict, and `side` gives the table and whether replies are matched. `punt_actions`, if
+    any, copy a packet to the agent for logging. They apply to every denied packet, and to no allowed reply.
+    Of other allowed packets, only a connection's first is copied if the security groups use conntrack
+    (`is_tracked`), and otherwise all.
     """
     if action is Action.DENY:
         yield side.ct_match, apply(punt_actions) if punt_actions else b""

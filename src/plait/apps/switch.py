@@ -1,6 +1,8 @@
-"""The static flows of every switch: table misses, the ARP and ND responder, and guards of ports and tunnels.
+"""The flows that every switch has, whatever its networks and ports.
 
-The static flows that all routers share are defined in `router_rules.py`.
+They handle table misses, build ARP and ND replies, drop the packets of endpoints that pose as routers or DHCP
+servers, and keep looping or oversized packets out of tunnels. The flows that all routers share are defined in
+`router_rules.py`.
 """
 
 from collections.abc import Iterator
@@ -60,17 +62,23 @@ _TARGET_LINK_LAYER_ADDRESS = 2
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
-    """Yield the static flows, the meters and the multicast group that are identical on every host."""
+    """Yield the flows, meters and group that every switch needs, whatever networks and ports it has.
+
+    The flows handle table misses, build ARP and ND replies, send IGMP and MLD reports to the agent, drop
+    rogue router and DHCP server packets, and keep looping or oversized packets out of tunnels. They include
+    the routers' ICMP handling. The meters rate-limit DNS queries and packets to the agent. The group
+    recirculates copies of multicast packets.
+    """
     yield from METERS
     yield FORK
     yield from _STATIC_FLOWS
 
 
 def _table_miss_flows() -> Iterator[Flow]:
-    """Yield the table-miss flows, which drop a packet unless the table has another default action.
+    """Yield the table-miss flows, which drop a packet, pass it on, output it, or send it to the agent.
 
-    The drops are explicit flows, so that each table counts its own. The tables in USUALLY_EMPTY, and those
-    from OBSERVE on, get no such flow.
+    Drops are explicit flows, so that each table counts its own. Tables that most hosts don't use
+    (USUALLY_EMPTY) and the auxiliary tables after the forwarding pipeline (from OBSERVE on) get no such flow.
     """
     miss_instructions = {
         Table.ROUTE: router_rules.NO_ROUTE,
@@ -104,15 +112,18 @@ ROUTER_ONLY_MATCHES: tuple[Fields, ...] = (
     FROM_DHCP_SERVER,
     {"eth_type": ETH_IPV6, "ip_proto": PROTO_UDP, "udp_src": 547, "udp_dst": 546},
 )
-"""Matches for what no endpoint may send: ICMP redirects, ND advertisements, and DHCP and DHCPv6 replies."""
+"""Matches for the packets that port security drops because only a router or server may send them.
+
+These are ICMP redirects, router and neighbour advertisements, and DHCP and DHCPv6 replies.
+"""
 
 
 def _router_guard_flows() -> Iterator[Flow]:
-    """Yield the PORT_SECURITY flows that drop an endpoint's packets if only a router or server may send them.
+    """Yield the port security flows that keep an endpoint from posing as a router or a DHCP server.
 
-    These are router advertisements (RA guard, RFC 6105), DHCP replies (DHCPv6 shield, RFC 7610), ICMP
-    redirects and neighbour advertisements. Endpoints need not send the last, because each solicitation is
-    answered on its sender's host. Redirects are dropped because an address pair may cover the gateway's
+    They drop router advertisements (RA guard, RFC 6105), DHCP replies (DHCPv6 shield, RFC 7610), ICMP
+    redirects and neighbour advertisements. Endpoints need not send the last, because the switch answers
+    solicitations for them. Redirects are dropped because an allowed address pair may include the gateway's
     address, and other endpoints would follow them (RFC 1122, 3.3.1.2).
     """
     for fields in ROUTER_ONLY_MATCHES:
@@ -120,10 +131,10 @@ def _router_guard_flows() -> Iterator[Flow]:
 
 
 def _unanswered_request_flows() -> Iterator[Flow]:
-    """Yield the RESOLVE flows for the ARP and ND packets that no responder flow has answered.
+    """Yield the flows for the ARP packets and IPv6 solicitations that no responder flow has answered.
 
-    A local port's request goes to the agent, through one of the meters that the ports share. The request may
-    have come before the address's flow, so the agent resubmits it once that flow exists. All other ARP
+    A local port's ARP request or neighbour solicitation goes to the agent, rate-limited. It may have arrived
+    before the responder flow for its target, so the agent resubmits it once that flow exists. All other ARP
     packets and solicitations are dropped.
     """
     # Only local ports have a NAT zone. Its lowest bits are those of the port's number, and select the meter.
@@ -161,10 +172,10 @@ def _arp_reply_flow() -> Flow:
 
 
 def _nd_reply_flows() -> Iterator[Flow]:
-    """Yield the flows that turn a neighbour solicitation into an advertisement, and send it to ANSWER_ND.
+    """Yield the flows that rewrite an IPv6 neighbour solicitation into the advertisement that answers it.
 
     A solicitation from :: (duplicate address detection) is answered to all nodes, and any other one to its
-    sender. Source: RFC 4861, 7.2.4.
+    sender. The next table, ANSWER_ND, sets the flags and outputs the packet. Source: RFC 4861, 7.2.4.
     """
     to_sender = SWAP_MACS + move("ipv6_src", "ipv6_dst", 128)
     to_all_nodes = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
@@ -181,10 +192,10 @@ def _nd_reply_flows() -> Iterator[Flow]:
 
 
 def _advertisement_flag_flows() -> Iterator[Flow]:
-    """Yield the ANSWER_ND flows that complete a neighbour advertisement, and output it to the input port.
+    """Yield the flows that finish the ND responder's neighbour advertisement, and output it to `in_port`.
 
-    They set its flags and its target link-layer address option. An advertisement to all nodes does not get
-    the Solicited flag (RFC 4861, 7.2.4).
+    They set its Router, Solicited and Override flags and its target link-layer address option. An
+    advertisement to all nodes does not get the Solicited flag (RFC 4861, 7.2.4).
     """
     not_a_router = ROUTER.is_(0)
     # Without the router flag, neighbours remove the router from their default routers (RFC 4861, 7.2.5).
@@ -206,10 +217,10 @@ def _advertisement_flag_flows() -> Iterator[Flow]:
 
 
 def _set_nd_field(field: str, bits: int, value: int) -> tuple[bytes, bytes]:
-    """Return the actions that write `value` into an ND field that the Linux kernel can't write.
+    """Return the actions that write `value` into an IPv6 ND field that the kernel datapath can't set.
 
-    The value is moved there from SCRATCH. With the kernel datapath, Open vSwitch refuses a `set_field` of
-    such a field, but executes a `move` into it in userspace.
+    Open vSwitch refuses a `set_field` of such a field, but executes a `move` into it in userspace. So the
+    actions load a scratch register, and move `bits` bits from there.
     """
     return set_field(SCRATCH.field, value), move(SCRATCH.field, field, bits)
 

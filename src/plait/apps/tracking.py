@@ -1,15 +1,17 @@
-"""Conntrack for ports with security groups (filtered ports): the flows that all policies share.
+"""Conntrack for ports with security groups (filtered ports): the flows before and after the rules.
 
-    EGRESS    a packet of a filtered port --> conntrack, in the port's policy zone --> EGRESS_RULES
+Each such port has its own conntrack zone. `*` stands for EGRESS (from the port) or INGRESS (to the port).
+
+    EGRESS    a packet of a filtered port --> conntrack, in the port's zone --> EGRESS_RULES
     *_RULES   invalid --> drop
               an ICMP error about a known connection --> allowed
               a later fragment --> *_ADMIT, without a rule lookup
     *_ADMIT   a new connection --> committed
 
     a packet from or to a port with a stateless group --> *_RULES, without conntrack state
-    L2, RESTORE, TRANSPORT, LOCAL: a fragment with NEEDS_REASSEMBLY --> conntrack, until all have arrived
+    L2, RESTORE, TRANSPORT, LOCAL: a fragment that has passed *_ADMIT --> conntrack, until all have arrived
 
-Later fragments have no port numbers for a rule to match. So each passes conntrack once more before it leaves
+Later fragments have no L4 ports for a rule to match. So each passes conntrack once more before it leaves
 the switch. Conntrack holds fragments until all have arrived: if the first was denied, none leaves. First
 fragments take the same path, because conntrack reassembles only fragments that it receives itself. If the
 packet passes conntrack later anyway (for a service, SNAT or a filtered receiver), that pass is enough.
@@ -22,7 +24,7 @@ appends them to the next packet that passes conntrack, from any sender. So every
 enters a table, which drops expired fragments.
 
 `PortFilter` gives the other apps what they need to apply a port's security groups. Filtering fails closed: a
-filtered port passes no packet while one of its groups is unknown, or its policy has no number yet.
+filtered port passes no packet while one of its groups is unknown, or its set of groups has no number yet.
 """
 
 from collections.abc import Iterator
@@ -52,18 +54,27 @@ ZONE_OF_SENDER = Bits("in_port", 0, 16)
 ZONE_OF_RECEIVER = Bits(OUT_PORT.field, 0, 16)
 """The conntrack zone for the receiver's security groups: the OpenFlow port number in OUT_PORT."""
 ZONE_OF_NAT = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
-"""The conntrack zone for NAT, read from NAT_ZONE: the sender's until a local receiver is chosen, and then the
-receiver's."""
+"""The `ct` zone operand for a local port's NAT entries, which is read from the register NAT_ZONE.
+
+The register has the sending port's zone until a local receiving port is chosen, and then that port's.
+"""
 
 _UNTRACKED = {"ct_state": (0, State.TRACKED)}
 EXPIRED_FRAGMENT_MATCH = {"ct_state": (State.INVALID, State.TRACKED | State.INVALID)}
-"""The match for expired fragments that conntrack releases: only they are invalid without being tracked."""
+"""The match (`ct_state=+inv-trk`) for IP fragments whose reassembly has timed out, which are dropped.
+
+The userspace datapath releases them along with the next packet that passes conntrack.
+"""
 _AdmitTable = type[EgressAdmitTable] | type[IngressAdmitTable]
 _FILTER_STAGES: tuple[tuple[RulesTable, _AdmitTable, Table, Bits], ...] = (
     (EgressRulesTable, EgressAdmitTable, Table.GATEWAY, ZONE_OF_SENDER),
     (IngressRulesTable, IngressAdmitTable, Table.RESTORE, ZONE_OF_RECEIVER),
 )
-"""For egress and ingress: the rule table, the commit table, the next table and the conntrack zone."""
+"""The egress and the ingress stage of security groups.
+
+Each has the table of the rules, the table that commits allowed connections, the table in which allowed
+packets continue, and the conntrack zone.
+"""
 
 _EXPIRED_FRAGMENT_PRIORITIES = tuple(
     priority
@@ -71,14 +82,15 @@ _EXPIRED_FRAGMENT_PRIORITIES = tuple(
     for priority in table.declared
     if isinstance(priority, Priority) and priority.number == EXPIRED_FRAGMENTS
 )
-"""The priorities at which the tables that follow a conntrack action drop expired fragments."""
+"""For each table that follows a `ct` action: the priority that drops fragments whose reassembly timed out."""
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the conntrack flows around the security group rules, which are the same on every host.
+    """Yield the conntrack flows that make security groups stateful, which are the same on every host.
 
-    They send a filtered port's IP packets through conntrack, drop invalid packets and expired fragments,
-    allow ICMP errors about known connections, commit allowed connections, and hold fragments for reassembly.
+    They send the IP packets of ports with security groups through conntrack, drop invalid packets and
+    timed-out fragments, allow ICMP errors about known connections, and commit allowed connections. Fragments
+    are held until their datagram is whole, because only the first has L4 ports for the rules to match.
     """
     yield EgressTable.UNFILTERED.flow(match(**POLICY.is_(0)), goto(Table.GATEWAY))
     to_rules = apply(ct(zone=ZONE_OF_SENDER, table=Table.EGRESS_RULES))
@@ -105,12 +117,13 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _reassembly_flows() -> Iterator[Flow]:
-    """Yield the flows that hold fragments with NEEDS_REASSEMBLY in conntrack until their datagram is whole.
+    """Yield the flows that hold IP fragments in conntrack, so that none leaves if a rule denies the first.
 
-    Conntrack releases all fragments with the last one, and they all get that fragment's actions. So they wait
-    before the tunnel's MTU check, before multicast replication, and before a ping is answered, which changes
-    the ICMP type only in the first fragment. They wait in the NAT zone, because the policy zone, where their
-    connection was committed, would count them as duplicates.
+    They match the flag NEEDS_REASSEMBLY, which fragments get after the rules. Conntrack releases all
+    fragments with the last one, and they all get that fragment's actions. So they wait before the tunnel's
+    MTU check, before multicast replication, and before a ping is answered, which changes the ICMP type only
+    in the first fragment. They wait in the port's NAT zone, because its security group zone has already seen
+    them and would count them as duplicates.
     """
     for eth_type in IP_TYPES:
         needs_reassembly: dict[str, Value] = {"eth_type": eth_type, **NEEDS_REASSEMBLY.is_(1)}
@@ -127,11 +140,11 @@ def _reassembly_flows() -> Iterator[Flow]:
 
 
 class PortFilter(NamedTuple):
-    """The register values with which a local port's security groups are applied to a packet.
+    """The values that a flow needs to apply a local port's security groups to a packet.
 
-    `policy` is the number of the port's set of security groups, and `domain` is the VNI of its routing
-    domain; 0 means none. `is_stateful` is false if one of the groups is stateless, so that packets skip
-    conntrack.
+    `policy` is the number of the port's set of security groups; 0 means none. `domain` is a VNI that
+    identifies the router-connected networks in which the addresses of remote groups are matched; with 0, none
+    matches. `is_stateful` is false if one of the groups is stateless, so that packets skip conntrack.
     """
 
     policy: int = 0
@@ -140,7 +153,11 @@ class PortFilter(NamedTuple):
 
     @property
     def marks(self) -> bytes:
-        """Return the actions that set the registers POLICY and DOMAIN; empty without security groups."""
+        """Return the actions that select a port's security group rules; empty if it has no groups.
+
+        They load POLICY with the number of the port's set of groups, and DOMAIN with the scope in which the
+        addresses of remote groups are matched.
+        """
         return POLICY.set(self.policy) + DOMAIN.set(self.domain) if self.policy else b""
 
 
@@ -148,10 +165,10 @@ UNFILTERED = PortFilter()
 
 
 def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
-    """Return the `PortFilter` that applies a local endpoint's security groups; `UNFILTERED` if it has none.
+    """Return the register values that select a local endpoint's security group rules.
 
-    Return None while one of the groups is unknown, or the policy or the routing domain has no number yet. The
-    port must then pass no packet.
+    Return `UNFILTERED` if it has no groups. Return None while one of its groups is unknown, or a register
+    value is not assigned yet; the port must then pass no packet.
     """
     if not endpoint.policy:
         return UNFILTERED
@@ -163,15 +180,18 @@ def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
 
 
 def receiver_actions(ofport: int) -> bytes:
-    """Return the actions that set OUT_PORT and NAT_ZONE for the local port that will receive a packet."""
+    """Return the actions that select the local port `ofport` as a packet's receiver, without sending it yet.
+
+    They store the port in OUT_PORT, and the conntrack zone of its NAT entries in NAT_ZONE.
+    """
     return OUT_PORT.set(ofport) + NAT_ZONE.set(nat_zone(ofport))
 
 
 def ingress_policy_actions(ofport: int, port_filter: PortFilter) -> bytes:
-    """Return the actions that send an IP packet to the ingress rules of the local port `ofport`.
+    """Return the actions that send an IP packet to the ingress security group rules of the port `ofport`.
 
-    The packet passes conntrack in the port's policy zone, or goes by UNTRACKED if a security group is
-    stateless.
+    `port_filter` selects the rules. The packet first passes conntrack in the port's zone, unless one of the
+    groups is stateless.
     """
     to_conntrack = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
     return (

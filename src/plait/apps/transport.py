@@ -5,9 +5,9 @@ A network's transport consists of its tunnel type, its VNI and its MTU.
     L2 --tun_dst set--> TRANSPORT: set tun_id and tunnel port, check the MTU --> ENCAPSULATE: output or drop
     tunnel port, tun_id --> CLASSIFY: set NETWORK and FROM_TUNNEL --> L2; for an external network --> EXIT
 
-TRANSPORT selects the tunnel port that has this host's own UDP port. A host with another UDP port is an
-exception in ENCAPSULATE, matched by its VTEP. So each such host costs one flow, and a cluster with a single
-UDP port needs none.
+Hosts may receive tunnels at different UDP ports. TRANSPORT selects the switch's tunnel port for this host's
+own UDP port, and ENCAPSULATE overrides that, by VTEP, for each host that uses another. So each such host
+costs one flow, and a cluster with a single UDP port needs none.
 
 BFD between hosts uses VNI 0, which no network has. Its packets pass through the pipeline, so a host counts as
 alive only while its switch has flows.
@@ -20,7 +20,8 @@ A switch gets the flows of PEERS last (`reconcile/switch.py`). Until then the ot
 dead, even if other programs on it already respond. A gateway host whose uplinks have no carrier counts as
 dead, too.
 
-Tunnel probes are sent by `plait doctor` and by the agents of other hosts, also with VNI 0.
+Tunnel probes test connectivity. `plait doctor` and the agents of other hosts send them, also with VNI 0. Two
+reserved destination MACs select whether the agent answers a probe, or the switch echoes it.
 
     CLASSIFY   from a tunnel, to the probes' MAC --> the agent
                from a tunnel, to the echoes' MAC --> back to the sender, to the probes' MAC, so it can't loop
@@ -49,7 +50,7 @@ _TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ip
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that receive the packets of the network `id` from tunnels, and send them to tunnels."""
+    """Yield the flows that carry the packets of the network `id` through tunnels, from and to other hosts."""
     network = lens.network(id)
     if network is None:
         return
@@ -64,9 +65,10 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def tunnel_ingress_instructions(network: Network) -> bytes:
-    """Return the instructions for a network's packet that has arrived by a tunnel.
+    """Return the instructions that accept a tunnelled packet into `network`.
 
-    They set NETWORK and FROM_TUNNEL, and send the packet to L2, or to EXIT if the network is a physical one.
+    They set the network's register, and flag the packet so that it can't enter a tunnel again. It continues
+    at the MAC lookup (L2), or, in a physical network, at the table for egress to external networks (EXIT).
     """
     return instructions(
         apply(NETWORK.set(network.vni), FROM_TUNNEL.set(1)),
@@ -75,11 +77,11 @@ def tunnel_ingress_instructions(network: Network) -> bytes:
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the ENCAPSULATE flows for a remote host that uses another UDP port, or has changed its VTEP.
+    """Yield the flows for tunnelled packets to the host `id`, if it has another UDP port or a changed VTEP.
 
-    Packets to a host with another UDP port leave by the tunnel port for that UDP port, or are dropped if the
-    switch has none. Packets to the unencrypted VTEP of a host that has joined the WireGuard mesh are
-    redirected to its mesh address.
+    If its tunnel UDP port differs from this host's, packets leave by the tunnel port for that UDP port, or
+    are dropped if the switch has none. If it has joined the WireGuard mesh, packets to its former,
+    unencrypted VTEP are redirected to its WireGuard address.
     """
     host = lens.host(id)
     if host is None or id == lens.here_is():
@@ -100,10 +102,11 @@ def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def tunnel_egress_flows(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
-    """Yield the TRANSPORT flows for a network's packets to other hosts, which leave by the port `tunnel`.
+    """Yield the flows that prepare a network's packets for output to other hosts by the tunnel port.
 
-    They set `tun_id` and TUNNEL_PORT, set OVERSIZE if the packet exceeds the tunnel's MTU, and continue to
-    ENCAPSULATE. With hardware offload, the TCP packets of an overlay network skip the size check.
+    They set the VNI, store the OpenFlow port `tunnel` in a register, and flag packets above the tunnel's MTU.
+    The next table, ENCAPSULATE, outputs the unflagged ones. With hardware offload, the TCP packets of an
+    overlay network skip the size check.
     """
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
@@ -132,10 +135,10 @@ def tunnel_egress_flows(lens: Lens, network: Network, tunnel: int) -> Iterator[F
 
 
 def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that carry BFD packets between the local sessions' ports and the monitored hosts.
+    """Yield the flows that tunnel BFD packets between this host and the hosts that it monitors.
 
-    The packets have VNI 0, and leave by the first of the peer's transports for which the switch has a tunnel
-    port.
+    Each BFD session has its own local switch port. Its packets have VNI 0, and use the first tunnel type that
+    the peer supports and for which this switch has a tunnel port.
     """
     tunnels: set[int] = set()
     for name, _, session_port in lens.peer_ports():
@@ -162,11 +165,11 @@ def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield two flows for each tunnel port: a probe goes to the agent, and an echo returns to its sender.
+    """Yield the flows that receive other hosts' tunnel connectivity probes, which have VNI 0.
 
-    The echo flow reads the outer source address only in the IP versions of this host's own VTEPs. The kernel
-    datapath refuses a flow that reads both versions, and logs each packet: "Mixed IPv4 and IPv6 tunnel
-    attributes".
+    The destination MAC decides whether a probe goes to the agent, or is echoed to its sender. The echo flow
+    reads the outer source address only in the IP versions of this host's own VTEPs. The kernel datapath
+    refuses a flow that reads both versions, and logs each packet: "Mixed IPv4 and IPv6 tunnel attributes".
     """
     local_host = lens.here()
     versions = _TO_SENDER if local_host is None else sorted({version_of(vtep) for vtep in local_host.vteps})
@@ -180,5 +183,8 @@ def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def control_tunnel_actions(vtep: str, tunnel: int) -> bytes:
-    """Return the actions that send a probe or a BFD packet to `vtep`, with VNI 0, by the port `tunnel`."""
+    """Return the actions that tunnel a BFD packet or a connectivity probe to `vtep`, with the reserved VNI 0.
+
+    `tunnel` is the OpenFlow number of the tunnel port.
+    """
     return tunnel_to(vtep) + set_field("tun_id", 0) + output(tunnel)
