@@ -160,7 +160,7 @@ async def test_a_client_has_a_few_connections_and_a_stranger_none() -> None:
 
 async def test_serving_ends_while_a_client_stays_connected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Python 3.12.1 and newer wait for clients where a server is left as a context, or by `serve_forever`."""
-    monkeypatch.setattr(servers, "port_of", lambda address: PORT)
+    monkeypatch.setattr(servers, "ofport_of_alias", lambda address: PORT)
     opened = socket.create_server(("127.0.0.1", 0))
     serving = asyncio.create_task(Door().streams.serve(opened))
     reader, writer = await asyncio.open_connection(*opened.getsockname())
