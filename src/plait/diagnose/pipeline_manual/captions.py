@@ -78,6 +78,6 @@ TO_PUBLISHED_PORT: tuple[Caption, ...] = (
         EnterFitTable.PUBLISHED_PORT,
         "DNAT to web's port 80 in its NAT zone, then a lookup in its policy zone.",
     ),
-    (IngressRulesTable.RULE, "The group web allows port 80 from any address."),
+    (IngressRulesTable.RULE, "Port 80 is open to any address. With DOMAIN 0, the source is in no group."),
     *_TO_RECEIVER,
 )

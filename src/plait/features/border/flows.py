@@ -332,7 +332,7 @@ def _request_flood_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flo
         cluster_copies += clone(resubmit(Table.L2))
     unanswered = instructions(apply(cluster_copies), goto(Table.BORDER_FLOOD))
     for request in (ARP_REQUEST, SOLICITATION):
-        yield InResolve.UNANSWERED.flow(match(in_port=endpoint.ofport, **request), unanswered)
+        yield InResolve.UNANSWERED_IN_SHARED.flow(match(in_port=endpoint.ofport, **request), unanswered)
     yield InBorderFlood.REQUEST.flow(
         match(in_port=endpoint.ofport), instructions(meter(request_meter.id), apply(flood))
     )

@@ -36,7 +36,7 @@ class InBorder(Priorities, table=Table.BORDER):
 class InResolve(Priorities, table=Table.RESOLVE):
     FOREIGN_ADDRESS = Priority(92)
     """A request for an address that BGP has announced gets the foreign machine's MAC, and goes to ANSWER."""
-    UNANSWERED = Priority(58)
+    UNANSWERED_IN_SHARED = Priority(58)
     """In a shared network, a local port's unanswered request goes to BORDER_FLOOD; the agent and any ports
     with unknown addresses get a copy."""
 

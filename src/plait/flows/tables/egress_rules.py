@@ -26,7 +26,7 @@ class EgressTable(TableDeclaration, table=Table.EGRESS):
 class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     """The security groups of the sender, whose number is in POLICY, allow or drop the packet.
 
-    Every packet is evaluated, so a changed rule also applies to open connections. A packet in its
+    Established connections have no shortcut, so a changed rule also applies to them. A packet in its
     connection's original direction matches the egress rules. A reply matches the ingress rules, with
     addresses and ports reversed.
     """
@@ -55,12 +55,13 @@ class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     reassembly."""
     RULE = PriorityRange(10, 2011)
     """A packet that a rule allows goes to EGRESS_ADMIT, and one that it denies is dropped. If a rule of its
-    rank logs, the packet first passes EGRESS_LOG. The priority is 10 plus the rule's rank, which is twice its
-    own priority (0 to 1000), plus 1 if it denies. A rule about a group is a conjunction of its members'
+    rank logs, the packet first passes EGRESS_LOG. A rule's rank is twice its `--priority` (0 to 1000), plus 1
+    if it denies. Its flows have 10 plus that rank. A rule about a group is a conjunction of its members'
     addresses and its protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches goes to EGRESS_ADMIT if all of the sender's groups allow by default, and
-    is otherwise dropped and counted."""
+    is otherwise dropped and counted. A reply gets the default of its connection's direction. Only a policy
+    that is still incomplete lacks this flow."""
 
 
 class EgressAdmitTable(TableDeclaration, table=Table.EGRESS_ADMIT):

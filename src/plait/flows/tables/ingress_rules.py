@@ -22,7 +22,7 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     """The security groups of the receiver allow or drop the packet.
 
     The previous table has set OUT_PORT, POLICY and DOMAIN for the receiver, and has passed conntrack in its
-    policy zone. Every packet is evaluated, so a changed rule also applies to open connections. A packet in
+    policy zone. Established connections have no shortcut, so a changed rule also applies to them. A packet in
     its connection's original direction matches the ingress rules. A reply matches the egress rules, with
     addresses and ports reversed. If one of the port's groups is stateless, the packet comes from UNTRACKED
     without conntrack state, and matches the ingress rules even if it is a reply.
@@ -55,12 +55,13 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     reassembly."""
     RULE = PriorityRange(10, 2011)
     """A packet that a rule allows goes to INGRESS_ADMIT, and one that it denies is dropped. If a rule of its
-    rank logs, the packet first passes INGRESS_LOG. The priority is 10 plus the rule's rank, which is twice
-    its own priority (0 to 1000), plus 1 if it denies. A rule about a group is a conjunction of its members'
+    rank logs, the packet first passes INGRESS_LOG. A rule's rank is twice its `--priority` (0 to 1000), plus
+    1 if it denies. Its flows have 10 plus that rank. A rule about a group is a conjunction of its members'
     addresses and its protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches goes to INGRESS_ADMIT if all of the receiver's groups allow by default,
-    and is otherwise dropped and counted."""
+    and is otherwise dropped and counted. A reply gets the default of its connection's direction. Only a
+    policy that is still incomplete lacks this flow."""
 
 
 class IngressAdmitTable(TableDeclaration, table=Table.INGRESS_ADMIT):

@@ -9,17 +9,18 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """ARP, ND, DHCP, DNS, IGMP, MLD and pings of the gateway are taken out here, before any security group.
 
     Flows, the agent or the host services answer them, and all other packets of endpoints continue to SERVICE.
-    The table gets all packets of local ports that have passed PORT_SECURITY, and ARP and ND from uplinks.
-    Below, a plain *request* is an ARP request or a neighbour solicitation, and an *announcement* is a
-    gratuitous ARP or an unsolicited advertisement.
+    The table gets all packets of local ports that have passed PORT_SECURITY, ARP and ND from uplinks, and DNS
+    queries from Docker's bridges by the host uplink. Below, a plain *request* is an ARP request or a
+    neighbour solicitation, and an *announcement* is a gratuitous ARP or an unsolicited advertisement.
 
     - 210 to 200: replies and announcements from an uplink are delivered, and learned.
     - 130 to 110: requests that this host must not answer are taken out above the responder.
-    - 100 to 90: the responder answers for each address that the host knows.
+    - 100 to 90: the responder answers for each address that the host knows, with a few exceptions between.
     - 81 to 60: DNS, metadata, health checks, pings, DHCP and multicast reports go to their services.
-    - 59 to 55: an unanswered request is looked up, flooded or sent to the agent. Flows of equal priority are
-      for different kinds of networks: physical, shared at the border, or with on-demand lookup.
-    - 50 and 45: the rest of ARP and ND is dropped.
+    - 59 to 55: an unanswered request is looked up, flooded, dropped or sent to the agent. The flows at 59 and
+      at 58 are for kinds of networks that exclude each other: physical, shared at the border, or with
+      on-demand lookup.
+    - 50 and 45: other requests and ARP replies are dropped, and so is all that is left from an uplink.
     """
 
     matches = (
@@ -110,8 +111,8 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     HOST_GATEWAY_PING = Priority(72)
     """Where the host itself is a subnet's gateway, an unfragmented ping of the gateway goes to LOCAL."""
     HOST_GATEWAY_ICMP = Priority(71)
-    """Other ICMP and fragments to that gateway, which `GATEWAY_PING` would take, continue to SERVICE, and so
-    reach the host."""
+    """Other ICMP and fragments to that gateway are for the host's kernel, so they skip `GATEWAY_PING`, and
+    continue to SERVICE."""
     GATEWAY_PING = Priority(70)
     """A ping of a router's address on the sender's network, other ICMPv4 to it, and any later IPv6 fragment
     to it go to LOCAL."""
@@ -146,8 +147,8 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     because neighbours would learn the wrong MAC."""
     FLOODED = Priority(57)
     """If the network has a port with unknown addresses, a local port's unanswered request from one of its
-    known addresses goes to L2, which floods it, and on an overlay also to the agent. A port that accepts all
-    frames floods requests from any address, ARP replies and router solicitations."""
+    known addresses goes to L2, which floods it, and on an overlay also to the agent. From a port that accepts
+    all frames, any request, ARP reply or router solicitation is flooded."""
     UPLINK_UNANSWERED = Priority(57)
     """Unanswered ARP or an ND request from the uplink is copied to all local ports of the network."""
     PHYSICAL_UNANSWERED = Priority(56)

@@ -6,17 +6,19 @@ from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
 
 
 class ExitTable(TableDeclaration, table=Table.EXIT):
-    """Packets for the external network in NETWORK are sorted by where they come from.
+    """Packets that enter the external network in NETWORK, or cross it between hosts, are sorted by their
+    origin.
 
-    The flows for tunnelled packets match FROM_TUNNEL, and so are above those for local packets, which do not:
+    The flows for tunnelled packets match FROM_TUNNEL, so they are above those from 120 down, which take any
+    other:
 
+    - From 500 up: senders that get no egress are dropped, and ICMPv6 errors are protected from conntrack.
     - 420 to 400: this host is the relay or the gateway host of another host's endpoint.
+    - 300: a local packet that is too large gets its ICMP error before translation, so that the error quotes
+      the sender's own packet. A tunnelled one was checked by its sender's host.
     - 211 to 200: this host has received a request for a published port, and a remote endpoint replies.
     - 160 and 150: another host has received a request from outside, and its receiver is on this host.
     - 120 to 100: a local endpoint's packet comes from ROUTE, and is looked up in the sender's NAT zone.
-
-    Senders without any egress are dropped first. Sizes are checked before translation, so that an ICMP error
-    quotes the sender's own packet.
     """
 
     matches = (
@@ -39,11 +41,11 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     """On a relay, a tunnelled packet from a relayed floating IP, which its endpoint's host has translated,
     gets the floating IP's MAC and goes to OUTSIDE."""
     GATEWAY_HANDOFF = Priority(410)
-    """A reply to the router's address, which another gateway host has tunnelled here because it lacks the
-    connection, passes conntrack in the router's zone, to ENTER_BACKEND."""
+    """A tunnelled packet to the router's own address is a reply for which another gateway host has found no
+    connection. It passes conntrack in the router's zone, to ENTER_BACKEND."""
     GATEWAY_UNIQUE_LOCAL = Priority(401)
-    """As `GATEWAY_EGRESS`, for sources in fc00::/7 if they get NAT66 while global IPv6 is routed, or the
-    reverse."""
+    """As `GATEWAY_EGRESS`, for sources in fc00::/7. It exists if only one of unique local and global IPv6
+    gets NAT66."""
     GATEWAY_EGRESS = Priority(400)
     """Centralized egress: on a gateway host, a packet that was tunnelled with the router's VNI gets SNAT to
     the router's address, unless its source is routed, and goes to LEAVE."""
@@ -52,7 +54,7 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     allows, goes to the agent, which sends an ICMP error."""
     PUBLISHED_SERVICE_ACCEPT = Priority(211)
     """A remote backend's SYN-ACK from a published service's port marks its connection in the published zone
-    as accepted, and goes to LEAVE."""
+    as accepted, and goes to LEAVE. Without that mark, a reset makes the client try another backend."""
     PUBLISHED_SERVICE_REPLY = Priority(210)
     """A remote backend's other replies from that port, and fragments from its address, pass conntrack in the
     published zone to LEAVE."""
@@ -65,12 +67,12 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     """Any other tunnelled IP packet is a request that another host has received from outside for a local
     endpoint, and goes to ENTER."""
     TO_EXTERNAL_GATEWAY = Priority(120)
-    """A local IPv6 packet to the external subnet's gateway is treated as by `LOCAL_EGRESS`, even if the
-    gateway lies in the pool."""
+    """A local IPv6 packet to the external subnet's gateway, which may lie in the pool but is no endpoint, is
+    treated as by `LOCAL_EGRESS`."""
     TO_POOL = Priority(110)
     """A local IPv6 packet to the pool of Plait's external addresses gets TO_POOL, and passes conntrack to
-    EXIT_NEW. That forces SNAT even on routed IPv6, because the receiver is an endpoint, whose reply would
-    otherwise take the routers inside."""
+    EXIT_NEW. That forces SNAT even on routed IPv6. The receiver is an endpoint, and would otherwise reply
+    directly to the sender's own address, past its NAT."""
     LOCAL_EGRESS = Priority(100)
     """Any other IP packet of a local endpoint passes conntrack, which translates a known connection, to
     EXIT_NEW."""
@@ -133,8 +135,8 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     """Any other new connection by a router with distributed SNAT gets both steps of SNAT, and goes to
     LEAVE."""
     UNIQUE_LOCAL_TO_GATEWAY_HOST = Priority(91)
-    """As `TO_GATEWAY_HOST`, for sources in fc00::/7 if they get NAT66 while global IPv6 is routed, or the
-    reverse."""
+    """As `TO_GATEWAY_HOST`, for sources in fc00::/7. It exists if only one of unique local and global IPv6
+    gets NAT66."""
     TO_GATEWAY_HOST = Priority(90)
     """Any other packet of a router with gateway hosts enters a fast-failover group, which tunnels it to the
     first live gateway host. If that is this host, the packet goes to LEAVE, with SNAT unless its source is
