@@ -22,8 +22,8 @@ Ports and switching
 
 Tunnels and physical networks
     transport            tunnels, BFD and tunnel probes
-    screen               source validation of tunnelled packets from partly trusted (confined) hosts
-    physical             provider networks, and the neighbours on them
+    screen               source validation of tunnelled packets from confined hosts
+    physical             physical networks, and the neighbours on them
     bare_metal           machines that are attached directly to a physical network
 
 Security groups
@@ -81,7 +81,8 @@ class App(NamedTuple):
     """A flow generator: `produce(lens, id)` yields the flows, groups and meters of one object of `kind`.
 
     `lens` gives read access to the cluster's state, and `id` names the object, such as a router. `number` is
-    part of the flows' cookies. With `is_local`, the app is not run for endpoints on other hosts.
+    part of the flows' cookies. `is_local` is only for apps of endpoints: such an app runs only for the
+    endpoints that have a local port.
     """
 
     number: int
@@ -98,6 +99,6 @@ class PortTap(NamedTuple):
     """
 
     on_send: Callable[[Lens, str], bytes]
-    """Returns the actions that copy a local port's outgoing packet, before port security or rules apply."""
+    """Returns the actions that copy a packet from a local endpoint, before port security or rules apply."""
     has_copies: Callable[[Lens, str], bool]
     """Returns whether a feature, such as port mirroring, copies any packets that a port sends or receives."""

@@ -65,10 +65,10 @@ DEFAULTS = App(22, "defaults", "policy", security_groups.default_flows)
 """The app whose flows allow or drop, and count, the packets that no security group rule matches."""
 
 MEMBERS = App(23, "members", "station", security_groups.member_flows)
-"""The app (flow generator) that matches an endpoint's addresses for rules that refer to its security groups.
+"""The app whose flows match an endpoint's addresses, for rules whose remote side is a group of the endpoint.
 
 When rules begin or cease to refer to a group, the compiler reruns only this app for the group's members. So
-it runs last, and no other app of an endpoint may depend on these references.
+it runs last of an endpoint's apps, and none of the others may depend on these references.
 """
 
 SERVICES = App(32, "services", "service", balance.service_flows)
@@ -80,10 +80,11 @@ LOOKUP_CACHES = (
     App(123, "asked endpoints", "station", load("on_demand.flows:endpoint_flows")),
     NEGATIVE_CACHE,
 )
-"""The apps whose flows keep packets from going to the agent again for an endpoint that it has looked up.
+"""The apps whose flows let packets skip an on-demand lookup that the agent has already made.
 
-They apply where hosts fetch remote endpoints on demand. The flows' counters show which lookups are still in
-use. Which flows exist depends on past traffic, and not only on the configuration.
+The flows match the known endpoints, and the addresses and MACs that the agent watches although no endpoint
+has them. Their counters show which lookups are still in use. Which flows exist depends on past traffic, and
+not only on the configuration.
 """
 
 DIRECT_CONNECTIONS = App(
@@ -228,6 +229,6 @@ REMOTE_APPS_BY_KIND = {
 }
 """The apps (flow generators) to run, by kind of object, without those that apply only to local ports.
 
-The compiler uses this table for every object that is not an endpoint plugged in on this host.
+The compiler runs these for remote endpoints, and for all objects that are not endpoints.
 """
 APP_NAMES: dict[int, str] = {app.number: app.name for app in (*APPS, *OBSERVING)}

@@ -1,9 +1,9 @@
 """NAT mappings: the conntrack entries to flush when a translation or a service's backend is removed.
 
 After a NAT flow is removed, conntrack goes on translating the connections that it knows. So each object that
-causes NAT (a floating IP, a port forwarding rule, a SNAT address, a router or a switch port) has mappings:
+causes NAT (a floating IP, a published port, a SNAT address, a router or a local port) has mappings:
 records that select its conntrack entries. The agent keeps the mappings of removed objects until those entries
-are flushed. A switch port's own zones are flushed whole when it is removed (`agent/switch/conntrack.py`).
+are flushed. A local port's own zones are flushed whole when it is removed (`agent/switch/conntrack.py`).
 
 When a service's backend is unhealthy or removed, the protocol decides which connections are flushed:
 
@@ -76,9 +76,10 @@ class Translations:
         return self._readers.of(dirty).union(key for key in dirty if key.kind in _MAPPINGS_OF)
 
     def update(self, owners: Iterable[Key]) -> set[Mapping]:
-        """Recompute the NAT translations of some objects, and return the added and removed translations.
+        """Recompute the NAT translations of some objects, and return the added and removed ones in one set.
 
-        `owners` holds the keys of those objects, such as floating IPs and routers.
+        `owners` holds the keys of those objects, such as floating IPs and routers. `mapping in self` tells
+        whether a returned translation is still configured.
         """
         changed: set[Mapping] = set()
         for owner in owners:
@@ -102,7 +103,7 @@ class Translations:
 def mapping_owners(view: View) -> set[Key]:
     """Return the keys of all objects that can cause NAT, and so leave conntrack entries to flush.
 
-    These are the floating IPs, port forwarding rules, hosts' SNAT addresses, routers and switch ports.
+    These are the floating IPs, published ports, hosts' SNAT addresses, routers and endpoints' ports.
     """
     keys: set[Key] = {Key("floating", floating.id) for floating in view.all(FloatingAddress)}
     keys |= {Key("publication", publication.id) for publication in view.all(Publication)}
@@ -124,7 +125,8 @@ def decode_mapping(text: str) -> Mapping:
 def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
     """Yield the conntrack entries to flush when the floating IP `id` is removed from its local endpoint.
 
-    One `Mapping` selects both inbound and outbound connections, in the conntrack zone for the endpoint's NAT.
+    One `Mapping` selects both inbound and outbound connections, in the endpoint's NAT zone. Yield nothing if
+    the floating IP has no endpoint on this host.
     """
     floating = lens.floating(id)
     if floating is None:
@@ -140,10 +142,11 @@ def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the conntrack entries to flush when the port forwarding rule `id` is removed or retargeted.
+    """Yield the conntrack entries to flush when the published port `id` is removed or retargeted.
 
-    The target is a local endpoint or a load-balanced service. An endpoint's entries are also selected by the
-    source of their replies, to spare the connections that the endpoint opened itself.
+    The target is an endpoint or a service; a remote endpoint yields nothing. A local endpoint's entries are
+    in its NAT zone. They are selected by the published port and also by the source of their replies, to spare
+    the connections that the endpoint opened itself.
     """
     publication = lens.publication(id)
     if publication is None:
@@ -167,11 +170,11 @@ def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 def _published_service_mappings(
     lens: Lens, publication: Publication, service: str, name: str
 ) -> Iterator[Mapping]:
-    """Yield the conntrack entries to flush when port forwarding to a service ends, or loses a backend.
+    """Yield the conntrack entries to flush when a service's published port is removed, or loses a backend.
 
-    One `Mapping` selects the forwarded port's connections in the zone where this host receives them. One for
+    One `Mapping` selects the connections to the published port `publication` in the published zone. One for
     each backend selects those that this host DNATs to it, at any backend port, because the service may change
-    that port. `name` describes the forwarding rule `publication` for the log.
+    that port. `service` is the service's id, and `name` describes the published port for the log.
     """
     protocol, to_published_port = publication.protocol.number, OneWay(dst_port=publication.number)
     if (zone := lens.shared_zone(f"published/{publication.network}")) is not None:
@@ -196,10 +199,12 @@ def _published_service_mappings(
 
 
 def _backend_zone(lens: Lens, publication: Publication, backend: Backend, address: str) -> int | None:
-    """Return the conntrack zone in which this host DNATs a forwarded port's connections to a backend.
+    """Return the conntrack zone in which this host DNATs a published port's connections to `backend`.
 
-    A local endpoint has its own zone, and other backends that are given by address share one. Return None if
-    the backend is a switch port of another host, or if the shared zone is not allocated yet.
+    `address` is one of the backend's IP addresses. If the backend is a local port, or is given by an address
+    that a local port has, return that port's NAT zone. All other backends given by address share one zone for
+    each external network. Return None if the backend is a port on another host, or if the shared zone is not
+    allocated yet.
     """
     if backend.port is not None:
         return None if (ofport := lens.ofport(backend.port)) is None else nat_zone(ofport)
@@ -214,7 +219,7 @@ def _snat_address_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
     """Yield the conntrack entries to flush when one of this host's SNAT addresses is removed.
 
     Each address has one `Mapping`, which selects the external network's whole SNAT zone. `id` has the form
-    `<network id>/<host>`.
+    `<network id>/<host>`, but only the network counts: the addresses are always this host's.
     """
     network = id.partition("/")[0]
     snat = lens.exit(network)
@@ -237,11 +242,11 @@ def _router_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the conntrack entries to flush when the local switch port `id` loses a path to the outside.
+    """Yield the conntrack entries to flush when the local port `id` loses a path to the outside.
 
     Each path has one `Mapping`: SNAT to an external network, or routing by the host's kernel without NAT. For
-    SNAT, the port's own zone is flushed as well as the shared SNAT zone, because a port may lose its egress
-    without being removed.
+    SNAT, it selects the port's connections in its NAT zone as well as in the SNAT zone, because a port may
+    lose its egress without being removed.
     """
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:
@@ -268,7 +273,8 @@ def _flush_requests(
 ) -> tuple[FlushConnections, ...]:
     """Return the flush requests for a conntrack zone's connections that match `original` and `reply`.
 
-    IPv4 takes one request for all protocols, and IPv6 one each for TCP, UDP and SCTP. ICMPv6 entries can't be
+    These give the addresses in a connection's original and reply tuples; the default matches any tuple. IPv4
+    takes one request for all protocols, and IPv6 one each for TCP, UDP and SCTP. ICMPv6 entries can't be
     flushed by address, and have to expire (`FlushConnections`).
     """
     is_v6 = any(":" in address for address in (original.dst, original.src, reply.dst) if address is not None)
@@ -291,9 +297,9 @@ _MAPPINGS_OF: dict[KeyKind, Callable[[Lens, str], Iterator[Mapping]]] = {
 def udp_connections(lens: Lens, id: str, *, living: bool) -> frozenset[FlushConnections]:
     """Return the conntrack flush requests for UDP connections to backends of the service `id`, in any zone.
 
-    If `living`, they select the healthy backends; the caller flushes them once a backend fails. Otherwise
-    they select the unhealthy backends, and those that get no new connections because no host health-checks
-    them.
+    `living` chooses the backends. True selects the healthy ones: the caller keeps these requests, and sends
+    them once a backend fails. False selects the unhealthy ones. A backend given by address counts as
+    unhealthy while it gets no new connections because no host runs its health check.
     """
     service = lens.service(id)
     if service is None:
@@ -364,7 +370,11 @@ def removed_backend_connections(
 
 
 def _udp_flush_requests(service: Service, port: ServicePort, backend: Backend) -> Iterator[FlushConnections]:
-    """Yield the conntrack flush requests for UDP connections via a service's L4 `port` to one backend."""
+    """Yield the conntrack flush requests for UDP connections via a service's L4 `port` to one backend.
+
+    Each pair of a virtual IP and an address of `backend` with the same IP version gets one request, which
+    applies to all zones.
+    """
     for vip in service.ips:
         for backend_ip in (ip for ip in backend.ips if (":" in ip) == (":" in vip)):
             yield FlushConnections(

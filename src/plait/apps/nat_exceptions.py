@@ -10,6 +10,8 @@ ENTER_BACKEND  a reply                 --> the endpoint that opened the connecti
                a request in fragments  --> the agent, which puts their port in a register --> ENTER. Open
                                            vSwitch's userspace conntrack releases the fragments unchanged
 
+A request is a datagram that opens a connection, which may be to a published port.
+
 Pings collide if two endpoints share a SNAT address and use the same ICMP identifier. That is common, because
 small containers use the process id as the identifier, and their process ids all begin at 1.
 
@@ -24,7 +26,7 @@ ENTER          to an address that this host translates --> conntrack, without NA
 ENTER_FIT      about a UDP connection --> the agent saves the MTU --> ENTER_FIT
 NEIGHBOUR      on a gateway host, after its last translation --> the agent restores the MTU --> NEIGHBOUR
 DELIVER        at the endpoint --> the agent restores the MTU --> DELIVER
-EXIT           from an endpoint that forwards --> the agent saves the MTU --> EXIT; again on its gateway host
+EXIT           sent by a local endpoint --> the agent saves the MTU --> EXIT; again on its gateway host
 OUTSIDE        after translation --> the agent restores the MTU --> OUTSIDE
 
 Errors about TCP, the most frequent ones, don't pass through the agent on ingress.
@@ -62,7 +64,8 @@ from plait.wire.openflow.oxm import Value, match
 _PORT_UNKNOWN = 1
 """The value of the register LINK for an incoming IP fragment whose L4 destination port is not known yet.
 
-Otherwise LINK holds 0, or the protocol and port that the agent has found (`fragment_link`).
+LINK is 0 when the fragment arrives, and again after the kernel has reassembled a request. If conntrack
+releases the fragments unchanged, the agent sets LINK to their protocol and port (`fragment_link`).
 """
 RENUMBERED = 1 << 17
 """The `ct_mark` bit of a ping whose ICMP identifier the agent has changed, to avoid a collision in SNAT.
@@ -88,9 +91,9 @@ def ingress_fragment_flows(
     """Yield the flows that reassemble in conntrack the IP fragments sent to an address that endpoints share.
 
     Only the L4 port selects the endpoint, and only the first fragment has it. `to_address` matches the
-    external address, and `mtu_check` holds the actions that check a packet's size. A fragmented ping is
-    answered. `is_published` means that the address may have port forwarding: other new connections then
-    restart the ingress lookup once their port is known.
+    external address, and `mtu_check` holds the actions that check a packet's size. A fragmented ping goes to
+    LOCAL, which answers it. With `is_published`, the address may have published ports: a datagram that opens
+    a connection, other than a ping, then returns to ENTER once its destination port is known.
     """
     to_reassembly = instructions(apply(mtu_check, LINK.set(_PORT_UNKNOWN)), goto(Table.ENTER_FIT))
     yield EnterTable.FRAGMENT.flow(match(**{**to_address, **FRAGMENT, **LINK.is_(0)}), to_reassembly)
@@ -107,8 +110,9 @@ def ingress_fragment_flows(
 def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
     """Yield the flows that let two endpoints ping with one ICMP identifier from this host's SNAT address.
 
-    Conntrack can't translate the second ping, so the agent changes its identifier and restores it in the
-    reply.
+    They match pings of IP version `version` on the external network `external`. Conntrack can't translate the
+    second ping, which reaches LEAVE with its alias as the source. It goes to the agent for another
+    identifier, and its reply goes there to get the original back.
     """
     aliases = prefix_match(str(ALIASES_V6 if version == 6 else ALIASES_V4), "src")
     yield from _ping_collision_flows(
@@ -123,8 +127,9 @@ def host_ping_flows(external: Network, version: int) -> Iterator[Flow]:
 def router_ping_flows(external: Network, router: Router, version: int) -> Iterator[Flow]:
     """Yield the flows that let two endpoints ping with the same ICMP identifier from a router's SNAT address.
 
-    Conntrack can't translate the second ping, so the agent changes its identifier and restores it in the
-    reply.
+    They match pings of IP version `version` that `router` sends to the external network `external`, on its
+    gateway host. Conntrack can't translate the second ping, so it goes from LEAVE to the agent for another
+    identifier. Its reply goes to the agent to get the original back.
     """
     in_router = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni)}
     yield from _ping_collision_flows(
@@ -148,7 +153,8 @@ def _ping_collision_flows(
 
     The agent gives the request another identifier. The reply goes to the agent too, which restores the
     original. `scope` matches the external network and, for centralized SNAT, the router. `untranslated`
-    matches the sources that SNAT has left unchanged. `collision` and `reply` are the two flows' priorities.
+    matches the request's source address before SNAT; if it is empty, any source matches. `collision` is the
+    table and priority of the request's flow, and `reply` those of the reply's.
     """
     collided = match(**{**scope, **untranslated, **ECHO_REQUESTS[version]})
     yield collision.flow(collided, to_agent(Punt.ECHO_TAKEN))
@@ -159,8 +165,10 @@ def _ping_collision_flows(
 def mtu_flows() -> Iterator[Flow]:
     """Yield the flows that protect the MTU field of ICMPv6 "packet too big" errors from NAT.
 
-    Open vSwitch's userspace conntrack corrupts that field if the error quotes a UDP packet. So the flows send
-    the error to the agent twice: to save the MTU before NAT, and to restore it afterwards.
+    Open vSwitch's userspace conntrack corrupts that field if the error quotes a UDP packet. So the error goes
+    to the agent, which saves the MTU in ICMP_MTU: in ENTER_FIT if it concerns a UDP connection, and in EXIT
+    if a local endpoint sent it. In OUTSIDE, NEIGHBOUR and DELIVER, a packet with a saved MTU goes to the
+    agent again, which restores the field.
     """
     yield EnterFitTable.SAVE_MTU.flow(match(**_TOO_BIG, **RELATED, ct_nw_proto=PROTO_UDP), _SAVE_MTU)
     yield egress_too_big_flow(FROM_TUNNEL.is_(0))
@@ -183,10 +191,10 @@ def ingress_too_big_flows(
 ) -> Iterator[Flow]:
     """Yield the flow that looks up an incoming ICMPv6 "packet too big" in conntrack before NAT is applied.
 
-    If the error concerns UDP, the next table has the agent save its MTU field, which NAT can corrupt.
-    `receiver` matches an external address that is translated in the conntrack zone `zone`; IPv4 gets no flow.
-    `actions` run first, as for other packets to that address. `is_published` selects the priority for port
-    forwarding.
+    The error passes conntrack to ENTER_FIT. If it concerns UDP, it goes from there to the agent, which saves
+    the MTU field that NAT can corrupt. `receiver` matches an external address that is translated in the
+    conntrack zone `zone`; IPv4 gets no flow. `actions` run first, as for other packets to that address.
+    `is_published` selects the flow priority for a published port.
     """
     if receiver.get("eth_type") != ETH_IPV4:
         conntrack_lookup = apply(actions, ct(zone=zone, table=Table.ENTER_FIT))

@@ -111,8 +111,9 @@ def taps_wanted(observations: Iterable[Observation]) -> Tap:
 def affected_owners(view: View) -> Iterator[Key]:
     """Yield the keys of the objects whose flows must be recompiled when `plait observe` starts or stops.
 
-    Any flow may have to copy its packets for the command. So these are all objects that have flows, except
-    remote endpoints that no run's filter selects.
+    Any flow may have to copy its packets for the command. So these are all objects that have flows, but a
+    remote endpoint is included only if the filter of an active run selects it. Such an endpoint depends on
+    that run's record, and is therefore also recompiled when the run ends.
     """
     selectors = [
         selector for observed in view.all(Observed) for _, selector, _ in _filter_stages(observed.observation)
@@ -166,9 +167,9 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the filters of `plait observe` recognise the packets of a network.
 
-    One flow tags the packets with their routing domain (the networks that routers join), because tenants may
-    use the same addresses. An overlay network's packets are visible to runs of the command in its project. A
-    source or destination filter that names the network matches the prefixes of its subnets.
+    One flow sets DOMAIN to the network's routing domain, because tenants may use the same addresses. Unless
+    the network is physical, its packets pass OBSERVED_PROJECT for the runs in the network's project. An
+    address filter that names the network matches the prefixes of its subnets.
     """
     network, domain = lens.network(id), lens.domain(id)
     if network is None or domain is None:
@@ -188,9 +189,9 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the filters of `plait observe` recognise the packets of an endpoint.
 
-    A source or destination filter that selects the endpoint matches its IP addresses and, if it is local, its
-    OpenFlow port number. Packets that are dropped or allowed at a local port are visible only to runs of the
-    command in the port's project.
+    The endpoint may be local or remote. An address filter that selects it matches its IP addresses and, if it
+    is local, its OpenFlow port number. Packets that are dropped or allowed at a local port pass
+    OBSERVED_PROJECT only for the runs in the port's project.
     """
     port, ofport, endpoint = lens.port(id), lens.ofport(id), lens.endpoint(id)
     record = endpoint or port
@@ -240,7 +241,10 @@ def _filter_stages(observation: Observation) -> Iterator[tuple[Priority, Selecto
 
 
 def _flow(observation: Observation, priority: Priority, fields: Fields, *actions: bytes) -> Flow:
-    """Return a flow for one run of `plait observe` that applies `actions` to packets that match `fields`."""
+    """Return a flow for one run of `plait observe` that applies `actions` to packets that match `fields`.
+
+    `priority` gives the flow's table and priority. The flow also matches the run's number in OBSERVATION.
+    """
     return priority.flow(match(**OBSERVATION.is_(observation.number), **fields), apply(*actions))
 
 
@@ -261,7 +265,10 @@ def _lacks(bit: Tap) -> Fields:
 
 
 def _port_match(ofport: int, side: Side) -> Fields:
-    """Return the match fields for observed packets from (`src`) or to (`dst`) the switch port `ofport`."""
+    """Return the match fields for observed packets from (`src`) or to (`dst`) the local port `ofport`.
+
+    `src` matches `in_port`. `dst` matches OUT_PORT, and only in copies with the flag `Tap.AT_RECEIVER`.
+    """
     return {"in_port": ofport} if side == "src" else {**_has(Tap.AT_RECEIVER), **OUT_PORT.is_(ofport)}
 
 
@@ -314,7 +321,11 @@ def _protocol_match(family: int, protocol: Protocol) -> Fields:
 
 
 def _traffic_matches(filter: Filter) -> Iterator[Fields]:
-    """Yield the match fields for the IP protocol and L4 destination ports in a filter of `plait observe`."""
+    """Yield the match fields for the IP protocol and L4 destination ports in a filter of `plait observe`.
+
+    Ports without a protocol match in every protocol that has ports. A filter with neither matches all
+    packets.
+    """
     selected = Protocol(filter.protocol)
     if selected is Protocol.ANY and filter.ports is None:
         yield {}
@@ -331,8 +342,10 @@ def _traffic_matches(filter: Filter) -> Iterator[Fields]:
 def _probe_matches(probe: LiveProbe) -> Iterator[Fields]:
     """Yield the match fields for the test packet (`probe`) that a live trace injects, and for its reply.
 
-    Each match has only one address or L4 port, because NAT may translate the others. The agent discards
-    unrelated packets, which lack the probe's random token.
+    NAT may translate any address or port, so each match needs only one, as the source or as the destination:
+    either address of the probe in an ICMP packet, or the probe's source port in a packet of its protocol. In
+    UPLINK, its protocol and destination address also suffice. The agent discards unrelated packets, which
+    lack the probe's random token.
     """
     family = version_of(probe.source)
     for side in _SIDES:
@@ -366,7 +379,8 @@ def _sample_flows(
 ) -> Iterator[Flow | Meter]:
     """Yield the flows that send packets with any of `matches` to the agent, as samples for `plait observe`.
 
-    The meter that limits the rate of this kind of samples (`lane`) is yielded first.
+    `lane` is the kind of these samples, and `priority` gives the flows' table and priority. The meter that
+    limits the rate of this kind is yielded first.
     """
     yield (meter := sample_rate_meter(observation, lane))
     yield from (
@@ -377,7 +391,8 @@ def _sample_flows(
 def _drop_counter_flows(observed: Observed) -> Iterator[Flow | Meter]:
     """Yield the flows and meters that count dropped packets by cause for `plait observe`, and sample them.
 
-    Each cause in `observed.counted` has a meter as its counter. The first also counts all unlisted causes.
+    Each cause in `observed.counted` has a flow, and a meter as its counter. The flow of the first cause is
+    the catch-all: it matches every drop whose cause has no flow of its own.
     """
     observation = observed.observation
     yield (sample_meter := sample_rate_meter(observation, SampleKind.DROP))

@@ -1,8 +1,10 @@
 """Security groups: the flows that allow or drop a port's packets by its rules, and count them by rule.
 
-A policy is the set of security groups that a port is in; its number is in the register POLICY. A slot is a
-piece of a rule's traffic that one flow can match: an IP version, a protocol, and a port prefix or ICMP type.
-A rank is a rule's precedence (`Rule.rank`). An address set is a security group or an address group.
+A policy is one combination of security groups. All local ports with the same groups share its flows, and its
+number in the register POLICY. A rule slot (`Slot`, unrelated to a service's slots) is a piece of a rule's
+traffic that one flow can match: an IP version, a protocol, and a port prefix or ICMP type. Of the rules that
+match a packet, the one with the highest rank (`Rule.rank`) decides. An address set is a security group or an
+address group.
 
 A rule whose remote side is an address set is a conjunctive match of addresses and traffic:
 
@@ -13,8 +15,8 @@ A rule whose remote side is an address set is a conjunctive match of addresses a
 
 So a change of one member changes only that member's flows, however many rules name the set and however large
 the set is. The flow of a rule matches the traffic once more, so that each rule has its own counters. Rules
-with exactly the same effect share one flow. It belongs to the first of them by id, and rules that log come
-before all others.
+with exactly the same effect share one flow. It belongs to the first by id of those that log, or to the first
+by id if none logs.
 
 A member's address matches only within its routing domain (the networks that routers join), so that tenants
 with equal addresses stay apart. A prefix of an address group matches in all networks. The address of a member
@@ -97,9 +99,9 @@ _PREFIX_LENGTHS = 129
 ADMIT = {Table.EGRESS_RULES: goto(Table.EGRESS_ADMIT), Table.INGRESS_RULES: goto(Table.INGRESS_ADMIT)}
 """For each table of security group rules: the `goto` that sends allowed packets to the conntrack commit."""
 _ClausesByRank = tuple[tuple[int, tuple[bytes, ...]], ...]
-"""The `conjunction` actions by which one remote address matches security group rules, by rule precedence.
+"""The `conjunction` actions by which one remote address matches security group rules, grouped by rank.
 
-Each pair has a precedence (`Rule.rank`) and the encoded instructions of the address's flows at that level.
+Each pair has a rank (`Rule.rank`) and the encoded instructions of the address's flows for that rank.
 """
 _CACHE_SIZE = 1024
 """The number of entries in each LRU cache of encoded `conjunction` actions.
@@ -140,8 +142,8 @@ def traffic_match(slot: Slot, side: RuleSide) -> Fields | None:
     """Return the match for a security group rule's IP version, protocol, and L4 ports or ICMP type.
 
     `slot` is the part of the rule that one flow can match, such as one masked piece of its port range. If
-    `side` is for replies, the rule's port is the source port. Return None for replies to an ICMP type that
-    has none.
+    `side` is for replies, the rule's port is the source port. Return None if `side` is for replies and the
+    rule's ICMP message has no reply.
     """
     fields: Fields = {"eth_type": ETH_TYPES[slot.family]}
     match slot.protocol:
@@ -188,9 +190,9 @@ def remote_address_match(table: Table, prefix: str) -> Fields:
 def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that allow or drop the packets that the security group rule `id` matches.
 
-    Local ports with the same set of security groups share flows, so the rule gets flows for each such set
-    that includes its group. Of duplicate rules in a set, only one yields flows: one that logs if there is
-    any, and then the first by id.
+    The rule gets flows for each policy that includes its group and that a local port has. Rules with the same
+    action, rank, traffic and remote side are duplicates, and only one of them yields flows in a policy: the
+    first by id of those that log, or the first by id if none logs.
     """
     rule = lens.rule(id)
     if rule is None:
@@ -209,10 +211,10 @@ def rule_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def _verdict_flows(lens: Lens, rule: Rule, slot: Slot, side: RuleSide, policy: Policy) -> Iterator[Flow]:
     """Yield the flow that allows or drops a security group rule's packets, and any flow that logs them.
 
-    `slot` gives the protocol and L4 ports, `side` the table and whether replies are matched, and `policy` the
-    set of security groups whose ports the flows apply to. The remote address is matched by prefix or by
-    `conj_id`. Logging is in a separate table, because overlapping flows of equal priority must have the same
-    actions.
+    The flows apply to the local ports with `policy`. `slot` gives the protocol and L4 ports, and `side` the
+    table and whether replies are matched. They match the remote address by `conj_id` if the rule names an
+    address set, and otherwise by the rule's prefix, if it has one. Logging is in a separate table, because
+    overlapping flows of equal priority must have the same actions.
     """
     traffic_fields = traffic_match(slot, side)
     conj_id = 0 if rule.address_set is None else lens.conjunction(rule.address_set, rule.rank)
@@ -252,12 +254,12 @@ def _specificity(slot: Slot, prefix: str | None) -> int:
 
 
 def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the `conjunction` flows that match the protocol and L4 ports of rules with a remote group.
+    """Yield the `conjunction` flows that match the protocol and L4 ports of rules that name an address set.
 
-    They are clause 2 of 2; clause 1 matches the addresses of the group's members. `id` encodes a direction,
-    rule precedence, IP version, protocol, and port prefix or ICMP type. All rules with these values share
-    their flows, within each set of security groups that a local port has. A set needs none if one of these
-    rules matches any remote address, because that rule decides for all of them.
+    They are clause 2 of 2; clause 1 matches the set's addresses. `id` is a rule slot: a direction, rank, IP
+    version, protocol, and port prefix or ICMP type. Within a policy, all rules with this slot share the
+    flows. A policy gets none if it also has a rule with this slot for all remote addresses, because that rule
+    decides for the same packets.
     """
     rules = lens.slot(id)
     if not any(rule.address_set for rule in rules):
@@ -289,11 +291,13 @@ def rule_slot_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def member_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the `conjunction` flows that match the endpoint `id` as a member of a rule's remote group.
+    """Yield the `conjunction` flows that match the endpoint `id` for rules that name its security groups.
 
-    They match its IP addresses only for local ports that can reach it, directly, by routers or in its VRF,
-    because tenants may use equal addresses. If it has joined a link-local IPv6 multicast group, as for VRRP
-    or OSPF, any link-local address with its MAC matches, too.
+    The endpoint may be local or remote. The flows match its IP addresses as the destination in EGRESS_RULES,
+    and as the source in INGRESS_RULES. Tenants may use equal addresses, so the flows apply only in the
+    routing domains and VRF networks where a local filtered port can reach the endpoint. If the endpoint has
+    joined a link-local IPv6 multicast group, as for VRRP or OSPF, any link-local address with its MAC
+    matches, too, in its own network.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.groups:
@@ -322,8 +326,9 @@ def _addresses_in_vrf(
     """Yield (network, address) for each other network of a VRF in which rules may match a member's address.
 
     The security group member has `addresses` in `home_network`; `vrf` lists the VRF's networks. A network
-    counts only if it has a local port with security groups, and no Plait router joins it to `home_network`.
-    An address is skipped if another reachable network's subnet contains it, too.
+    counts only if it has a local filtered port, and no Plait router joins it to `home_network`. An address is
+    skipped if it is ambiguous there: a second network, in the VRF or joined to that network by routers, also
+    has a subnet that contains it.
     """
     for network in vrf:
         if network.id != home_network and lens.is_filtered(network.id):
@@ -341,7 +346,10 @@ def _addresses_in_vrf(
 
 
 def address_group_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the `conjunction` flows that match the prefix `id` in rules about its address groups."""
+    """Yield the `conjunction` flows that match the prefix `id` as the remote address, in all networks.
+
+    They serve the security group rules that name an address group which lists this prefix.
+    """
     return prefix_clause_flows(lens, lens.address_groups_with(id), id)
 
 
@@ -357,19 +365,19 @@ def prefix_clause_flows(
 
 
 def _clauses_by_rank(lens: Lens, set_ids: Iterable[str]) -> _ClausesByRank:
-    """Return the `conjunction` actions by which an address matches the rules that name one of its groups.
+    """Return the `conjunction` actions by which an address matches the rules that name its address sets.
 
-    `set_ids` are the ids of the address's security groups or address groups. The actions are grouped by rule
-    precedence (rank), because all clauses of a conjunctive match need the same flow priority.
+    `set_ids` are the ids of the security groups or address groups that contain the address. The actions are
+    grouped by the rules' rank, because all clauses of a conjunctive match need the same flow priority.
     """
     return _conjunctions(tuple([use for set_id in set_ids for use in lens.uses(set_id)]))
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
 def _conjunctions(uses: tuple[tuple[int, int], ...]) -> _ClausesByRank:
-    """Return the encoded `conjunction(conj_id, 1/2)` actions for a remote address, by rule precedence.
+    """Return the encoded `conjunction(conj_id, 1/2)` actions for a remote address, grouped by rank.
 
-    `uses` has a rule precedence (rank) and a `conj_id` for each conjunctive match that includes the address.
+    `uses` has a (rank, `conj_id`) pair for each conjunctive match that includes the address.
     """
     by_rank: dict[int, list[int]] = {}
     for rank, conj_id in uses:
@@ -386,8 +394,8 @@ def _clause_templates(
 ) -> list[tuple[bytes, Callable[[int], bytes], bytes]]:
     """Return pre-encoded `conjunction` flows for a security group member, which lack only its IP address.
 
-    Members share them, so that large groups compile quickly. `clauses_by_rank` has the actions by rule
-    precedence, and `domain` identifies the router-connected networks in which the flows match. A template
+    Members share them, so that large groups compile quickly. The flows match IPv4, or IPv6 with `is_v6`, in
+    the routing domain whose VNI is `domain`. `clauses_by_rank` has their actions for each rank. A template
     consists of the encoded table and priority, a function from an address to the encoded match, and the
     instructions.
     """
@@ -415,8 +423,9 @@ def _address_clause_flows(
 ) -> Iterator[Flow]:
     """Yield the `conjunction` flows that match `prefix` as the remote address of egress and ingress rules.
 
-    `clauses_by_rank` has their actions by rule precedence, and `scope` further match fields, such as the
-    network. `mac` and `tcp_port`, if given, must be those of the remote end.
+    It is the destination in EGRESS_RULES, and the source in INGRESS_RULES. `clauses_by_rank` has the flows'
+    actions for each rank, and `scope` has further match fields, such as the network. If `mac` or `tcp_port`
+    is given, the flows also match it at the remote end.
     """
     for table, end in ((Table.EGRESS_RULES, "dst"), (Table.INGRESS_RULES, "src")):
         fields = {
@@ -437,12 +446,12 @@ def _address_clause_flows(
 
 
 def default_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that allow or drop packets from and to a port if no security group rule matches.
+    """Yield the flows that allow or drop the packets of a policy's ports if no security group rule matches.
 
-    `id` lists the port's security groups, joined by commas. The default is to deny if any of them denies.
-    Drops have explicit flows, so that they are counted; for Docker Compose's containers, the agent also
-    receives samples. If a group is stateless, further flows make the port's outgoing IP packets skip
-    conntrack.
+    `id` names the policy: the ids of its security groups, joined by commas. A direction's default is to deny
+    if any of the groups denies by default. Drops have explicit flows, so that they are counted. If a Docker
+    Compose container has the policy, dropped packets other than replies also go to the agent. If a group is
+    stateless, further flows in EGRESS make IP packets from the ports skip conntrack.
     """
     policy_number = lens.policy_number(id) if lens.is_policy(id) else None
     group_ids = id.split(",")
@@ -480,7 +489,8 @@ def default_verdict(groups: Sequence[Group | None], direction: Direction) -> tup
     """Return the action for packets that match no security group rule, and the id of the deciding group.
 
     The action is to allow only if all `groups` allow by default in `direction`. A group that is not known yet
-    (None) denies. The id is empty if no known group has the resulting default.
+    (None) denies. The deciding group is the first known one whose default is that action; without one, the id
+    is empty.
     """
     defaults = {None if group is None else default_of(group, direction) for group in groups}
     action = Action.ALLOW if defaults == {Action.ALLOW} else Action.DENY
@@ -495,13 +505,19 @@ def is_stateful(lens: Lens, groups: Iterable[str]) -> bool:
 
 
 def is_verdict_logged(lens: Lens, groups: Iterable[str], action: Action) -> bool:
-    """Return whether any of the security groups logs all packets with the verdict `action`, from any rule."""
+    """Return whether any of the security groups is set to log all packets with the verdict `action`.
+
+    The setting applies whichever rule or default has decided.
+    """
     log_settings = (group.log for group in map(lens.group, groups) if group is not None)
     return any(setting is not None and setting.covers(action) for setting in log_settings)
 
 
 def log_meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """Return the meters that rate-limit security group logging, one for each project that logs."""
+    """Return the meters that rate-limit security group logging, one for each project that logs.
+
+    The app runs once for the switch, and ignores `id`.
+    """
     return map(meter_of_logs, lens.log_numbers())
 
 
@@ -522,10 +538,10 @@ def verdict_branches(
 ) -> Iterator[tuple[Fields, bytes]]:
     """Yield (`ct_state` match, instructions) for each flow that allows or drops packets which match no rule.
 
-    `action` is the verdict, and `side` gives the table and whether replies are matched. `punt_actions`, if
-    any, copy a packet to the agent for logging. They apply to every denied packet, and to no allowed reply.
-    Of other allowed packets, only a connection's first is copied if the security groups use conntrack
-    (`is_tracked`), and otherwise all.
+    `action` is the verdict, and `side` gives the table and whether replies are matched. `is_tracked` means
+    that the policy uses conntrack. `punt_actions` copy a packet to the agent, and may be empty. They run for
+    every denied packet, and for no allowed reply. In the original direction, they run for an allowed
+    connection's first packet if `is_tracked`, and otherwise for every allowed packet.
     """
     if action is Action.DENY:
         yield side.ct_match, apply(punt_actions) if punt_actions else b""

@@ -53,9 +53,9 @@ class Tap(IntFlag):
     """The packet came from a local endpoint's port, so source filters match it by that port and not by its
     address, which may be spoofed. The table OBSERVED_SENDER sets this flag."""
     COPIED = 1 << 13
-    """The packet was observed after the table L2, which replicates multicast for each receiver.
-    Such replicas are ignored, except after the receiver's conntrack lookup, because observing hundreds of
-    them would exceed the switch's limits for one packet."""
+    """The packet, unicast or multicast, was observed after L2, which replicates multicast for each receiver.
+    OBSERVE ignores multicast packets with this flag, because observing hundreds of replicas would exceed the
+    switch's limits for one packet. It keeps those from INGRESS_RULES that have passed conntrack."""
 
 
 _REASON_BY_PUNT: dict[int, Reason] = {
@@ -150,8 +150,9 @@ def tapped_instructions(lens: Lens, owner: Key, flow: Flow, wanted: Tap) -> byte
 def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
     """Return what a flow does with its packets and why, as `plait observe` reports it.
 
-    The flow drops them, allows them, or receives or outputs them (`Tap.STEP`). Return None for any other
-    flow. `owner` is the object that the flow was compiled for, such as a security group rule.
+    The flag is `Tap.DROP`, `Tap.ALLOW`, or `Tap.STEP` for a flow that receives or outputs packets. Return
+    None for any other flow. `owner` is the object that the flow was compiled for, such as a security group
+    rule.
     """
     # Expired fragments leave conntrack with the registers of any other packet, even another project's.
     if flow.priority == EXPIRED_FRAGMENTS or flow.table >= Table.OBSERVE:
@@ -193,8 +194,8 @@ def _last_action(instructions: bytes) -> Action | GotoTable | None:
 def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
     """Return the security group rule or default action that a flow implements, as a cause to report.
 
-    `owner` is the object that the flow was compiled for. Return None unless it is a rule or a policy (a
-    port's set of security groups).
+    `owner` is the object that the flow was compiled for. If it is a rule, the cause is that rule. If it is a
+    policy, the cause is the default action of the deciding group. For any other owner, return None.
     """
     if owner.kind == "rule" and (rule := lens.rule(owner.id)) is not None:
         return rule_cause(rule)
@@ -210,8 +211,10 @@ def _policy_cause(lens: Lens, owner: Key, flow: Flow) -> Cause | None:
 def _drop_reason(flow: Flow, last_action: Action | GotoTable | None) -> Reason | None:
     """Return the reason for which a flow drops its packets, or None if it does not drop them.
 
-    Also return None for the drop of an endpoint's ARP or ND probe or announcement of its own address, because
-    the endpoint expects no reply.
+    `last_action` is the flow's final action or `goto_table`; None means that it has neither, and so drops. A
+    packet that goes to the agent counts as dropped if `_REASON_BY_PUNT` lists the reason. Also return None
+    for the drop of an ARP or ND packet by which an endpoint probes or announces its own address, because the
+    endpoint expects no reply.
     """
     if isinstance(last_action, Controller):
         return _REASON_BY_PUNT.get(last_action.userdata[0])
