@@ -22,8 +22,10 @@ _METER = packets_per_s(Punt.ARRIVAL, 1000)
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
     """Yield the flows that detect when a live-migrated virtual machine starts to run on this host.
 
-    While its port is still bound to the source host, its frames go only to the agent. The first frame shows
-    that the machine now runs here. One meter limits the rate of these frames for all machines.
+    A port gets a flow if it is expected here (`Arrival`) and plugged in, but still bound to the source host.
+    The flow matches the frames from that port and its MAC, and sends their Ethernet header to the agent, and
+    nothing elsewhere. The first frame shows that the machine now runs here. All these flows share one meter,
+    which is yielded, too.
     """
     arrivals = lens.members("arrivals", "")
     if arrivals:

@@ -1,6 +1,6 @@
 """Address assignment: DHCP requests and router solicitations go to the agent of the sender's host.
 
-So do the ARP and ND announcements by which an endpoint takes over an address of its allowed address pairs.
+So do the ARP and ND announcements by which an endpoint takes over an address of its address pairs.
 The package `protocols` builds the replies. These flows pass the packets to no other port, even if the agent
 does not reply, except that announcements on a physical network also leave by the uplink.
 """
@@ -49,7 +49,9 @@ DHCPV6: Fields = {
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that send a network's DHCP and DHCPv6 requests and router solicitations to the agent.
 
-    Each protocol gets its flow only if a subnet of the network is configured for it.
+    DHCP gets a flow if an IPv4 subnet has `dhcp`, and DHCPv6 if a subnet's IPv6 mode is stateful or
+    stateless. Router solicitations get one if a subnet has any IPv6 mode, except on a physical network, where
+    `physical.py` has their flow.
     """
     network = lens.network(id)
     if network is None:
@@ -72,11 +74,13 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that detect when a local endpoint takes over a virtual IP, as in a VRRP failover.
+    """Yield the flows that detect when a local endpoint takes over an address, as in a VRRP failover.
 
-    The virtual IP is an allowed address pair with a single address. The endpoint's gratuitous ARP or
-    unsolicited neighbour advertisement for it goes to the agent, which moves the address to the endpoint. The
-    endpoint's IPv6 duplicate address detection for it is dropped, so that the present owner can't object.
+    Only its address pairs with a single address get flows. The endpoint's gratuitous ARP or unsolicited
+    neighbour advertisement for that address goes to the agent, which moves the address to the endpoint. On a
+    physical network the packet also leaves by the uplink, unless a bare-metal machine has sent it. The
+    endpoint's IPv6 duplicate address detection for the address is dropped, so that the present owner can't
+    object.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

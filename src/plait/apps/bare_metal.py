@@ -10,8 +10,8 @@ and metadata). On that host's switch the port is a pair of patch ports, like a V
 
 All other frames stay on the physical network, where the machine answers ARP and ND itself. No frame leaves
 the host with the machine's MAC as its source, because physical switches would learn the MAC at this host.
-Routers and services have the same MAC on every host, so the machine sees a substitute MAC for each, which is
-unique to its port and moves with the port to another host.
+Routers and the host services have the same MAC on every host, so the machine sees a substitute MAC for each,
+which is unique to its port and moves with the port to another host.
 
 Limits: security groups can't filter the machine's traffic, and the replies of a load balancer's backends
 bypass its host.
@@ -41,12 +41,13 @@ _REQUESTS = ARP, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that connect a bare-metal machine on the uplink to this host's routers and services.
+    """Yield the flows that connect a bare-metal machine to the routers, DHCP and host services of this host.
 
-    Services include DHCP, DNS and metadata. A patch port represents the machine on the switch. Its frames for
-    a router or service, and copies of its ARP, ND and DHCP requests, pass from the uplink into that port.
-    Frames for the machine leave by the uplink. Their source MAC is replaced by one that is unique to the
-    machine's port, because routers and services have the same MAC on every host.
+    There are none unless the machine's port `id`, a pair of patch ports, is on this host. The machine's
+    frames to the MAC of a router, the DHCP server or the host services pass from the uplink into that port,
+    and so do copies of its ARP, ND and DHCP requests. Frames from these MACs to the port leave by the uplink.
+    Their source MAC is replaced by one that is unique to the port, because the real MACs are the same on
+    every host.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not endpoint.is_bare_metal:
@@ -84,8 +85,9 @@ def _duplicate_guard_flows(ofport: int, mac: int) -> Iterator[Flow]:
     """Yield the flows that keep this host from sending a bare-metal machine's frames back to the uplink.
 
     Copies of the machine's ARP, ND and DHCP requests enter the switch at `ofport`, so that this host can
-    answer them. The physical network has carried the originals already. So copies that the host does not
-    answer are dropped, and router solicitations go only to the agent.
+    answer them. The physical network has carried the originals already. So unanswered ARP and neighbour
+    solicitations are dropped, and router solicitations go only to the agent. L2 drops any frame from `ofport`
+    whose source is still `mac`, the machine's MAC.
     """
     for request in (ARP, ANY_SOLICITATION):
         yield ResolveTable.BARE_METAL_UNANSWERED.flow(match(in_port=ofport, **request), b"")

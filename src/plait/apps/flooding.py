@@ -1,17 +1,19 @@
-"""Flooding of broadcasts and unknown unicast to the ports that ask for it, like OVN's address `unknown`.
+"""Flooding of broadcasts and unknown unicast to ports with unknown addresses, like OVN's address `unknown`.
 
-Such a port "has unknown addresses" (`model/flooding.py`). A network without one has none of these flows.
+A network without a port with unknown addresses (`model/flooding.py`) has none of these flows. Such a port
+"accepts all frames" if it has no port security, and so no security groups.
 
     RESOLVE   an ARP or ND request that this host can't answer --> L2, and on an overlay also the agent
-              from such a port without port security: ARP replies, router solicitations, and DHCP requests
+              from a port that accepts all frames: ARP replies, router solicitations, and DHCP requests
               that the agent does not serve --> L2
-    L2        a broadcast ARP or ND request --> all such ports, bypassing their security groups
-              other broadcast and multicast --> those of them without port security
-              unicast to an unknown MAC, from a sender without security groups --> the same ports
+    L2        a broadcast ARP or ND request --> all ports with unknown addresses, bypassing security groups
+              other broadcast and multicast --> the ports that accept all frames
+              unicast to an unknown MAC, from an unfiltered sender --> the ports that accept all frames
 
-A port with security groups receives no ARP replies from other ports. Instead the agent learns the address
-from the reply, and the requester's host then answers the request (`agent/punts/learning.py`). A port with
-port security floods requests only from its known addresses, because receivers learn the sender's address.
+A filtered port receives no ARP replies from other ports. Instead the agent learns the address from the reply,
+and the requester's host then answers the request (`agent/punts/learning.py`). Unless a port accepts all
+frames, its requests are flooded only if their source is one of its endpoint's IP addresses, because receivers
+learn the sender's address.
 
 On a physical network most MACs are unknown, so unicast is flooded only if it comes from the uplink.
 """
@@ -56,11 +58,11 @@ _TO_L2 = goto(Table.L2)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that flood a network's frames to the ports that ask for flooding.
+    """Yield the flows and groups that flood a network's frames to its ports with unknown addresses.
 
-    These ports are like those with OVN's address `unknown`. All get broadcast ARP and ND requests. Those
-    without port security also get other broadcast, multicast and unknown unicast. Security groups filter only
-    the IP packets among these frames.
+    All these ports, local or remote, get broadcast ARP and ND requests. Those that accept all frames also get
+    other broadcast and multicast, and unicast to unknown MACs. That unicast must come from an unfiltered
+    sender on an overlay, and from the uplink on a physical network.
     """
     network = lens.network(id)
     if network is None or not _has_flooding(lens, id):
@@ -90,7 +92,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _has_flooding(lens: Lens, network: str) -> bool:
-    """Return whether any port of a network asks for flooded frames, as with OVN's address `unknown`.
+    """Return whether a network has a port with unknown addresses, on this host or on another.
 
     Such ports subscribe to the reserved multicast group `REQUESTS`. Only the group's number is read, and not
     its subscribers, so that flows are not recompiled whenever a subscriber changes.
@@ -101,8 +103,9 @@ def _has_flooding(lens: Lens, network: str) -> bool:
 def _untracked_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
     """Return the actions that deliver a flooded ARP, ND or non-IP frame to the local port `ofport`.
 
-    The frame bypasses the port's security groups and conntrack, which can't handle non-IP frames and must not
-    block address resolution. The port's ingress rate limit still applies.
+    The frame bypasses the port's security groups, so `filter` is ignored. It also bypasses conntrack, which
+    can't handle non-IP frames and must not block address resolution. The port's ingress rate limit still
+    applies.
     """
     is_limited = bool(rate_limit(lens, endpoint, TrafficDirection.INGRESS))
     return PacketCopy(OUT_PORT.set(ofport) + resubmit(Table.DELIVER), is_last=is_limited)
@@ -115,11 +118,12 @@ def _flood_flows(
     l2_matches: Sequence[tuple[Priority, Fields]],
     batch_priority: Priority,
 ) -> Iterator[Flow | Group]:
-    """Yield the flows that flood a network's packets that match `protocol`.
+    """Yield the flows and groups that send `copies` of one kind of a network's packets.
 
-    `copies` has the actions for each receiving port or host. `l2_matches` has the priority and the further
-    match fields of each flooding flow in the table L2. If the copies are too many for one flow, they are made
-    in batches, by flows with `batch_priority` in the table COPIES.
+    `protocol` has the match fields of that kind, such as ARP requests; if empty, it matches all frames. Each
+    pair of a priority and further match fields in `l2_matches` becomes one flow in the table L2. `copies` has
+    the actions for each receiving port or host. If they are too many for one flow, they are made in batches,
+    by flows with `batch_priority` in the table COPIES.
     """
     packets, fork = {**NETWORK.is_(network.vni), **protocol}, network_fork_group(network.vni)
     l2_copies, batch_flows = batch_copies(copies, packets, batch_priority, fork)
@@ -133,8 +137,9 @@ def _flood_flows(
 def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
     """Yield the flows that let frames from a physical network's uplink be flooded instead of dropped.
 
-    They pass non-IP frames, and ARP and ND replies for unknown MACs, to the table L2, which floods them. The
-    agent gets a copy of the replies, to learn the MACs of external next hops.
+    Two kinds go to the table L2: frames that are neither IP nor ARP, and those ARP replies and neighbour
+    advertisements whose destination MAC is unknown. The agent gets a copy of the second kind, to learn the
+    MACs of external next hops.
     """
     yield PortSecurityTable.UPLINK_OTHER.flow(match(in_port=uplink), _TO_L2)
     to_agent_and_l2 = instructions(apply(punt(Punt.NEIGHBOUR, WHOLE_PACKET)), _TO_L2)
@@ -147,9 +152,10 @@ def _uplink_flows(network: Network, uplink: int) -> Iterator[Flow]:
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that flood a local endpoint's ARP and ND requests if this host can't answer them.
 
-    There are none unless a port of the network asks for flooding, as with OVN's address `unknown`. If the
-    endpoint's own port does so and has no port security, its ARP replies, its router solicitations and the
-    DHCP requests that the agent does not serve are flooded, too.
+    There are none unless the network has a port with unknown addresses. On an overlay the agent gets a copy.
+    The requests must come from one of the endpoint's IP addresses, unless its port accepts all frames. Then
+    any source will do, and its ARP replies, its router solicitations and the DHCP requests that the agent
+    does not serve are flooded, too.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None or not _has_flooding(lens, endpoint.network):
@@ -178,10 +184,11 @@ def _request_from(address: str) -> Fields:
 
 
 def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """Yield the flows that flood a port's DHCP requests, so that a DHCP server on another port can answer.
+    """Yield the flows that let a port's DHCPv4 requests reach a DHCP server on another port.
 
-    The port has no port security, so other machines may be bridged behind it. Requests from the port's own
-    MAC go to the agent instead, if the port has an address in a subnet where Plait serves DHCP.
+    The port accepts all frames, so other machines may be bridged behind it. The requests skip the agent, and
+    continue in SERVICE like other IP packets. If the port has an address in a subnet where Plait serves DHCP,
+    a second flow sends the requests from the port's own MAC to the agent instead.
     """
     yield ResolveTable.FLOODED_DHCP.flow(match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
     dhcp_subnets = {

@@ -4,7 +4,8 @@ The host uplink is the link between the switch and its host's kernel. `model/vie
 which subnets the host routes. An internal network is one without egress, as with Docker's `--internal`. The
 flows by OpenFlow table:
 
-    RESOLVE    the host's ARP or ND request for a local endpoint --> ANSWER, with the switch's MAC on the link
+    RESOLVE    the host's ARP or ND request for a local endpoint --> ANSWER, with the switch's MAC on the
+               host uplink
     ENTER      to that endpoint --> ENTER_FIT --> its security groups, as from any external client
     ROUTE      to the gateway address, which the host has --> EXIT. Only pings and DNS end in the switch
                to the cloud's metadata service, from a network that may reach it --> EXIT
@@ -13,9 +14,9 @@ flows by OpenFlow table:
     OUTSIDE    to a host-routed subnet --> drop, because the host would route between separate networks
 
 The flows of `snat.py` and `published.py` stay in place, at lower priorities. They serve the connections that
-began before the subnet was routed, the sources that an endpoint forwards, and port forwarding from other
-hosts. Connections are tracked in the endpoint's conntrack zone for NAT, so that its connection limits apply,
-and so that new connections to the host's tunnel and BGP ports are dropped.
+began before the subnet was routed, the sources that an endpoint forwards, and the published ports of other
+hosts. Connections are tracked in the endpoint's NAT zone, so that its connection limits apply, and so that
+new connections to the host's tunnel and BGP ports are dropped.
 """
 
 from collections.abc import Iterator
@@ -53,10 +54,11 @@ from plait.wire.openflow.oxm import match
 
 
 def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the routes by which endpoints reach their host's link-local IPv4 addresses.
+    """Yield the flows in ROUTE that send packets for this host's link-local IPv4 addresses to its kernel.
 
-    They serve the subnet of the router interface `id`, and only if the router's external network is the link
-    to the host's kernel. The cloud's metadata address gets a route, too, if the network may reach it.
+    They match packets from the subnet of the router interface `id`, and pass them to EXIT. There are none
+    unless the subnet is IPv4 and the router's external network is a host uplink. The cloud's metadata address
+    gets such a flow, too, if the network may reach it.
     """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
@@ -75,9 +77,9 @@ def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that send packets for a subnet's gateway address to the host's kernel, which owns it.
 
-    They serve those subnets of the network `id` that the kernel routes without NAT, as it does a Docker
-    bridge. The switch answers unfragmented pings of the gateway itself. It drops egress to the subnet's other
-    addresses, because the kernel would route between separate networks.
+    They serve each host-routed subnet of the network `id`. The switch itself answers unfragmented pings to
+    the gateway address. Packets from any network that would leave by the host uplink for another address of
+    the subnet are dropped, because the kernel would route between separate networks.
     """
     if (network := lens.network(id)) is None:
         return
@@ -105,10 +107,11 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that carry packets without NAT between the local endpoint `id` and the host's kernel.
 
-    For each of the endpoint's addresses that the kernel has a route to, the switch answers the kernel's ARP
-    or ND, delivers its packets through the security groups, and lets the endpoint's packets out. If the
-    network has no egress (Docker's `--internal`), only the host may connect, from the subnet's gateway
-    address, and only replies may leave.
+    They serve each of its addresses in a host-routed subnet. The switch answers the kernel's ARP or ND for
+    the address. Packets from the host uplink to the address reach the endpoint through its security groups,
+    and the endpoint's packets from the address may leave by the host uplink. If the network has no egress
+    (Docker's `--internal`), only the host may connect, from the subnet's gateway address, and only replies
+    may leave.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -140,20 +143,16 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def routed_addresses(
     lens: Lens, endpoint: ResolvedEndpoint
 ) -> Iterator[tuple[str, RoutedSubnet, LocalUplink]]:
-    """Yield each address of a local endpoint that the host's kernel routes into the switch without NAT.
-
-    Each comes with its subnet, and with the link between the switch and the kernel.
-    """
+    """Yield (address, subnet, host uplink) for each address that `endpoint` has in a host-routed subnet."""
     for subnet, external in _host_routed_subnets(lens, endpoint.network):
         addresses = (address for address in endpoint.ips if span(subnet.prefix).covers(span(address)))
         yield from ((address, subnet, external) for address in dict.fromkeys(addresses))
 
 
 def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, LocalUplink]]:
-    """Yield the subnets of the network `id` that the host's kernel routes into the switch without NAT.
+    """Yield (subnet, host uplink) for each subnet of the network `id` that this host routes without NAT.
 
-    Each comes with the link between the switch and the kernel. A subnet whose router is gone is left out at
-    once, before the agent has removed its `RoutedSubnet`.
+    A subnet whose router is gone is left out at once, before the agent has removed its `RoutedSubnet`.
     """
     network = lens.network(id)
     for network_subnet in lens.subnets(id) if network is not None and network.is_host_routed else ():
@@ -168,9 +167,10 @@ def _host_routed_subnets(lens: Lens, id: str) -> Iterator[tuple[RoutedSubnet, Lo
 
 
 def _route_to_host_flow(vni: int, source: str, destination: str, external: LocalUplink) -> Flow:
-    """Return the flow that routes packets from the prefix `source` to `destination` via the host's kernel.
+    """Return the flow in ROUTE that sends packets for the address `destination` to the host's kernel.
 
-    `vni` is the sender's network, and `external` is the link between the switch and the kernel.
+    It matches packets from the prefix `source` in the network `vni`. It moves them into the network of the
+    host uplink `external`, and goes to EXIT.
     """
     route_match = match(**NETWORK.is_(vni), **prefix_match(source, "src") | prefix_match(destination, "dst"))
     to_host = instructions(apply(NETWORK.set(external.network.vni)), goto(Table.EXIT))

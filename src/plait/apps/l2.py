@@ -1,7 +1,7 @@
 """L2 forwarding: a destination MAC selects a local port, or the tunnel to another host.
 
-Frames to unknown MACs are dropped, unless a port has asked to receive them (`flooding.py`). An endpoint may
-have several MACs: its port's, and those of machines behind a bridge inside the endpoint.
+Frames to unknown MACs are dropped, unless a port accepts all frames (`flooding.py`). An endpoint may have
+several MACs: its port's, and those of machines behind a bridge inside the endpoint.
 """
 
 from collections.abc import Callable, Iterator
@@ -25,10 +25,11 @@ _TO_TRANSPORT = goto(Table.TRANSPORT)
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that forward frames for an endpoint's MACs to its local port, or to its remote host.
+    """Yield the flows that forward frames for an endpoint's MACs to its local port, or tunnel them.
 
-    A local port with security groups receives only IP, which must pass their ingress rules. For a local port,
-    one more flow drops and counts the unicast that it sends to unknown MACs.
+    A filtered local port receives only IP, which must pass its ingress rules. For a local port, one more flow
+    drops and counts the unicast that it sends to unknown MACs. There are no flows for a bare-metal machine,
+    or for a remote endpoint that is on a physical network or whose host is unknown.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.is_bare_metal:
@@ -76,10 +77,10 @@ def _tunnel_instructions(vtep: str) -> bytes:
 
 
 def forwarding_keys(vni: int, mac: str) -> tuple[bytes, ...]:
-    """Return the table, priority and match of each flow that could forward frames to `mac`.
+    """Return the keys (table, priority and match) of the flows in L2 that an endpoint with `mac` may have.
 
-    The agent looks these keys up to check whether a local or remote endpoint of the network `vni` has the
-    MAC.
+    One is for a remote endpoint or an unfiltered local port, and one for each IP version of a filtered local
+    port. The agent looks these keys up to check whether an endpoint of the network `vni` has the MAC.
     """
     destination = {**NETWORK.is_(vni), "eth_dst": mac_number(mac)}
     filtered = (

@@ -2,7 +2,7 @@
 
 The sender's host sends one copy to each local subscriber, and one to each other host with subscribers. Those
 hosts deliver only to their local subscribers, because a packet from a tunnel never enters a tunnel again. A
-copy for a port with security groups must pass their rules like any packet. A multicast group without
+copy for a filtered port must pass its ingress rules like any packet. A multicast group without
 subscribers has no flow, so its packets are dropped.
 
     L2        makes up to 100 copies; if there are more, one for each batch of 100 --> COPIES
@@ -105,7 +105,11 @@ class PacketCopy(NamedTuple):
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows and OpenFlow groups that copy a network's multicast to each group's subscribers."""
+    """Yield the flows and OpenFlow groups that copy multicast to its subscribers in the network `id`.
+
+    Each multicast group with subscribers gets a flow in L2, which matches the group's IP address and MAC, and
+    an OpenFlow group, which makes the copies. The reserved groups of `flooding.py` get neither.
+    """
     network = lens.network(id)
     if network is None:
         return
@@ -130,7 +134,8 @@ def batch_copies(
 
     Return the copies for the flow in the table L2, in order, and one flow in COPIES for each batch. Up to
     `COPIES_PER_BATCH` copies need no batches. With more, L2 recirculates the packet once for each batch, by
-    the group `fork`. The batches' flows have `priority`, and match `destination` and the batch's number.
+    the group `fork`. The batches' flows have `priority`. They match the batch's number and the fields
+    `destination`, which select the packets, for example by network and group address.
     """
     ordered = sorted(copies, key=lambda copy: copy.is_last)
     if len(ordered) <= COPIES_PER_BATCH:
@@ -152,11 +157,12 @@ def copies_to(
     *,
     local_copy: Callable[[Lens, ResolvedEndpoint, int, PortFilter], PacketCopy] | None = None,
 ) -> Iterator[PacketCopy]:
-    """Yield the actions that copy a multicast or flooded packet to the endpoints `members`.
+    """Yield the copies that take a multicast or flooded packet to the endpoints with the ids `members`.
 
-    Each local port gets a copy, and then each other host with members gets one by tunnel. On a physical
-    network, one copy for the uplink replaces those for other hosts. `local_copy` builds the actions for a
-    local port; by default they apply the port's security groups.
+    Each local member gets a copy, and then each other host with members gets one by tunnel. On a physical
+    network, one copy for the uplink replaces those for other hosts, even if all members are local.
+    `local_copy` builds the copy for a local member; None means `_local_copy`, which applies the port's
+    security groups.
     """
     local_copies: dict[int, PacketCopy] = {}
     remote_vteps: set[str] = set()
@@ -182,7 +188,8 @@ def copies_to(
 def _local_copy(lens: Lens, endpoint: ResolvedEndpoint, ofport: int, filter: PortFilter) -> PacketCopy:
     """Return the actions that deliver a copy of a multicast or flooded IP packet to the local port `ofport`.
 
-    The copy must pass the ingress rules of the port's security groups (`filter`), and its ingress rate limit.
+    The copy must pass the port's ingress rate limit and, if `filter` has a policy, that policy's ingress
+    rules.
     """
     if filter.policy and filter.is_stateful:
         return PacketCopy(ingress_policy_actions(ofport, filter), changes_packet=False, is_last=True)
@@ -213,9 +220,11 @@ class _TargetNetwork(NamedTuple):
 
 
 def route_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flows that route local endpoints' multicast to subscribers in a router's other networks.
+    """Yield the flows and groups that route multicast from the network `id` into other networks.
 
-    Each subnet of the network that has a multicast router gets its own flows.
+    Each subnet on a router with multicast enabled gets its own flows. They match multicast from the subnet's
+    addresses, and copy it to the subscribers in the router's other overlay networks. There are none for a
+    physical network, or if this host has no port in the network.
     """
     interfaces = lens.multicast_interfaces(id)
     network = lens.network(id)
@@ -237,10 +246,10 @@ def route_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _target_networks(lens: Lens, interfaces: Sequence[RouterInterface]) -> list[_TargetNetwork]:
-    """Return the overlay networks into which a subnet's multicast is routed.
+    """Return the overlay networks into which a subnet's multicast is routed, sorted by id.
 
-    `interfaces` are the router interfaces on the subnet. The targets are these routers' other networks of the
-    same IP version.
+    `interfaces` are the subnet's interfaces of routers with multicast enabled. The targets are the other
+    networks on which these routers have an interface of the same IP version.
     """
     targets: dict[str, _TargetNetwork] = {}
     for near in interfaces:
@@ -269,10 +278,11 @@ def _mtu_check(lens: Lens, network: Network, targets: Sequence[_TargetNetwork]) 
 
 
 def _gateway_flows(from_subnet: dict[str, Value], version: int, mark_actions: bytes) -> Iterator[Flow]:
-    """Yield the flows that select a subnet's multicast (`from_subnet`) for routing into other networks.
+    """Yield the flows in GATEWAY that mark a subnet's multicast for routing, and pass it to L2.
 
-    `mark_actions` store the router in a register and check the MTU. The table L2 then makes the routed
-    copies. A packet with a TTL of 0 or 1 stays in its network, and causes no ICMP error (RFC 1812, 5.3.1).
+    `from_subnet` has the match fields for the network and the source prefix, whose IP version is `version`.
+    `mark_actions` store the router in a register and check the MTU. A packet with a TTL of 0 or 1 goes to L2
+    unmarked, so it stays in its network, and causes no ICMP error (RFC 1812, 5.3.1).
     """
     to_groups = {**from_subnet, **prefix_match(_MULTICAST_PREFIXES[version], "dst"), **MULTICAST}
     yield GatewayTable.MULTICAST.flow(match(**to_groups), instructions(apply(mark_actions), goto(Table.L2)))
@@ -283,11 +293,12 @@ def _gateway_flows(from_subnet: dict[str, Value], version: int, mark_actions: by
 def _routed_copy_flows(
     lens: Lens, network: Network, targets: Sequence[_TargetNetwork], routed_fields: dict[str, Value]
 ) -> Iterator[Flow | Group]:
-    """Yield the flows that route multicast from `network` to each group's subscribers in `targets`.
+    """Yield the flows and groups that copy multicast from `network` to its subscribers in `targets`.
 
-    `routed_fields` match the packets that may be routed. A copy for a target network gets that network's VNI,
-    the router's MAC as its source, and a decremented TTL. The same flow makes the unrouted copies for
-    subscribers in the sender's own network.
+    Each routable multicast group with subscribers in a target gets one flow in L2. It matches the group's
+    address and `routed_fields`, which select the packets that may be routed. A copy for a target gets that
+    network's VNI, the MAC of the router's interface there as its source, and a decremented TTL. The same flow
+    makes the unrouted copies for subscribers in `network`.
     """
     copies_by_group: dict[str, list[PacketCopy]] = {}
     for target in targets:

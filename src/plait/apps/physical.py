@@ -9,9 +9,9 @@ The uplink is the switch's port to the LAN or VLAN, like OVN's localnet port. Th
 
 Endpoints of other hosts are reached by the uplink, too: no tunnel leads to them, and their own hosts answer
 ARP and ND for them. IGMP and MLD queries are admitted from the uplink, and so are router advertisements if a
-subnet has an `ipv6_mode`. Replies of external DHCP servers are dropped if Plait serves DHCP in the network.
+subnet has an IPv6 mode. Replies of external DHCP servers are dropped if Plait serves DHCP in the network.
 
-External neighbours are the next hops on a physical network. The agent learns their MACs from ARP and ND.
+The agent learns the MACs of external next hops, such as upstream routers, from ARP and ND.
 
     RESOLVE   replies and announcements from an uplink --> the agent
     UPLINK    the next hop's MAC is known --> the uplink; unknown --> the agent resolves it (`switch.py`)
@@ -24,7 +24,8 @@ or may have it (`agent/punts/address_conflicts.py`).
     RESOLVE   a request for the address from the uplink --> drop
     and while another machine has the address:
               a local endpoint's request for the address --> the uplink, so that the other machine replies
-              a request from the address --> drop, because its receivers would learn a local MAC
+              an unanswered request with the address as its source --> drop, because its receivers
+              would learn a local MAC
 
 Source: RFC 5227, section 2.4; RFC 4862, section 5.4.5.
 """
@@ -77,10 +78,11 @@ _TO_AGENT = to_agent(Punt.NEIGHBOUR)
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that bridge a physical (provider) network between its uplink and the local ports.
+    """Yield the flows that bridge the physical network `id` between its uplink and the local ports.
 
-    Frames for no local port leave by the uplink. IP, ARP and ND from the uplink reach the local ports. A host
-    without a port in the network gets no flows.
+    Frames for no local port leave by the uplink. IP from the uplink is switched by its destination MAC, and
+    the ARP and ND requests from the uplink that this host can't answer go to all local ports. There are no
+    flows unless this host has both the uplink and a local port in the network.
     """
     network = lens.network(id)
     uplink = None if network is None else lens.uplink(network)
@@ -123,11 +125,12 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that hide a distributed router's interface from the physical network that it is on.
+    """Yield the flows that hide the router interface `id` from its network, if that is a physical one.
 
-    The router exists on every host, so physical switches would see its MAC in many places. Routed frames
-    therefore leave by the uplink from a MAC that only this host uses, and ARP and ND requests from the uplink
-    for the router's addresses are dropped.
+    The router exists on every host, so physical switches would see its MAC in many places. Frames from that
+    MAC for no local port therefore leave by the uplink with a source MAC that only this host uses. Frames
+    from `routed_ingress_mac` leave unchanged, because that MAC is unique already. ARP and ND requests from
+    the uplink for the interface's address, or its IPv6 link-local address, are dropped.
     """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)
@@ -187,9 +190,9 @@ def _to_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow
 def _from_uplink_flows(lens: Lens, network: Network, uplink: int) -> Iterator[Flow]:
     """Yield the flows that admit a physical network's frames from the uplink to its local ports.
 
-    IP packets are switched by their MAC, unless they are for this host's external (NAT) addresses. All
+    IP packets are switched by their MAC, unless they are for this host's external addresses. All
     local ports get the ARP and ND requests that this host can't answer, broadcast ARP and ND replies, and
-    IGMP and MLD queries. They also get router advertisements if a subnet has an `ipv6_mode` (SLAAC or
+    IGMP and MLD queries. They also get router advertisements if a subnet has an IPv6 mode (SLAAC or
     DHCPv6), and broadcast DHCP replies unless Plait serves DHCP in the network.
     """
     in_network, to_endpoints = NETWORK.is_(network.vni), apply(local_port_outputs(lens, network))
@@ -236,9 +239,9 @@ def announcement_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows for an external next hop, such as an upstream router, whose MAC the agent has learned.
 
-    Packets that are routed to the next hop get its MAC as their destination, and leave by the uplink. An IPv4
-    next hop's gratuitous ARP requests go to the agent and to all local ports, because they may announce a new
-    MAC.
+    `id` is "network/address". Packets that are routed to the next hop get its MAC as their destination, and
+    leave by the uplink. For IPv4, gratuitous ARP requests from the uplink for the next hop's address go to
+    the agent and to all local ports, because they may announce a new MAC.
     """
     neighbour = lens.neighbour(id)
     network = lens.network(neighbour.network) if neighbour is not None else None
@@ -259,9 +262,10 @@ def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def neighbour_from_match(match: bytes) -> tuple[int, str] | None:
-    """Return the network's VNI and the next hop's IP address from the encoded match of a flow in UPLINK.
+    """Return the network's VNI and the next hop's IP address that a flow in the table UPLINK matches.
 
-    This table sets the MACs of external next hops. Return None if the flow is not for a single next hop.
+    `match` is in OpenFlow's wire format (OXM). Return None unless it has one exact VNI and one exact next
+    hop.
     """
     fields = decode_match(match)
     vni, next_hop = fields.get(NETWORK.field), fields.get(NEXT_HOP.field)
@@ -277,12 +281,13 @@ def neighbour_from_match(match: bytes) -> tuple[int, str] | None:
 
 
 def withheld_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that stop this host from answering ARP or ND for an address that may be a duplicate.
+    """Yield the flows that stop this host from answering ARP or ND for a withheld address.
 
-    The address is an external one, such as a floating IP, which another machine on the physical network has
-    or may have. Requests for it from the uplink are dropped. Once that machine is known, local requests for
-    the address leave by the uplink, so that the machine replies. Announcements and unanswered requests from
-    the address are then dropped, because their receivers would learn a local MAC.
+    `id` is "network/address". Requests for the address from the uplink are dropped.
+
+    Once the agent has the MAC of another machine that uses the address, local endpoints' requests for it
+    leave by the uplink, so that this machine replies. Announcements of the address, and unanswered requests
+    with it as their source, are then dropped, because their receivers would learn a local MAC.
     """
     withheld = lens.withheld(id)
     network = None if withheld is None else lens.network(withheld.network)

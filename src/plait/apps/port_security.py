@@ -1,11 +1,11 @@
 """Port security: classify the frames of a local port into its network, and drop spoofed ones.
 
 With port security an endpoint may send IPv4, ARP and IPv6 only from its own MAC and addresses, its link-local
-address, and its allowed address pairs. It may also send the requests that configure an address (DHCP, ND,
-MLD) before it has one, and from any link-local address. All other packets are dropped and counted by port.
-The agent gets their headers, and learns the addresses that the endpoint has generated itself
-(docs/design/guests.md). A port without port security (a router, a bridge) may send anything, and its ARP and
-ND requests are answered as for every port.
+address, and its address pairs. The requests that configure an address may have other source addresses: DHCP
+any, DHCPv6 and MLD any link-local one, and ND solicitations any link-local one or `::`. All other packets are
+dropped and counted by port. The agent gets their headers, and learns the addresses that the endpoint has
+generated itself (docs/design/guests.md). An open port, which has no port security (a router, a bridge), may
+send anything, and its ARP and ND requests are answered as for every port.
 
 A VLAN subport, as in a Neutron trunk, is a pair of patch ports: the subport itself, and its peer, the trunk
 end. Its frames are tagged on the parent port, and untagged in the pipeline.
@@ -73,8 +73,9 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that assign a local port's untagged frames to its network, and drop spoofed ones.
 
     The table CLASSIFY applies the port's egress rate limit, mirrors and DSCP, and loads its network, NAT zone
-    and security groups into registers. PORT_SECURITY admits packets from the port's own addresses and allowed
-    address pairs, and drops the rest. Without port security, any source is admitted.
+    and policy into registers. PORT_SECURITY admits packets from the port's own addresses and address pairs,
+    and drops the rest. An open port may send from any source. There are no flows for a remote endpoint, or
+    while one of the port's security groups is unknown.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -132,7 +133,10 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def spoofed_drop_flow(ofport: int) -> Flow:
-    """Return the flow that drops and counts a port's spoofed packets, and reports them to the agent."""
+    """Return the flow that drops and counts each packet from `ofport` that port security does not admit.
+
+    The agent gets the packet's first bytes, which hold its source MAC and source address.
+    """
     report = apply(punt(Punt.REFUSED, _SOURCE_HEADER_BYTES, meter=meter_of_asker(ofport)))
     return PortSecurityTable.SPOOFED.flow(match(in_port=ofport), report)
 
@@ -168,10 +172,10 @@ def _admit_v4(ofport: int, mac: int, address: int) -> Iterator[Flow]:
 def _admit_link_local(ofport: int, mac: int) -> Iterator[Flow]:
     """Yield the flows that let a port's link-local IPv6 and address configuration pass port security.
 
-    All packets must have the source MAC `mac`. Any IPv6 may come from the link-local address derived from it.
+    All packets must have the source MAC `mac`. Any IPv6 may come from that MAC's link-local address (EUI-64).
     Neighbour solicitations (RFC 4862, 5.4.2), router solicitations (RFC 4861, 4.1), DHCPv6 (RFC 8415, 18.2)
-    and MLD reports (RFC 3810, 5.2.13) may come from any link-local address, and the solicitations also from
-    `::`. This is safe because all replies return to the port itself.
+    and MLD reports (RFC 3810, 5.2.13) may come from any link-local address, and both kinds of solicitation
+    also from `::`. This is safe because all replies return to the port itself.
     """
     yield _admit(ofport, mac, eth_type=ETH_IPV6, ipv6_src=link_local_number(mac))
     for source in (0, _ANY_LINK_LOCAL):
@@ -182,7 +186,7 @@ def _admit_link_local(ofport: int, mac: int) -> Iterator[Flow]:
 
 
 def _admit_pair(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Iterator[Flow]:
-    """Yield the flows that let IP and ARP from the allowed address pair `mac`, `prefix` pass port security.
+    """Yield the flows that let IP and ARP from the address pair `mac`, `prefix` pass port security.
 
     They have a lower priority than the flows for the port's own addresses, which the prefix may contain.
 
@@ -206,11 +210,12 @@ def _admit_pair(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Ite
 
 
 def _pair_learning_flows(ofport: int, mac: int, prefix: str) -> Iterator[Flow]:
-    """Yield the flow by which the agent learns that a port uses the address of an allowed address pair.
+    """Yield the flow by which the agent learns that a port uses the address pair `mac`, `prefix`.
 
-    ARP or neighbour solicitations from `mac` and this address pass port security, and the agent gets a copy.
-    It binds the address to the port, unless another endpoint has it. It learns from requests because machines
-    behind a bridge seldom announce themselves. There is no flow unless `prefix` is a /32 or /128.
+    There is no flow unless `prefix` is a single address (/32 or /128). The port's ARP or neighbour
+    solicitations from `mac` and that address pass port security, and the agent gets a copy. The agent binds
+    the address to the port, unless another endpoint has it. It learns from requests because machines behind a
+    bridge seldom announce themselves.
     """
     address, _, prefix_length = prefix.partition("/")
     if prefix_length == "32":
@@ -223,11 +228,12 @@ def _pair_learning_flows(ofport: int, mac: int, prefix: str) -> Iterator[Flow]:
 
 
 def _prefix_learning_flows(ofport: int, mac: int, prefix: str, *, is_physical: bool) -> Iterator[Flow]:
-    """Yield the flow by which the agent learns which addresses of an allowed address pair a port uses.
+    """Yield the flow by which the agent learns which addresses of the pair `mac`, `prefix` a port uses.
 
-    The port's ARP from, or neighbour advertisements for, an address in `prefix` go to the agent, which
-    decides whether to bind the address to the port. ARP also passes port security, except on a physical
-    network (`is_physical`). A /32 or /128 gets no flow.
+    The flow matches the port's packets from `mac`: ARP with a sender address in `prefix`, or neighbour
+    advertisements with a target in it. They go to the agent, which decides whether to bind the address to the
+    port. ARP also passes port security, except on a physical network (`is_physical`); advertisements don't. A
+    /32 or /128 gets no flow.
     """
     network = ipaddress.ip_network(prefix)
     if network.num_addresses == 1:
@@ -246,10 +252,10 @@ def _prefix_learning_flows(ofport: int, mac: int, prefix: str, *, is_physical: b
 
 
 def _open_port_learning_flows(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """Yield the flows by which the agent learns the addresses of a port without port security.
+    """Yield the flows by which the agent learns the addresses of an open port.
 
-    All the port's ARP and neighbour solicitations are admitted. The agent gets a copy unless their source is
-    one of the endpoint's known addresses.
+    All the port's ARP and neighbour solicitations are admitted. The agent gets a copy, unless they come from
+    an IP address that the endpoint already has, and from the MAC that is recorded for this address.
     """
     for request in (ARP, ANY_SOLICITATION):
         yield PortSecurityTable.UNKNOWN_SENDER.flow(
@@ -275,10 +281,10 @@ def _punt_for_learning(ofport: int, size_bytes: int = _SOURCE_HEADER_BYTES) -> b
 
 
 def _admit_v6_pairs(endpoint: ResolvedEndpoint, ofport: int) -> Iterator[Flow]:
-    """Yield the flows that let the neighbour discovery of IPv6 allowed address pairs pass port security.
+    """Yield the flows that let the neighbour discovery of a port's IPv6 address pairs pass port security.
 
-    Each pair's MAC may send from its link-local address, and send solicitations from `::`. A pair with a
-    single address may also announce it to all nodes by a neighbour advertisement (RFC 4861, 7.2.6).
+    Each pair's MAC gets the flows of `_admit_link_local`, as the port's own MAC does. A pair with a single
+    address may also announce it to all nodes by a neighbour advertisement (RFC 4861, 7.2.6).
     """
     for mac in sorted({mac_number(mac) for prefix, mac in endpoint.pairs if ":" in prefix}):
         yield from _admit_link_local(ofport, mac)

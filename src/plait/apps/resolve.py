@@ -38,8 +38,12 @@ _REPLY_TEMPLATE = (apply(set_field("eth_dst", _PLACEHOLDER_MAC)) + _TO_ANSWER).s
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that answer ARP and ND requests for the addresses of a local or remote endpoint.
 
-    They include the link-local address of each MAC that the endpoint uses for IPv6. There are no flows while
-    the endpoint's host is unknown. On a physical network only the endpoint's own host answers.
+    Each address in `endpoint.ips` is answered with the MAC that uses it, and so is the link-local address of
+    each MAC that uses IPv6. If the endpoint's port accepts all frames, unfiltered senders' requests for
+    `endpoint.ips` go to L2 instead, so that the address's present owner replies.
+
+    There are no flows while the endpoint's host is unknown. On a physical network only the endpoint's own
+    host answers, and no host answers for a bare-metal machine.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -106,26 +110,30 @@ def _resolve_v6(vni: int, address: int, mac: int, reply: bytes, *, is_local: boo
 def responder_flow(
     vni: int, address: str, reply: bytes, priority: Priority = ResolveTable.KNOWN_ADDRESS
 ) -> Flow:
-    """Return the flow that answers ARP or ND for an address that is no endpoint's, such as a router's.
+    """Return the flow in RESOLVE that answers ARP or ND requests for `address`, such as a router's.
 
-    `reply` has the instructions that produce the reply.
+    It matches the requests from any port of the network `vni`. `reply` has the instructions that build the
+    reply.
     """
     return priority.flow(match(**NETWORK.is_(vni), **request_for(address)), reply)
 
 
 def address_conflict_flow(vni: int, address: int, **fields: int) -> Flow:
-    """Return the flow that sends ARP requests whose sender claims one of this host's addresses to the agent.
+    """Return the flow that sends ARP requests with the sender address `address` to the agent.
 
-    On a physical network, such a request shows that another machine uses the address (RFC 5227, section 2.4).
+    `address` is an IPv4 address of this host or of a local endpoint, on the physical network `vni`. Such a
+    request shows that another machine uses it (RFC 5227, section 2.4). `fields` narrow the match, for example
+    to the uplink's `in_port`.
     """
     request = match(**NETWORK.is_(vni), **ARP_REQUEST, arp_spa=address, **fields)
     return ResolveTable.ADDRESS_CONFLICT.flow(request, to_agent(Punt.NEIGHBOUR))
 
 
 def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
-    """Return the table, priority and match of each flow that could answer ARP or ND for `address`.
+    """Return the keys (table, priority and match) of the two flows that may answer ARP or ND for `address`.
 
-    The agent looks these keys up to check whether the address has a responder in the network `vni`.
+    One is for a known address, such as an endpoint's or a router's, and one for an address of the host
+    services. The agent looks these keys up to check whether the address has a responder in the network `vni`.
     """
     if ":" in address:
         request = _solicitation_matcher(vni)(ipv6_number(address))
@@ -136,22 +144,23 @@ def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
 
 @lru_cache(maxsize=4096)
 def _arp_request_matcher(vni: int) -> Callable[[int], bytes]:
-    """Return a function that encodes the match for ARP requests for an address in the network `vni`."""
+    """Return a function from a target address to the match for ARP requests for it in network `vni`."""
     return match_by("arp_tpa", **NETWORK.is_(vni), **ARP_REQUEST)
 
 
 @lru_cache(maxsize=4096)
 def _solicitation_matcher(vni: int) -> Callable[[int], bytes]:
-    """Return a function that encodes the match for ND requests for an address in the network `vni`."""
+    """Return a function from a target address to the match for ND requests for it in network `vni`."""
     return match_by("nd_target", **NETWORK.is_(vni), **SOLICITATION)
 
 
 def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that set the destination MAC of routed or load-balanced packets for an endpoint.
+    """Yield the static neighbour entries of the local or remote endpoint `id`, one for each address.
 
-    They are static neighbour entries, one for each address, so no ARP or ND is needed. Only the IP versions
-    for which the network has a router or a load balancer get flows. There are none while the endpoint's host
-    is unknown, so that senders receive an ICMP error.
+    Each flow in NEIGHBOUR matches the routed or load-balanced packets whose next hop is that address, sets
+    their destination MAC, and goes to L2. So no ARP or ND is needed. Only the IP versions for which the
+    network has a router or a load balancer get flows. There are none while the endpoint's host is unknown, so
+    that senders receive an ICMP error.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None:
@@ -174,9 +183,9 @@ def next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def next_hop_key(vni: int, version: int, address: int) -> bytes:
-    """Return the table, priority and match of the flow that resolves the next hop `address` to its MAC.
+    """Return the key (table, priority and match) of the flow in NEIGHBOUR that sets an endpoint's MAC.
 
-    `vni` is the next hop's network, and `version` its IP version.
+    `address` is the next hop's IP address as an integer, `version` is 4 or 6, and `vni` is its network.
     """
     register = NEXT_HOP if version == 4 else NEXT_HOP_V6
     return NeighbourTable.ENDPOINT.key(
