@@ -2,14 +2,14 @@
 
 The flows by OpenFlow table. EXIT begins the egress NAT, OUTSIDE picks the next hop, and LOCAL answers pings.
 
-    ROUTE     to the external network's prefixes, 0.0.0.0/0 or ::/0, if the router has a gateway --> EXIT
+    ROUTE     to the external network's prefixes, 0.0.0.0/0 or ::/0, given an external gateway --> EXIT
               by a static route with a next hop on the external network --> EXIT; OUTSIDE sets that next hop
               by a route that ends at another router's gateway --> EXIT, as a packet of that router
               a ping of this host's or the router's external address --> LOCAL
     EXIT_NEW  a new connection that was not translated --> its sender gets an ICMP error: no route
 
-With port forwarding, replies return by the host that received the request, so EXIT also gets packets on hosts
-that have no egress themselves. Floating IPs and IPv6 without NAT leave by the endpoint's host, even if the
+A published port's replies return by the host that received the request, so EXIT also gets packets on hosts
+that have no egress themselves. Floating IPs and routed IPv6 leave by the endpoint's host, even if the
 router has gateway hosts. They use the gateway hosts only if the endpoint's host has no uplink.
 """
 
@@ -46,9 +46,10 @@ class LocalUplink(msgspec.Struct, frozen=True):
 
 
 def external_next_hop_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that send egress to the next hop of a static route, instead of the default gateway.
+    """Yield the flows of OUTSIDE that send egress to a static route's next hop, not to the default gateway.
 
-    They serve those static routes of the router `id` whose next hop is on its external network.
+    Each matches the packets of the router `id` to one route's destination. A route qualifies if it has a
+    single next hop, which is on the router's external network. A host without an uplink there gets no flows.
     """
     router = lens.router(id)
     external = None if router is None or router.gateway is None else lens.network(router.gateway.network)
@@ -88,12 +89,12 @@ def local_uplink(lens: Lens, network: str) -> LocalUplink | None:
 def egress_route_flows(
     lens: Lens, router: Router, routed_prefixes: Container[str], largest_bytes: int
 ) -> Iterator[Flow]:
-    """Yield a router's routes to its external network: default routes, on-link subnets and static routes.
+    """Yield the flows of ROUTE that send a router's egress to EXIT; none if it has no external gateway.
 
-    `routed_prefixes` are skipped, because the router has internal routes to them. The flows also answer pings
-    of the host's and the router's external addresses, and reject new connections that have no egress with an
-    ICMP error. `largest_bytes` is the largest MTU of the router's networks. If it exceeds the external MTU,
-    packets are checked for size.
+    They match the default routes, the external subnets, and static routes with a next hop there. They skip
+    `routed_prefixes`, to which the router has inside routes. Further flows answer pings of the host's and the
+    router's SNAT addresses, and reject new connections that no other flow of EXIT_NEW takes. `largest_bytes`
+    is the largest MTU of the router's networks; if it exceeds the external MTU, packets are checked for size.
     """
     external = None if router.gateway is None else lens.network(router.gateway.network)
     if external is None:
@@ -115,11 +116,12 @@ def egress_route_flows(
 
 
 def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
-    """Yield the flows of a route that reaches an external network through another router's gateway.
+    """Yield the flows of a `route` of `router` that leads out by a second router, `route.out_by`.
 
-    Packets to the route's prefix are treated as that router's egress, and get its NAT. There are no flows
-    unless its gateway serves a subnet of `router` in the route's IP version. `largest_bytes` is the largest
-    MTU of the inside networks; if it exceeds the external MTU, packets are checked for size.
+    Packets to the route's prefix go to EXIT as the second router's egress, and get its NAT. There are no
+    flows unless the second router's external gateway serves a subnet of `router` in the route's IP version.
+    `largest_bytes` is the largest MTU of `router`'s networks; if it exceeds the external MTU, packets are
+    checked for size.
     """
     gateway_router = None if route.out_by is None else lens.router(route.out_by)
     external = (
@@ -145,9 +147,9 @@ def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes:
 def _egress_actions(lens: Lens, router: Router, external: Network, largest_bytes: int) -> bytes:
     """Return the actions that route a packet into the router's external network.
 
-    They decrement the TTL and load that network's VNI into the register NETWORK. `largest_bytes` is the
-    largest MTU of the inside networks. If it exceeds the MTU of the uplink, or of the tunnel to a gateway
-    host, they also mark oversize packets for an ICMP error.
+    They decrement the TTL and load that network's VNI into NETWORK. The size limit is the uplink's MTU, or
+    the tunnel's if that is smaller and the router has gateway hosts. If `largest_bytes`, the largest MTU of
+    the inside networks, exceeds the limit, the actions also mark packets above the limit as OVERSIZE.
     """
     actions = dec_ttl() + NETWORK.set(external.vni)
     mtu_bytes = uplink_mtu_bytes(external)
@@ -157,9 +159,9 @@ def _egress_actions(lens: Lens, router: Router, external: Network, largest_bytes
 
 
 def _no_egress_flows(router: Router) -> Iterator[Flow]:
-    """Yield the fallback flows that reject a router's new outbound connections with an ICMP "no route" error.
+    """Yield the fallback flows of EXIT_NEW that reject a router's new connections with ICMP "no route".
 
-    They apply if no flow for SNAT, a floating IP or forwarding without NAT matches the connection.
+    They apply if no flow for SNAT, a floating IP or a routed source matches the connection.
     """
     for eth_type in IP_TYPES:
         yield ExitNewTable.NO_EGRESS.flow(match(**ROUTER.is_(router.vni), **NEW, eth_type=eth_type), NO_ROUTE)

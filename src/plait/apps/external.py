@@ -1,12 +1,13 @@
 """The flows that all endpoints share on an external network: ingress from its uplink, and egress routing.
 
 Capitals name OpenFlow tables. Egress passes EXIT (conntrack), EXIT_NEW (SNAT), LEAVE (source check), OUTSIDE
-(next hop) and UPLINK (output). Ingress begins in ENTER. A published port is an L4 port with port forwarding.
+(next hop) and UPLINK (output). Ingress begins in ENTER.
 
 CLASSIFY   from the uplink --> PORT_SECURITY: ARP and ND --> RESOLVE; IP --> ENTER
-           from a tunnel --> EXIT: a request to a published port --> ENTER; its reply --> LEAVE
-EXIT       from a local endpoint --> conntrack, in the endpoint's own zone for NAT --> EXIT_NEW
-           IPv6 to the external addresses that Plait assigns is first marked for SNAT (TO_POOL)
+           from a tunnel --> EXIT: a request that another host received at a published port --> ENTER
+                                   the reply to a request that this host received --> LEAVE
+EXIT       from a local endpoint --> conntrack, in its port's NAT zone --> EXIT_NEW
+           IPv6 to the pool of an external subnet is first marked for SNAT (TO_POOL)
 EXIT_NEW   a reply to a request that another host has received --> tunnelled back to that host
 OUTSIDE    on-link --> the next hop is the destination; any other packet --> the external subnet's gateway
 
@@ -48,10 +49,10 @@ CAME_BY_TUNNEL = 1
 """The `ct_mark` of an inbound connection that another host received from outside and tunnelled here.
 
 Replies must return by that host, so the connection's `ct_label` holds its VTEP address. Both are set in the
-conntrack zone for the endpoint's NAT.
+NAT zone of the endpoint's port.
 """
 PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
-"""The destination MAC that marks a forwarded port's reply, in the tunnel to the host that got the request.
+"""The marker of a published port's reply: its destination MAC in the tunnel to the host that got the request.
 
 That host then sends the reply out to the external client.
 """
@@ -82,10 +83,10 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> Flow:
-    """Return the flow that turns egress to one of this host's own external addresses around, into ingress.
+    """Return the flow of OUTSIDE that turns egress to an external address of this host into ingress.
 
-    `destination` matches the address, such as a floating IP, and `mac` is its MAC. The packet restarts in
-    table ENTER, as if it came from the uplink.
+    `destination` holds the match fields for that address, such as a floating IP. The packet gets the
+    address's `mac` as its destination, and restarts in ENTER, as if it came from the uplink.
 
     The input port is cleared, because a switch sends no packet out by the port that received it. The
     conntrack state is cleared, because an endpoint that connects to itself is translated twice in one zone,
@@ -98,10 +99,10 @@ def hairpin_flow(external: Network, destination: dict[str, Value], mac: int) -> 
 def on_link_hairpin_flows(
     lens: Lens, external: Network, destination: dict[str, Value], mac: int
 ) -> Iterator[Flow]:
-    """Yield the flow by which endpoints attached directly to an external network reach a local NAT address.
+    """Yield the flow by which local ports on the network `external` reach an external address of this host.
 
-    `destination` matches that address, such as a floating IP on this host, and `mac` is its MAC. The packet
-    is handled as if it came from the uplink. A host without an endpoint on the external network gets no flow.
+    In GATEWAY, a packet to `mac` that has the match fields `destination` continues in ENTER, as if it came
+    from the uplink. There is no flow if this host has no local port on `external`.
     """
     if lens.takes_part(external.id):
         to_address = match(**NETWORK.is_(external.vni), eth_dst=mac, **destination)
@@ -127,9 +128,10 @@ def hairpin_instructions(mac: int) -> bytes:
 def _exit_table_flows(external: Network) -> Iterator[Flow]:
     """Yield the default flows of table EXIT, where packets bound for an external network are dispatched.
 
-    A local endpoint's packet passes conntrack, and then SNAT in EXIT_NEW. A packet that another host has
-    tunnelled here is treated as ingress (ENTER), unless it is a forwarded port's reply, which goes out to the
-    client (LEAVE). A packet above the MTU goes to the agent, which sends an ICMP error.
+    A local endpoint's packet passes conntrack in its port's NAT zone to EXIT_NEW. A packet from a tunnel is
+    ingress (ENTER), unless it is addressed to `PUBLISHED_REPLY_MAC`: that is a published port's reply, which
+    goes out to the client (LEAVE). A packet that routing has marked OVERSIZE goes to the agent, which sends
+    an ICMP error.
     """
     in_network = NETWORK.is_(external.vni)
     from_tunnel = {**in_network, **FROM_TUNNEL.is_(1)}
@@ -143,11 +145,11 @@ def _exit_table_flows(external: Network) -> Iterator[Flow]:
 
 
 def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
-    """Yield the flows that mark IPv6 egress to Plait's own addresses in an external subnet, to force SNAT.
+    """Yield the flows of EXIT that set TO_POOL on packets to the pool of an external IPv6 subnet.
 
-    The mark is the register bit TO_POOL. It applies SNAT even if the router otherwise forwards IPv6 without
-    NAT, because the receiver would reply through the virtual routers instead of the external network
-    (`snat.py`). Packets to the subnet's gateway are not marked.
+    TO_POOL forces SNAT even for routed IPv6, because the receiver would reply through the virtual routers
+    instead of the external network (`snat.py`). Without a pool, the whole subnet counts. Packets to the
+    subnet's gateway are not marked, and an IPv4 subnet gets no flows.
     """
     if subnet.version == 4:
         return
@@ -161,9 +163,10 @@ def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
 
 
 def _reply_by_tunnel_flow(external: Network, local_host: LiveHost) -> Flow:
-    """Return the flow that tunnels a port forwarding reply back to the host that received the request.
+    """Return the flow that tunnels a published port's reply back to the host that received the request.
 
-    The connection's `ct_label` holds that host's VTEP, which has the same IP version as the local VTEP.
+    In EXIT_NEW, it matches connections marked `CAME_BY_TUNNEL`, and addresses their packets to
+    `PUBLISHED_REPLY_MAC`. The `ct_label` holds that host's VTEP, in the IP version of `local_host`'s VTEP.
     """
     field, bits = ("tun_ipv6_dst", 128) if local_host.vtep_is_v6 else ("tun_dst", 32)
     set_remote_vtep = move("ct_label", field, bits)
@@ -207,9 +210,10 @@ def _subnet_route_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
 
 
 def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
-    """Return the smallest MTU of the networks that this host routes to an external network.
+    """Return the smallest MTU of the inside networks behind the routers that have a gateway on `external`.
 
-    If there is no such network, return the MTU of the uplink.
+    A network counts if it has a local port, or if this host is a gateway host of such a router that reaches
+    it. If no network counts, return the MTU of the uplink.
     """
     network_ids = {
         interface.network
@@ -225,8 +229,8 @@ def smallest_mtu_bytes(lens: Lens, external: Network) -> int:
 def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that output egress to the host's kernel, if network `id` is the host uplink.
 
-    The host uplink is an external network on a private link to the kernel. The flows also drop new
-    connections to the host's tunnel and BGP ports and SNAT addresses. There are none while the link is
+    The flows also drop new connections to this host's SNAT addresses on that network, and to the protocols
+    and L4 ports of tunnels and BGP (`_forbidden`). There are no flows while the link to the kernel is
     missing.
     """
     external = lens.network(id)
@@ -242,9 +246,9 @@ def host_uplink_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def is_forbidden(lens: Lens, external: Network, protocol: Protocol, address: str, port: int) -> bool:
     """Return whether a connection through the host's kernel to `address` and the L4 `port` must be blocked.
 
-    This applies only if `external` is the host uplink, the private link to the kernel. Blocked are this
-    host's tunnel and BGP ports, and that link's addresses except its gateway. Health checks and port
-    forwarding need this check, because their connections bypass the drop flows in table EXIT_NEW.
+    Return False unless `external` is the host uplink. Blocked are the L4 ports of this host's tunnels and BGP
+    at any address, and all addresses on the link to the kernel except its gateway. Health checks and
+    published ports need this check, because their connections bypass the drop flows in EXIT_NEW.
     """
     if not is_host_uplink(external):
         return False
@@ -255,9 +259,9 @@ def is_forbidden(lens: Lens, external: Network, protocol: Protocol, address: str
 def _forbidden(lens: Lens, id: str) -> Iterator[dict[str, Value]]:
     """Yield the match fields of connections that no endpoint may open through the host's kernel.
 
-    These are GRE, the tunnels' UDP ports, BGP if this host is an EVPN border, and this host's SNAT addresses
-    on the network `id`. The host's nftables table has the same rules for all hosts' ports, and for fragments.
-    The flows still apply when another program removes that table.
+    These are GRE, the UDP ports of this host's tunnels, BGP if this host is a border, and this host's SNAT
+    addresses on the network `id`. The host's nftables table has the same rules, and also covers the other
+    hosts' L4 ports, and fragments. The flows still apply when another program removes that table.
     """
     local_host = lens.here()
     for eth_type in IP_TYPES:

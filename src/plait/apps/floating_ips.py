@@ -4,16 +4,16 @@ If several endpoints share the inside address, as with VRRP, the floating IP fol
 flows by OpenFlow table:
 
 RESOLVE    ARP or ND --> ANSWER, with the floating IP's own MAC, which stays the same when the endpoint moves
-ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in its own conntrack zone
+ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in its port's NAT zone
 EXIT_NEW   a new connection of the endpoint --> SNAT to the floating IP, in the same zone --> LEAVE
 
 If the endpoint's host has no working uplink, gateway hosts answer ARP and ND, and relay the packets
 (`floating_relay.py`).
 
-A shared floating IP forwards its L4 ports to several endpoints. Its router's gateway hosts serve it:
+A shared floating IP has published ports instead of one endpoint. Its router's gateway hosts serve it:
 
-On each gateway host     the flows of a host's SNAT address (`snat.py`), and port forwarding (`published.py`)
-On the first live one    RESOLVE: ARP or ND for the floating IP --> ANSWER
+On each gateway host     the flows of a host's SNAT address (`snat.py`), and published ports (`published.py`)
+On the active one        RESOLVE: ARP or ND for the floating IP --> ANSWER
 
 So the next gateway host takes over when the first fails, as for the router's addresses (`gateway_hosts.py`).
 
@@ -68,14 +68,14 @@ class LocalFloatingIp(NamedTuple):
     """The endpoint's own address, which the floating IP is translated to."""
     target: IngressTarget
     relayed_by: list[Router]
-    """The routers whose gateway hosts carry the floating IP's traffic; empty if this host's uplink works."""
+    """The routers whose gateway hosts are the floating IP's relays; empty if this host's uplink works."""
 
 
 def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
     """Return the floating IP `id` with the data that its NAT flows need, if its endpoint is on this host.
 
     Return None otherwise, or if no router connects the endpoint to the external network, or if this host has
-    no uplink and no gateway host that carries the traffic instead.
+    neither an uplink to that network nor a relay.
     """
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
@@ -91,7 +91,11 @@ def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
 
 
 def is_responder(lens: Lens, floating: FloatingAddress) -> bool:
-    """Return whether this host answers ARP or ND for a floating IP."""
+    """Return whether this host answers ARP or ND for a floating IP.
+
+    The endpoint's host answers, unless it uses relays: then the first live relay does. For a shared floating
+    IP, the active gateway host of its router answers.
+    """
     if (local := local_floating_ip(lens, floating.id)) is not None:
         return not local.relayed_by
     relayed = relayed_floating_ip(lens, floating.id)
@@ -99,7 +103,7 @@ def is_responder(lens: Lens, floating: FloatingAddress) -> bool:
 
 
 def _is_routed_ipv6(lens: Lens, target: IngressTarget, address: str) -> bool:
-    """Return whether an endpoint's address is routed IPv6, which the outside reaches without NAT."""
+    """Return whether `address` is IPv6, and a gateway of `target`'s network passes it without NAT."""
     gateways = egress_gateways(lens, target.network.id)
     return ":" in address and any(egress.gateway.is_routed(address) for egress in gateways)
 
@@ -108,7 +112,7 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the NAT flows of a floating IP, if its endpoint is on this host.
 
     Ingress gets DNAT to the endpoint's address and egress gets SNAT to the floating IP, each within its rate
-    limit. Egress leaves by the uplink, or by a tunnel to a gateway host if this host has no working uplink.
+    limit. Egress leaves by the uplink, or by a tunnel to a relay if this host has no working uplink.
     """
     local = local_floating_ip(lens, id)
     if local is None:
@@ -155,11 +159,14 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's flows for packets to the floating IP `id` that arrive at the router's MAC.
+    """Yield a gateway host's flows for packets to the floating IP `id` that arrive at a router's MAC.
 
-    An upstream router sends those if BGP announces the router as the floating IP's next hop. The flows
-    rewrite the destination MAC to the floating IP's. If this host serves the floating IP, it then handles the
-    packet as usual. Otherwise the active gateway host sends it back out by the uplink, to the host that does.
+    An upstream router sends those if BGP announces the router as the next hop. This concerns the router of a
+    shared floating IP, or else the routers by which the endpoint reaches the external network.
+
+    The flows rewrite the destination MAC to the floating IP's. The packet passes ENTER again if the floating
+    IP is shared, or if this host has its endpoint or is its relay. Otherwise the active gateway host sends
+    the packet back out by the uplink, and a standby has no flow.
     """
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
@@ -188,17 +195,17 @@ def via_router_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 class PublicAddress(NamedTuple):
-    """An external address, and its MAC, at which this host accepts connections for port forwarding."""
+    """An external address, and its MAC, at which this host accepts connections to published ports."""
 
     address: str
     mac: str
 
 
 def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows of a floating IP with port forwarding, if this is a gateway host of its router.
+    """Yield the flows of the shared floating IP `id`, if this is a gateway host of its router.
 
     They answer pings, reverse SNAT for replies, and let packets from the floating IP leave. Only the active
-    gateway host answers ARP and ND. The DNAT of each forwarded port is in `published.py`.
+    gateway host answers ARP and ND. The DNAT of each published port is in `published.py`.
     """
     floating = lens.floating(id)
     external = None if floating is None else shared_floating_network(lens, floating)
@@ -212,11 +219,11 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's flows that SNAT inside clients of a floating IP to their router's address.
+    """Yield a gateway host's flows that SNAT a router's egress to the IPv4 floating IP `id`.
 
-    They apply to IPv4 clients behind a router that has SNAT disabled, if the floating IP's endpoint is behind
-    the same router. Otherwise the endpoint would reply to the client directly, and bypass the floating IP's
-    NAT.
+    They apply if the router has SNAT disabled, and also reaches the floating IP's endpoint; for a shared
+    floating IP, any network that uses its router's gateway. The source becomes the router's address, or the
+    endpoint would reply to the client directly, and bypass the floating IP's NAT.
     """
     floating = lens.floating(id)
     external = None if floating is None else lens.network(floating.network)
@@ -228,9 +235,9 @@ def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
-    """Return whether this host is the active gateway host for a floating IP with port forwarding.
+    """Return whether this host is the active gateway host of a shared floating IP's router.
 
-    Such a floating IP belongs to a router, whose first live gateway host answers ARP and ND for it.
+    That host answers ARP and ND for the floating IP. Return False for a floating IP that is not shared.
     """
     router = None if floating.router is None else lens.router(floating.router)
     external = shared_floating_network(lens, floating)
@@ -240,10 +247,11 @@ def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
 
 
 def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:
-    """Return the external address at which this host receives a forwarded port's connections, or None.
+    """Return the external address of IP `version` at which this host receives a published port's connections.
 
-    `publication` is the port forwarding rule. The address is its floating IP, or else this host's SNAT
-    address. Return None if this host does not serve the rule in the IP `version`.
+    That is the shared floating IP of `publication` if it has one, or else this host's SNAT address. Return
+    None if there is no such address of `version`, if this host has no uplink to its network, if this is no
+    gateway host of the floating IP's router, or if the port is published only at another host.
     """
     if publication.floating is not None:
         floating = lens.floating(publication.floating)
@@ -259,10 +267,10 @@ def public_address(lens: Lens, publication: Publication, version: int) -> Public
 
 
 def shared_floating_network(lens: Lens, floating: FloatingAddress) -> Network | None:
-    """Return the external network of a floating IP with port forwarding, if this host serves it.
+    """Return the external network of a shared floating IP, if this host receives its packets.
 
-    Return None unless this host is a gateway host of the floating IP's router, and has an uplink to that
-    network.
+    Return None unless the floating IP is shared, and this host is a gateway host of its router and has an
+    uplink to that network.
     """
     router = None if floating.router is None else lens.router(floating.router)
     external = lens.network(floating.network)

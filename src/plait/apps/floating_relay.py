@@ -1,9 +1,10 @@
 """Gateway hosts relay the floating IPs of hosts without a working uplink (`model/uplinks.py`).
 
 Such a gateway host is a relay: it forwards the floating IP's packets between its own uplink and a tunnel to
-the endpoint's host. The reserved `RELAYED_MAC` marks them in the tunnel. The flows by OpenFlow table:
+the endpoint's host. Their marker in the tunnel is `RELAYED_MAC`. The flows by OpenFlow table:
 
 On the endpoint's host, which still does the NAT (`floating_ips.py`)
+    LEAVE      from the floating IP --> OUTSIDE, addressed to `RELAYED_MAC`
     OUTSIDE    to `RELAYED_MAC` --> a fast-failover group: the first live relay, with the router's VNI
 On each relay
     EXIT       from a tunnel, to `RELAYED_MAC` --> OUTSIDE, with the floating IP's MAC
@@ -38,22 +39,21 @@ from plait.wire.openflow.mods import GroupType
 from plait.wire.openflow.oxm import match
 
 RELAYED_MAC = 0x02_50_4C_00_00_04
-"""The MAC that marks a floating IP's packets in the tunnel between a gateway host and the endpoint's host.
+"""The marker of a floating IP's packets in the tunnel between a relay and the endpoint's host.
 
-They take that tunnel if the endpoint's host has no working uplink. It is the destination MAC towards the
-gateway host, and the source MAC from it.
+It is the destination MAC towards the relay, and the source MAC from the relay.
 """
 _GROUP_BASE = 0x86000000
-"""The base of the OpenFlow ids of the groups that choose a live gateway host for floating IPs' egress.
+"""The base of the OpenFlow ids of the groups that choose a live relay for floating IPs' egress.
 
 A router's group id is this base plus its VNI. The group ids of `gateway_hosts.py` are lower.
 """
 
 
 class RelayedFloatingIp(NamedTuple):
-    """A floating IP whose traffic this host carries, because the endpoint's `host` has no working uplink.
+    """A floating IP whose relay is this host, because the endpoint's `host` has no working uplink.
 
-    `routers` are the routers for which this host does so, as one of their gateway hosts.
+    `routers` are the routers for which this host relays it, as one of their gateway hosts.
     """
 
     floating: FloatingAddress
@@ -63,9 +63,10 @@ class RelayedFloatingIp(NamedTuple):
 
 
 def _relays(lens: Lens, host: LiveHost | None, router: Router, external: Network) -> list[str]:
-    """Return the router's live gateway hosts that can carry floating IP traffic for `host`, the best first.
+    """Return the names of the router's gateway hosts that relay `host`'s floating IPs, in failover order.
 
-    The list is empty if `host` has a working uplink to `external` itself.
+    If `host` has no uplink to `external`, a relay needs one. If no upstream gateway answers on the uplink of
+    `host`, one must answer on the relay's. The list is empty if `host` has a working uplink, or is None.
     """
     return [] if host is None else relays_of(host, live_hosts(lens, gateway_hosts(router)), external)
 
@@ -81,7 +82,7 @@ def _gateway_routers(lens: Lens, floating: FloatingAddress) -> Iterator[Router]:
 
 
 def relaying_routers(lens: Lens, floating: FloatingAddress, external: Network) -> list[Router]:
-    """Return the routers whose gateway hosts carry a local floating IP's traffic in place of this host.
+    """Return the routers whose gateway hosts relay a floating IP for this host, which has its endpoint.
 
     The list is empty if this host has a working uplink to `external`.
     """
@@ -91,10 +92,9 @@ def relaying_routers(lens: Lens, floating: FloatingAddress, external: Network) -
 
 
 def relayed_floating_ip(lens: Lens, id: str) -> RelayedFloatingIp | None:
-    """Return the floating IP `id` and its endpoint's host, if this host carries its traffic; else None.
+    """Return the floating IP `id` and its endpoint's host, if this host is one of its relays; else None.
 
-    A gateway host, active or standby, forwards a floating IP's traffic while the endpoint's host has no
-    working uplink.
+    A gateway host, active or standby, relays a floating IP while the endpoint's host has no working uplink.
     """
     floating, local_host = lens.floating(id), lens.here_is()
     external = None if floating is None else lens.network(floating.network)
@@ -111,19 +111,19 @@ def relayed_floating_ip(lens: Lens, id: str) -> RelayedFloatingIp | None:
 
 
 def is_first_relay(lens: Lens, relayed: RelayedFloatingIp) -> bool:
-    """Return whether this host answers ARP and ND for a floating IP whose own host has no working uplink.
+    """Return whether this host is the first live relay of a floating IP, for any of `relayed.routers`.
 
-    Of the gateway hosts that can carry the floating IP's traffic, the first live one does.
+    That relay answers ARP and ND for the floating IP.
     """
     _, external, host, routers = relayed
     return any(is_first_live_host(lens, _relays(lens, host, router, external)) for router in routers)
 
 
 def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
-    """Yield the flow and group that tunnel floating IPs' egress to a gateway host.
+    """Yield the flow and the fast-failover group that tunnel floating IPs' egress to the first live relay.
 
-    Only a host without a working uplink gets them. The fast-failover group picks the first live gateway host
-    of the router `id` that can forward the packets.
+    The flow of OUTSIDE matches the packets of the router `id` to `RELAYED_MAC`. A host gets both only if it
+    has a local port behind that router, and no working uplink.
     """
     router = lens.router(id)
     if router is None or router.gateway is None or not router.gateway.hosts:
@@ -139,10 +139,10 @@ def to_relay_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def relay_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows by which this gateway host relays a floating IP for a host without a working uplink.
+    """Yield the flows by which this host relays the floating IP `id`; none if it is not one of its relays.
 
     Ingress is tunnelled to the endpoint's host, which does the NAT. Egress arrives from there by tunnel,
-    after SNAT, and leaves with the floating IP's MAC. The first live relaying host also answers ARP and ND.
+    after SNAT, and leaves with the floating IP's MAC. The first live relay also answers ARP and ND.
     """
     relayed = relayed_floating_ip(lens, id)
     network = None if relayed is None else lens.network(relayed.floating.port_network or "")

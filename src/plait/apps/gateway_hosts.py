@@ -7,7 +7,7 @@ On the endpoint's host
                     gateway host, with the router's VNI; the switch itself detects a failure (BFD)
 On every gateway host, active or standby
     CLASSIFY        from a tunnel, with the router's VNI --> EXIT
-    EXIT            SNAT in the router's conntrack zone, unless it is disabled for the source --> LEAVE
+    EXIT            SNAT in the router's zone, except for a routed source --> LEAVE
     ENTER           to the router's address --> ENTER_FIT: conntrack reverses SNAT, in the same zone
     ENTER_BACKEND   to an inside address --> by the router's routes (`gateway_routes.py`)
                     without a connection on this host --> the first other live gateway host, whose EXIT looks
@@ -72,8 +72,8 @@ A router's group id is the base plus its VNI. The ids of multicast groups are lo
 class _SourceClass(NamedTuple):
     """A set of source addresses whose egress a router treats alike: with SNAT, or without if `is_routed`.
 
-    `fields` matches the sources. The set of IPv6 unique local addresses takes precedence over that of all
-    IPv6.
+    `fields` matches the sources: all of one IP version, or only fc00::/7 if `is_unique_local`. The flows for
+    fc00::/7 have a higher priority than those for all of IPv6.
     """
 
     is_unique_local: bool
@@ -108,11 +108,12 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def hairpin_snat_flows(
     lens: Lens, external: Network, address: str, networks: Container[str]
 ) -> Iterator[Flow]:
-    """Yield the flows that SNAT inside IPv4 clients of the floating IP `address` to their router's address.
+    """Yield the flows of LEAVE that SNAT a router's egress to the floating IP `address`; none for IPv6.
 
-    `networks` hold the floating IP's endpoints. The flows are for the routers that have SNAT disabled, reach
-    one of `networks`, and have this host as a gateway host. Without them an endpoint would reply directly to
-    the client's own address, and nothing would translate the reply.
+    The source becomes the router's address. `networks` are the ids of the networks that the floating IP leads
+    to. A router gets a flow if it has SNAT disabled, reaches one of `networks`, and has this host as a
+    gateway host. Without the flow, an endpoint would reply directly to the client's own address, and nothing
+    would translate the reply.
     """
     for router in () if ":" in address else lens.gateways_to(external.id):
         gateway = router.gateway
@@ -139,7 +140,9 @@ def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network
 def is_first_live_host(lens: Lens, hosts: Sequence[str]) -> bool:
     """Return whether this host is the first live one of the gateway hosts `hosts`, and thus the active one.
 
-    `hosts` lists the most preferred first. BFD decides whether another host is live.
+    `hosts` lists the most preferred first. Another host is live if its BFD session is up, or if it is
+    registered and BFD has not found it down. This host always counts as live, but comes last if it has no
+    working uplink.
     """
     states, local_host = lens.peer_states(), lens.here_is()
     # A standby whose BFD sessions are still starting must not draw the active host's traffic to itself.
@@ -151,15 +154,19 @@ def is_first_live_host(lens: Lens, hosts: Sequence[str]) -> bool:
 
 
 def live_hosts(lens: Lens, names: Sequence[str]) -> list[LiveHost]:
-    """Return the records of the named hosts that are alive, in the order of `names`."""
+    """Return the records of those named hosts that are registered under a lease, in the order of `names`.
+
+    BFD is not considered.
+    """
     return [host for name in names if (host := lens.host(name)) is not None]
 
 
 def _hosts_by_preference(lens: Lens, gateway: RouterGateway, external: Network) -> list[str]:
     """Return the names of a router's gateway hosts in failover order, the most preferred first.
 
-    Hosts whose agent is down, or that can't reach the upstream router, are less preferred. A host that is not
-    registered as alive keeps its configured position, because this host's own registration may be missing.
+    Among the registered hosts, those that can't reach the upstream router come last, and before them those
+    whose agent is down. A host that is not registered at all keeps its configured position, because this
+    host's own registration may be missing.
     """
     live = iter(by_preference(live_hosts(lens, gateway.hosts), external))
     return [name if lens.host(name) is None else next(live).name for name in gateway.hosts]
@@ -168,7 +175,8 @@ def _hosts_by_preference(lens: Lens, gateway: RouterGateway, external: Network) 
 def _source_classes(gateway: RouterGateway, version: int) -> Iterator[_SourceClass]:
     """Yield the sets of source addresses that may leave by a router's gateway hosts, with or without SNAT.
 
-    IPv4 has at most one set. IPv6 has a second one if the router treats unique local addresses differently.
+    One set has all addresses of `version`. IPv4 has none if it neither gets SNAT nor is routed. IPv6 has a
+    second set, fc00::/7, if the router treats unique local addresses differently from global ones.
     """
     any_source: dict[str, Value] = {"eth_type": ETH_TYPES[version]}
     if version == 4 and (gateway.snat or gateway.routes_v4):
@@ -182,10 +190,11 @@ def _source_classes(gateway: RouterGateway, version: int) -> Iterator[_SourceCla
 def _to_gateway_host_flows(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, version: int, sources: _SourceClass
 ) -> Iterator[Flow | Group]:
-    """Yield the flow and the fast-failover group that send egress from `sources` to the active gateway host.
+    """Yield the flow and the fast-failover group that send a router's egress to the active gateway host.
 
-    The group tunnels a packet to the router's first live gateway host. If that is this host, the packet
-    leaves here, with SNAT to the router's address unless `sources` are forwarded without NAT.
+    The flow of EXIT_NEW matches `sources.fields`. The group tunnels a packet to the first live gateway host.
+    If that is this host, the packet goes to LEAVE, after SNAT to the router's address unless
+    `sources.is_routed`.
     """
     preferred = _hosts_by_preference(lens, gateway, external)
     hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
@@ -212,10 +221,10 @@ def _to_gateway_host_flows(
 def _egress_bucket(
     lens: Lens, router: Router, external: Network, host: str, local_egress: bytes | None
 ) -> bytes | None:
-    """Return the fast-failover bucket for egress by one gateway host; None while that host is not usable.
+    """Return the fast-failover bucket for a router's egress by the gateway host `host`.
 
-    For this host, the bucket watches the uplink and runs the actions `local_egress`, such as SNAT. For
-    another host, it tunnels the packet there.
+    For this host, the bucket watches the uplink and runs the actions `local_egress`, such as SNAT; return
+    None if either is missing. For another host, return the result of `tunnel_bucket`.
     """
     if host == lens.here_is():
         uplink = lens.uplink(external)
@@ -227,7 +236,7 @@ def tunnel_bucket(lens: Lens, external: Network, host: str, vni: int) -> bytes |
     """Return the fast-failover bucket that tunnels a packet to another gateway host while its BFD is up.
 
     `vni` is the tunnel key: the router's for egress, or the external network's for ingress. Return None if
-    the host is not alive, or if its tunnel or its BFD port is missing.
+    `host` is not registered, or if the switch lacks the tunnel to it or the port that monitors it with BFD.
     """
     peer, bfd_port = lens.host(host), lens.peer_port(host)
     tunnel = None if peer is None else lens.tunnel_to(peer, external.transport)
@@ -277,9 +286,9 @@ def _gateway_host_flows(
 ) -> Iterator[Flow | Group]:
     """Yield a gateway host's flows for a router's egress and ingress in one IP version.
 
-    Egress from other hosts gets SNAT to the router's address, unless the router forwards its source without
-    NAT. Ingress to that address passes conntrack, which reverses SNAT, and follows the router's routes
-    inward. Every gateway host has these flows, but only the active one answers ARP and ND.
+    Egress from other hosts gets SNAT to the router's address, unless it has a routed source. Ingress to that
+    address passes conntrack, which reverses SNAT, and follows the router's routes inward. Every gateway host
+    has these flows, but only the active one answers ARP and ND.
     """
     address, zone = gateway.address(version), lens.shared_zone(f"router/{router.id}")
     snat = _router_snat_action(lens, router, gateway, version)
@@ -327,9 +336,10 @@ def _peer_handoff_flows(
 ) -> Iterator[Flow | Group]:
     """Yield the flows and the group that pass replies unknown to the local conntrack to another gateway host.
 
-    After a failover, that host may still have the SNAT connection. `to_router` matches packets to the
-    router's external address; one that still matches after conntrack is tunnelled to the first other live
-    gateway host. There it is looked up in conntrack once more, and is not passed on again.
+    After a failover, the other host may still have the connection. `to_router` holds the match fields for the
+    router's external address. A packet that still has this destination in ENTER_BACKEND has no connection
+    here, and is tunnelled to the first other live gateway host. That host's EXIT looks it up in conntrack
+    once more, and never passes it on again.
     """
     zone = lens.shared_zone(f"router/{router.id}")
     peers = [peer for peer in gateway.hosts if peer != lens.here_is()]

@@ -1,19 +1,19 @@
-"""Routing from a gateway host to the networks behind a router: replies to SNAT, and untranslated packets.
+"""Routing from a gateway host to the networks behind a router: replies to SNAT, and routed prefixes.
 
-An untranslated prefix is an inside prefix that the router forwards without NAT. The flows by OpenFlow table:
+A routed prefix is an inside prefix that the router forwards without NAT. The flows by OpenFlow table:
 
 On every gateway host, active or standby
-    ENTER           to the router's MAC and to an untranslated prefix --> ENTER_FIT --> ENTER_BACKEND
-                    to the router's MAC, from an untranslated prefix --> drop, as spoofed (RFC 3704)
-                    a ping of a router's address in an untranslated prefix --> LOCAL
+    ENTER           to the router's MAC and to a routed prefix --> ENTER_FIT --> ENTER_BACKEND
+                    to the router's MAC, from a routed prefix --> drop, as spoofed (RFC 3704)
+                    a ping of a router's address in a routed prefix --> LOCAL
     ENTER_BACKEND   by the longest prefix --> NEIGHBOUR, as any routed packet; several next hops: ENTER_SLOT
-    LEAVE           from an untranslated prefix --> OUTSIDE, with the router's MAC
-    UPLINK          another router's next hop is this router --> ENTER
+    LEAVE           from a routed prefix --> OUTSIDE, with the router's MAC
+    UPLINK          another router's egress, with this router's external address as its next hop --> ENTER
 On the endpoint's host
     L2              from `FROM_OUTSIDE_MAC` --> the endpoint, as any packet from outside (`ingress.py`)
 
-Untranslated packets leave no state on the gateway host, so a failover breaks no connection. Between hosts, a
-reserved source MAC marks them as external, so that their sender counts as a member of no security group.
+A routed prefix's packets leave no state on the gateway host, so a failover breaks no connection. Between
+hosts, its ingress has a marker as the source MAC, so that the sender counts as a member of no security group.
 """
 
 from collections.abc import Iterator
@@ -43,7 +43,7 @@ from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions, set_
 from plait.wire.openflow.oxm import match
 
 FROM_OUTSIDE_MAC = 0x02_50_4C_00_00_03
-"""The source MAC that marks external packets which a gateway host forwards inward without NAT.
+"""The marker that a gateway host sets as the source MAC of external packets to a routed prefix.
 
 The endpoint's host then counts the sender as a member of no security group, whatever its IP address.
 """
@@ -54,8 +54,9 @@ def inward_route_flows(
 ) -> Iterator[Flow]:
     """Yield the flows by which a gateway host routes one IP version's ingress to a router's networks.
 
-    Replies to SNAT follow these routes after conntrack. A prefix that the router does not translate also gets
-    flows that admit its ingress and let its egress leave. `mac` is the router's MAC on the external network.
+    They cover the routes whose next hops are all on subnets that use the router's external gateway. Replies
+    to SNAT follow these routes in ENTER_BACKEND, after conntrack. A routed prefix also gets flows that admit
+    its ingress and let its egress leave. `mac` is the router's MAC on the external network.
     """
     gateway = router.gateway
     if gateway is None or (address := gateway.address(version)) is None:
@@ -77,10 +78,11 @@ def inward_route_flows(
 
 
 def routed_ingress_mac(host: str, network: Network) -> int:
-    """Return the source MAC that marks external packets which a gateway host forwards without NAT.
+    """Return the marker that the gateway host `host` gives external packets to routed addresses in `network`.
 
-    The mark tells the endpoint's host that the sender is external. If the endpoint's `network` is physical,
-    each gateway `host` has its own MAC, because physical switches must see a MAC at one host only.
+    It is their source MAC, and tells the endpoint's host that the sender is external. An overlay uses
+    `FROM_OUTSIDE_MAC`. On a physical network each gateway host has its own marker, because physical switches
+    must see a MAC at one host only.
     """
     return (
         FROM_OUTSIDE_MAC if network.physical is None else mac_number(mac_of(f"{host}/{network.id}/outside"))
@@ -90,7 +92,11 @@ def routed_ingress_mac(host: str, network: Network) -> int:
 def _router_ping_flows(
     lens: Lens, router: Router, gateway: RouterGateway, external: Network, mac: int, version: int
 ) -> Iterator[Flow]:
-    """Yield the flows that answer external pings to routers' inside addresses, on subnets that use no NAT."""
+    """Yield the flows of ENTER that send external pings of router interfaces to LOCAL, which answers them.
+
+    They cover the interfaces of any router on the routed subnets that use `gateway`. The ping must be
+    addressed to `mac`, the external MAC of `router`.
+    """
     served = (interface for interface in lens.served_by(router.id) if interface.version == version)
     for network, subnet in {
         (interface.network, interface.subnet) for interface in served if gateway.is_routed(interface.prefix)
@@ -106,10 +112,11 @@ def _router_ping_flows(
 def _route_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
 ) -> Iterator[Flow]:
-    """Yield the flows by which a gateway host sends ingress for a route's prefix to the route's next hops.
+    """Yield the flows of ENTER_BACKEND and ENTER_SLOT that send ingress to a prefix by its `route`.
 
-    They match packets to `mac`, the router's external MAC. `is_routed` means that the prefix uses no NAT; its
-    packets then get a source MAC that marks them as external. A route without a usable next hop drops them.
+    They match packets to `mac`, the router's external MAC. If the prefix `is_routed`, that is without NAT,
+    its packets get the marker `routed_ingress_mac` as their source. If `route_links` finds no next hop, they
+    are dropped.
     """
     to_prefix = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
     source_mac = partial(routed_ingress_mac, lens.here_is()) if is_routed else None
@@ -127,7 +134,7 @@ def _route_flows(
 def _routed_prefix_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int
 ) -> Iterator[Flow]:
-    """Yield a gateway host's flows for an inside prefix that the router forwards without NAT, both ways.
+    """Yield a gateway host's flows that pass the routed prefix of `route` in and out, without NAT.
 
     Egress from the prefix leaves with `mac`, the router's external MAC. Ingress to the prefix is checked
     against the smallest MTU of the route's next hops, and then routed. Ingress that has its source in the
@@ -158,10 +165,11 @@ def _routed_prefix_flows(
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that deliver external packets, forwarded without NAT, to the local endpoint `id`.
+    """Yield the flows of L2 that deliver external packets to routed addresses of the local endpoint `id`.
 
-    They recognize such packets by the reserved source MAC that a gateway host gives them, and apply the
-    endpoint's security groups as to any external sender.
+    They match the endpoint's MAC and a gateway host's marker (`routed_ingress_mac`), and apply the endpoint's
+    security groups as to any external sender. There are flows only for an IP version that a router with
+    gateway hosts passes without NAT.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:

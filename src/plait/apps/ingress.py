@@ -1,7 +1,7 @@
 """Ingress from an external network to a local endpoint: the shared actions for MTU check, NAT and delivery.
 
 Table ENTER sets the receiver's network and checks the packet against its MTU. Table ENTER_FIT applies NAT in
-the receiver's own conntrack zone, and sends the packet to its security groups as if a router had forwarded
+the receiver's NAT zone, and sends the packet to its security groups as if a router had forwarded
 it. Replies to SNAT are delivered likewise by table ENTER_BACKEND.
 
 An external sender never counts as a member of a security group, even if it uses a member's address.
@@ -42,9 +42,10 @@ class IngressTarget(NamedTuple):
 def ingress_target(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, external: Network
 ) -> IngressTarget | None:
-    """Return the MAC, switch port and security groups for delivery from `external` to an endpoint's address.
+    """Return the data for delivery from the network `external` to `address`, an inside address of `endpoint`.
 
-    Return None unless the endpoint is plugged in on this host and a router connects its subnet to `external`.
+    Return None unless the endpoint has a local port, and a router connects the address's subnet to
+    `external`. `ingress_target_via` has the other conditions.
     """
     return ingress_target_via(
         lens, endpoint, address, interface_towards(lens, endpoint.network, address, external)
@@ -54,10 +55,10 @@ def ingress_target(
 def ingress_target_via(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, gateway: RouterInterface | None
 ) -> IngressTarget | None:
-    """Return the MAC, switch port and security groups for delivery from outside to an endpoint's address.
+    """Return the data for delivery from outside to `address`, an inside address of `endpoint`.
 
-    `gateway` is the router interface that forwards the traffic. Return None if it is None, if the endpoint
-    has no local port with a conntrack zone for NAT, or if its network or security groups are not known.
+    `gateway` is the router's interface on the address's subnet. Return None if `gateway` is None, if the
+    endpoint has no local port with a NAT zone, or if its network or security groups are not known.
     """
     ofport = endpoint.ofport
     network, filter = lens.network(endpoint.network), filter_of(lens, endpoint)
@@ -71,8 +72,8 @@ def ingress_target_via(
 class Egress(NamedTuple):
     """The path by which a subnet reaches an external network.
 
-    `interface` is a router's interface on the subnet. `router` has the external gateway `gateway`: it is that
-    interface's router, or another one that its routes lead to.
+    `interface` attaches a router to the subnet. `router` owns the external gateway `gateway`. It is either
+    the attached router, or a second router to which the attached router has a route.
     """
 
     interface: RouterInterface
@@ -81,7 +82,10 @@ class Egress(NamedTuple):
 
 
 def egress_gateways(lens: Lens, network: str) -> Iterator[Egress]:
-    """Yield the external gateways that a network's subnets use, those of directly attached routers first."""
+    """Yield one `Egress` for each subnet of `network` and each router whose external gateway it uses.
+
+    Routers that are attached to the subnet come first, then those that it reaches through another router.
+    """
     attached = ((interface, interface.router) for interface in lens.interfaces_on(network))
     seen: set[tuple[str, str]] = set()
     for interface, router_id in (*attached, *lens.routed_out(network)):
@@ -109,10 +113,10 @@ def enter_instructions(lens: Lens, network: Network) -> bytes:
 
 
 def enter_actions(lens: Lens, network: Network, *, at_most_bytes: int | None = None) -> bytes:
-    """Return the actions that assign a packet from outside to the tenant `network`, and check its size.
+    """Return the actions that load the VNI of the tenant `network` into NETWORK, and check the packet's size.
 
-    A packet above the network's MTU is marked for an ICMP error. `at_most_bytes` is a further limit on the
-    size, such as the MTU of a tunnel.
+    They mark a packet as OVERSIZE if it exceeds the network's MTU or `at_most_bytes`, such as the MTU of a
+    tunnel. A limit that is None is not checked.
     """
     sizes = [size for size in (lens.mtu_bytes(network), at_most_bytes) if size is not None]
     actions = NETWORK.set(network.vni)
@@ -126,9 +130,10 @@ def delivery_instructions(
 ) -> bytes:
     """Return the instructions that route a packet from outside to a local endpoint, via its security groups.
 
-    `translation` holds the actions, such as DNAT, to run in the conntrack zone for the endpoint's NAT.
-    Without any, the packet skips that zone; with `b""`, it is tracked there without NAT. `commit` commits the
-    connection in that zone. `dec` decrements the TTL. `before` holds actions that run first.
+    The actions `before` run first. Then the TTL is decremented if `dec`, and the packet gets the target's
+    network and MACs. It passes conntrack in the port's NAT zone with the actions `translation`, such as DNAT,
+    and is committed there if `commit`. Without any `translation`, the packet skips that zone; with `b""`, it
+    is tracked there without NAT.
     """
     actions = before + (dec_ttl() if dec else b"")
     actions += NETWORK.set(target.network.vni)

@@ -1,8 +1,8 @@
-"""How a local endpoint without a floating IP reaches an external network: distributed SNAT, or plain IPv6.
+"""How a local endpoint without a floating IP reaches an external network: distributed SNAT, or routed IPv6.
 
 SNAT, NAT66   The source is translated twice. First it becomes the port's alias, an address that is unique on
               this host, in the port's NAT zone, so that tenants with equal addresses never collide. Then it
-              becomes the host's SNAT address, in that address's shared zone. Replies reverse both steps.
+              becomes the host's SNAT address, in that address's SNAT zone. Replies reverse both steps.
 routed IPv6   No NAT: this host answers ND for the source on the external network. Packets to the pool of
               addresses that Plait assigns there still get SNAT, because their receivers would reply through
               the virtual routers.
@@ -10,12 +10,12 @@ routed IPv6   No NAT: this host answers ND for the source on the external networ
 The flows of the host's SNAT addresses, by OpenFlow table:
 
 RESOLVE    ARP or ND for the address --> ANSWER
-ENTER      a ping --> LOCAL; any other packet --> ENTER_FIT: conntrack reverses SNAT in the shared zone
+ENTER      a ping --> LOCAL; any other packet --> ENTER_FIT: conntrack reverses SNAT in the SNAT zone
            --> ENTER_BACKEND: the alias selects the endpoint
-EXIT_NEW   a reply from an L4 port that the address forwards --> LEAVE
+EXIT_NEW   a reply from a published port of the address --> LEAVE
 LEAVE      from the address --> OUTSIDE, with the address's MAC
 
-A floating IP with port forwarding has the same flows, on the gateway hosts that may hold it.
+A shared floating IP has the same flows, on the gateway hosts of its router.
 
 LEAVE drops a packet whose source is not the sender's external address, because Open vSwitch forwards a packet
 untranslated when no source port is free. Limit: endpoints with routed IPv6 can't reach a floating IP outside
@@ -80,11 +80,11 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def shared_address_flows(
     lens: Lens, external: Network, address: str, mac: int, zone: int | None
 ) -> Iterator[Flow]:
-    """Yield the ingress and egress flows of an external address that many endpoints share.
+    """Yield the ingress and egress flows of `address`: a host's SNAT address or a shared floating IP.
 
-    `address` is a host's SNAT address, or a floating IP with port forwarding. Pings of it are answered. Other
-    ingress passes the conntrack zone `zone`, which reverses SNAT; while `zone` is None, such replies are not
-    admitted. Egress from it leaves with the source `mac`. Port forwarding itself is in `published.py`.
+    Pings of it are answered. Other ingress to it passes conntrack in `zone`, which reverses SNAT, to
+    ENTER_BACKEND; while `zone` is None, that step is missing, so replies to SNAT are not admitted. Egress
+    from it leaves with the source `mac`. The DNAT of its published ports is in `published.py`.
     """
     mtu_bytes = smallest_mtu_bytes(lens, external)
     mtu_check = check_mtu(mtu_bytes)
@@ -116,19 +116,19 @@ def shared_address_flows(
 
 
 def egress_flow(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
-    """Return the flow that lets packets from a valid external address leave, with the source MAC `mac`.
+    """Return the flow of LEAVE that gives egress the source MAC `mac`, and sends it to OUTSIDE.
 
-    `source` matches the packets; table LEAVE drops egress that no such flow matches. `meter` is the
-    instruction that applies their rate limit (`qos.py`), if any.
+    `source` holds the match fields, which include the permitted source address. LEAVE drops egress that no
+    flow matches. `meter` is the instruction that applies a rate limit (`qos.py`), if any.
     """
     with_mac = instructions(meter, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
     return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
 
 
 def address_responder_flows(vni: int, address: str, mac: int) -> Iterator[Flow]:
-    """Yield the flows that answer ARP or ND for an external address of this host with `mac`.
+    """Yield the flows that answer ARP or ND for `address` with `mac`, on the external network `vni`.
 
-    For IPv4, another machine's ARP request from that address goes to the agent as an address conflict.
+    For IPv4, another machine's ARP request with `address` as its sender goes to the agent as a conflict.
     """
     yield responder_flow(vni, address, responder_instructions(mac))
     if ":" not in address:
@@ -138,8 +138,9 @@ def address_responder_flows(vni: int, address: str, mac: int) -> Iterator[Flow]:
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the local endpoint `id` reaches external networks by this host's own uplink.
 
-    Its egress gets SNAT to this host's address, or leaves unchanged if the router forwards IPv6 without NAT.
-    Each router that gives one of the endpoint's subnets an external gateway gets its own flows.
+    Each router that gives one of the endpoint's subnets an external gateway gets its own flows. Routed IPv6
+    leaves unchanged, except to the pool. Other egress gets distributed SNAT, unless the router has gateway
+    hosts or, for IPv4, has SNAT disabled. The flows of a floating IP take precedence over these.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -171,11 +172,11 @@ def _snat_flows(
     router: Router,
     extra_match: Mapping[str, Value] = {},
 ) -> Iterator[Flow]:
-    """Yield the flows that SNAT a local endpoint's egress to the host's address, and translate the replies.
+    """Yield the flows that SNAT the egress of the local port `target` by `router`, and translate the replies.
 
-    The source is translated twice: to an address that is unique to the endpoint on this host, because tenants
-    may have equal addresses, and then to the host's SNAT address. `extra_match` narrows the new connections
-    that are translated, and gives their flow a higher priority.
+    The source becomes the port's alias, because tenants may have equal addresses, and then the host's SNAT
+    address. If `extra_match` has fields, such as TO_POOL, only new connections with these fields are
+    translated, and their flow takes precedence over that of routed IPv6.
     """
     version = target.gateway.version
     address = uplink.exit.address(version)
@@ -209,11 +210,12 @@ def _snat_flows(
 def _routed_ipv6_flows(
     lens: Lens, uplink: LocalUplink, target: IngressTarget, address: str, only_router: Router | None
 ) -> Iterator[Flow]:
-    """Yield the flows that route a local endpoint's IPv6 address to and from the outside, without NAT.
+    """Yield the flows that pass the routed IPv6 `address` of the local port `target` in and out, without NAT.
 
-    This host answers ND for the address on the external network. `only_router` is the router that uses no
-    NAT, given if the subnet has a second router with an external gateway, which may use SNAT. Then only that
-    router's packets and established connections leave untranslated, and ingress is committed to conntrack.
+    This host answers ND for the address on the external network. If the subnet has one external gateway,
+    `only_router` is None, and all packets from the address leave. If it has several, the others may use SNAT.
+    Then these flows let only the packets of `only_router` and of established connections leave, and commit
+    all ingress to conntrack.
     """
     external, mac = uplink.network, mac_number(uplink.exit.mac)
     yield from address_responder_flows(external.vni, address, mac)
