@@ -1,11 +1,11 @@
 """DNS interception: a guest's queries to its network's DNS servers first pass the host's resolver.
 
-A guest is a tenant's port, such as a VM's, but not a bare-metal machine. The resolver answers queries for the
-names of other ports, and hands all other queries back to the switch. It knows a guest by a host-unique
-address (alias), and receives the intercepted queries at the UDP port `DETOUR_PORT`.
+This applies to guests that have a tenant (`Port.tenant`), such as a cloud's VMs, except for bare-metal
+machines. The resolver answers queries for the names of other ports, and hands all other queries back to the
+switch. It knows a guest by its alias, and receives the intercepted queries at the UDP port `DETOUR_PORT`.
 
     RESOLVE   a UDP query to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
-    HOST      a response, from port 53 --> the guest, like any other response (`host_services.py`)
+    HOST      a response, from UDP port 53 --> the guest, like any other response (`host_services.py`)
               a query handed back, from `DETOUR_PORT` --> conntrack --> HOST: original headers --> CLASSIFY
 
 So all other queries reach the server from the guest's address, by its routes and security groups, and need no
@@ -52,11 +52,12 @@ It keeps the query from being intercepted again when it is resent to its origina
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that divert the DNS queries of the local guest (VM) port `id` to the host's resolver.
+    """Yield the flows that intercept the DNS queries of the local guest `id` for the host's resolver.
 
-    They match unfragmented UDP queries to the DNS servers that are configured for the network's subnets. The
-    resolver answers for the names of other ports, and returns all other queries to the switch. Further flows
-    restore those and send them to their original server.
+    The port must have a tenant, and not be a bare-metal machine. The flows match unfragmented UDP queries to
+    the DNS servers that are configured for the network's subnets. The resolver answers for the names of other
+    ports, and hands all other queries back. Further flows restore those and send them to their original
+    server.
     """
     port = lens.port(id)
     if port is None or port.tenant is None or port.is_bare_metal:
@@ -102,11 +103,11 @@ def _can_answer_as(server: str) -> bool:
 
 
 def _returned_query_flows(ofport: int, mac: str, address: str, alias: str) -> Iterator[Flow]:
-    """Yield the flows that send an intercepted DNS query on to its original server.
+    """Yield the flows that send a guest's DNS query on to its server after the resolver has handed it back.
 
-    The host's resolver returns a query that it can't answer to `alias`, the sender's host-unique address. The
-    first flow looks up the original destination MAC in conntrack. The second restores the headers and the
-    sender's `ofport`, `mac` and `address`, and restarts the pipeline.
+    Such a query has the source UDP port `DETOUR_PORT`, and the guest's `alias` as its destination. The first
+    flow looks up the original destination MAC in conntrack. The second restores the headers, with the guest's
+    `mac` and `address` as the source, and restarts the pipeline from the guest's port `ofport`.
     """
     returned_match = {
         **prefix_match(alias, "dst"),

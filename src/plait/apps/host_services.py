@@ -6,12 +6,11 @@ the host (`flows/alias.py`).
     a DNS query                  RESOLVE: the source address becomes its alias --> the host services
                                  on a host without an agent: unchanged --> the OpenFlow controller
     a reply to a health check    RESOLVE: the source address becomes its alias --> the host services
-    a packet of the services     HOST: the destination alias becomes the address --> the endpoint
+    from the host services       HOST: the destination alias becomes the address --> the endpoint
 
 The translation is stateless, so a restart loses nothing. The resolver replies from the address that was
 queried, and health checks come from an address that the endpoint can reach (`model/host_address.py`).
-These packets bypass security groups, except for the health checks of load balancer backends that were
-configured by IP address instead of by port id.
+These packets bypass security groups, except for the health checks of backends given by address.
 """
 
 from collections.abc import Iterable, Iterator
@@ -61,16 +60,17 @@ _QUERY_BYTES = 2048
 _PACKETS_PER_CHECK = 200
 """The number of reply packets for each health check that a backend's rate limit allows.
 
-This is twice what a backend can send before the check closes: one TCP window of 64 KB in each IP version.
+Before a check closes, a backend can send one TCP window of 64 KB over IPv4, and one over IPv6. This number is
+twice the packets of both windows together.
 """
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flow that admits packets from the switch port of the host's DNS resolver and health checker.
+    """Yield the flow that admits all packets from the switch port of the host services, if it exists.
 
-    It sends them to the table HOST, which readdresses them to their endpoint. If the host serves DNS and the
-    switch has an uplink into the host's kernel, also yield the flows by which containers on Docker's own
-    bridges query the resolver.
+    It sends them to the table HOST, which readdresses them to their endpoint. If the host serves DNS and has
+    a host uplink, also yield the flows and the meter by which containers on Docker's own bridges query the
+    resolver.
     """
     services = lens.host_services()
     if services is not None and services.ofport:
@@ -101,10 +101,11 @@ def _docker_bridge_dns_flows(services: HostServices, uplink: int) -> Iterator[Fl
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that answer ARP, ND and pings for the host's DNS and health check addresses.
+    """Yield the flows that answer ARP, ND and pings for the host services' addresses in the network `id`.
 
-    Each subnet of the network `id` has one such address: its DNS resolver's, which is usually the gateway
-    address, or else a link-local one. The flows answer even if the subnet has no router.
+    Each subnet has one such address: its resolver address, which is usually the gateway address. A subnet
+    without a resolver address uses the host's link-local address instead. The flows exist while the network
+    has a local port, even if it has no router. ARP and ND requests from an uplink are dropped.
     """
     network = lens.network(id) if lens.takes_part(id) else None
     services = lens.host_services() if network is not None else None
@@ -131,11 +132,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows between the local endpoint `id` and the host's DNS resolver and health checker.
+    """Yield the flows between the local endpoint `id` and the host services.
 
-    DNS queries are rate-limited, and their source is rewritten to a host-unique address (alias), because
-    tenants may use equal addresses. DNS responses and health checks to the alias are rewritten back and
-    delivered. On a host without an agent, UDP queries go to the OpenFlow controller instead.
+    DNS queries are rate-limited, and their source is rewritten to its alias, because tenants may use equal
+    addresses. DNS responses and health checks to the alias are rewritten back and delivered. On a host
+    without an agent, UDP queries go to the OpenFlow controller instead.
     """
     endpoint = lens.endpoint(id)
     services = lens.host_services() if endpoint is not None and endpoint.ofport is not None else None
@@ -154,9 +155,10 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def dns_meter_id(lens: Lens, port: str) -> int:
-    """Return the id of the meter that rate-limits a port's DNS queries.
+    """Return the id of the meter that rate-limits the DNS queries of the local port with the id `port`.
 
-    All ports share one meter, but a port that is throttled for sending too many queries has its own.
+    This is the meter that all ports share, unless the agent has throttled the port for sending too many
+    queries, and has given it its own.
     """
     throttle = lens.restraint(port)
     port_meters = () if throttle is None else throttle.meters
@@ -166,10 +168,11 @@ def dns_meter_id(lens: Lens, port: str) -> int:
 
 
 def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows and the meter that carry a local load balancer backend's replies to the health checker.
+    """Yield the health check flows and the meter of each local endpoint that the backend `id` refers to.
 
-    `id` is the backend's port id, or its IP addresses if it was configured by address. Each such id yields
-    all health check flows of its endpoint, because they share one meter. The flows are separate from
+    `id` is a port id or, for a backend given by address, all its addresses joined by commas (`Backend.at`).
+    Nothing is yielded for a remote endpoint. If several backends refer to one endpoint, the call for each
+    yields the flows for all of them, because they share one meter. The flows are separate from
     `endpoint_flows`, so that those stay unchanged when the endpoint becomes a backend or stops being one.
     """
     endpoints = {lens.endpoint(id)}
@@ -181,11 +184,11 @@ def health_check_reply_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow | Meter]:
-    """Yield the flows and the meter for health checks of a local endpoint that is a load balancer backend.
+    """Yield the flows and the meter for the health checks of `endpoint`, if it is a local, checked backend.
 
-    The endpoint's replies are rate-limited, and go to the health checker with a host-unique source address.
-    Checks bypass the endpoint's security groups, except for backends that were configured by IP address
-    instead of by port id.
+    Its replies to the checks' source address pass the meter, and go to the host services from its alias.
+    Checks of a backend given by address get flows that apply the endpoint's security groups
+    (`_filtered_ports`). All other checks bypass the groups, by `from_services_flow`.
     """
     if endpoint.ofport is None or not (checked_backends := list(_checked_backends(lens, endpoint))):
         return
@@ -229,10 +232,10 @@ def _health_check_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flow
 def _filtered_ports(
     checked_backends: Iterable[tuple[Backend, Service, HealthCheck]],
 ) -> list[tuple[Protocol, int]]:
-    """Return each (protocol, L4 port) at which health checks are subject to an endpoint's security groups.
+    """Return each (protocol, L4 port) at which health checks must pass an endpoint's security groups.
 
-    This applies if all of the endpoint's backends that are checked at that L4 port were configured by IP
-    address. A backend that was configured by the endpoint's port id exempts its checks.
+    `checked_backends` are the backends at one address of the endpoint. An L4 port qualifies if all those that
+    are checked at it are backends given by address. One backend given by port id exempts that L4 port.
     """
     by_address: set[tuple[Protocol, int]] = set()
     by_port: set[tuple[Protocol, int]] = set()
@@ -247,8 +250,8 @@ def _checked_backends(
 ) -> Iterator[tuple[Backend, Service, HealthCheck]]:
     """Yield (backend, service, health check) for each health-checked backend that a local endpoint serves.
 
-    A load balancer's backend refers to the endpoint by its port id, or, within the service's project, by one
-    of its IP addresses.
+    The backend has either the endpoint's port id, or one of its IP addresses. A backend given by address
+    qualifies only if its service and the endpoint belong to the same project.
     """
     candidates = [("", backend) for backend in lens.backends_at(endpoint.id)]
     candidates += ((address, backend) for address in endpoint.ips for backend in lens.backends_with(address))
@@ -263,11 +266,12 @@ def _checked_backends(
 def _filtered_check_instructions(
     lens: Lens, endpoint: ResolvedEndpoint, address: str, network: Network
 ) -> bytes:
-    """Return the instructions that pass a health check of `address` through its port's security groups.
+    """Return the instructions that send a health check to the ingress security group rules of `endpoint`.
 
-    The check's source matches no remote security group, and the check is dropped while the endpoint's groups
-    are unknown. The rules apply because OpenStack's tenants share a project and may name any address as a
-    backend, so checks must not reveal L4 ports that the rules block.
+    They first rewrite the destination from the alias to the endpoint's `address`, and load NETWORK with the
+    endpoint's `network`. The check's source counts as a member of no remote group, and the check is dropped
+    while the endpoint's groups are unknown. The rules apply because OpenStack's tenants share a project and
+    may name any address as a backend, so checks must not reveal L4 ports that the rules block.
     """
     assert endpoint.ofport is not None
     if (port_filter := filter_of(lens, endpoint)) is None:
@@ -279,7 +283,10 @@ def _filtered_check_instructions(
 
 
 def health_check_meter(id: int, checks: Iterable[HealthCheck]) -> Meter:
-    """Return the meter `id`, with a packet rate that suffices for the replies to the given health checks."""
+    """Return the meter `id`, which rate-limits the replies to all the periodic health checks in `checks`.
+
+    It allows `_PACKETS_PER_CHECK` packets for each run of a check, and assumes at least one run a second.
+    """
     checks_per_s = sum(1000 / check.interval_ms for check in checks)
     return packets_per_s(id, round(_PACKETS_PER_CHECK * max(checks_per_s, 1)))
 
@@ -287,8 +294,8 @@ def health_check_meter(id: int, checks: Iterable[HealthCheck]) -> Meter:
 def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
     """Yield (address, alias) for each IP address of a local endpoint.
 
-    An alias is a host-unique address by which the host's DNS resolver and health checker tell apart tenants
-    with equal addresses. Only the first 254 addresses of each IP version have one.
+    An alias is a host-unique address by which the host services tell apart tenants with equal addresses.
+    Only the first 254 addresses of each IP version have one.
     """
     assert endpoint.ofport is not None
     for version, alias in ((4, alias_v4), (6, alias_v6)):
@@ -298,10 +305,10 @@ def aliases(endpoint: ResolvedEndpoint) -> Iterator[tuple[str, str]]:
 
 
 def to_services_actions(services: HostServices, alias: str) -> bytes:
-    """Return the actions that readdress an endpoint's packet to the host's DNS resolver or health checker.
+    """Return the actions that readdress an endpoint's packet to the host services.
 
-    They set the destination MAC and OUT_PORT, and replace the source IP by `alias`, the endpoint's
-    host-unique address. The caller sends the packet to DELIVER for output.
+    They set the destination MAC and OUT_PORT, and replace the source IP by `alias`. The caller sends the
+    packet to DELIVER for output.
     """
     rewrite = set_field("eth_dst", mac_number(services.mac)) + set_address("src", alias)
     return rewrite + OUT_PORT.set(services.ofport)
@@ -323,10 +330,10 @@ def to_endpoint_actions(endpoint: ResolvedEndpoint, ofport: int, address: str) -
 
 
 def from_services_flow(endpoint: ResolvedEndpoint, ofport: int, address: str, alias: str) -> Flow:
-    """Return the flow that delivers the host's packets, such as DNS responses, to an endpoint.
+    """Return the flow that delivers packets of the host services, such as DNS responses, to an endpoint.
 
-    The host sends them to `alias`, a host-unique address. The flow rewrites that to the endpoint's real
-    `address`, and sends them to the port `ofport`.
+    It matches the destination `alias`, rewrites that to the endpoint's real `address`, and sends the packets
+    to the port `ofport`.
     """
     rewrite = apply(to_endpoint_actions(endpoint, ofport, address))
     return HostTable.TO_ENDPOINT.flow(
@@ -344,8 +351,8 @@ def _dns_query_flows(
     """Yield the flows that apply `query_instructions` to an endpoint's queries to the host's DNS resolver.
 
     The queries have the source `address`, and one of the UDP or TCP matches in `protocols`. Their destination
-    is the resolver's address in any subnet of the endpoint's network, or one of its fixed addresses, which
-    are the same in all networks.
+    is the resolver address of any subnet of the endpoint's network, or an address that the resolver has in
+    all networks: one of `RESOLVERS`, or the host's IPv6 link-local address.
     """
     assert endpoint.ofport is not None
     network = lens.network(endpoint.network)

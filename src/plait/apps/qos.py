@@ -54,14 +54,20 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def floating_ip_meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """Yield the ingress and egress rate limit meters of the floating IP `id`, if its endpoint is local."""
+    """Yield the rate limit meters of the floating IP `id`, if its endpoint is local.
+
+    The ingress meter is for packets to the floating IP, and the egress meter for packets from it.
+    """
     for direction in TrafficDirection:
         if (meter := _floating_ip_meter(lens, id, direction)) is not None:
             yield meter
 
 
 def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirection) -> bytes:
-    """Return the meter instruction for a local port's rate limit in one direction; empty without a limit."""
+    """Return the meter instruction for a local port's rate limit in one direction; empty without a limit.
+
+    Ingress means to the endpoint, and egress from it.
+    """
     meter = _port_meter(lens, endpoint, direction)
     return b"" if meter is None else actions.meter(meter.id)
 
@@ -113,7 +119,8 @@ def _meter(lens: Lens, owner: str, limit: Limit, mtu_bytes: int | None) -> Meter
     """Return the OpenFlow meter that drops packets above the rate `limit`; None until its id is allocated.
 
     The id is allocated under the key `owner`, which names a port or floating IP and a direction. The burst
-    size is the limit's own, or else `BURST_S` seconds of traffic, and is at least two frames of `mtu_bytes`.
+    size is the limit's own, or else `BURST_S` seconds of traffic. In both cases it is at least two full
+    frames at the MTU `mtu_bytes`, or at 1500 if that is None.
     """
     number = lens.meter_number(owner)
     if number is None:

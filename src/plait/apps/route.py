@@ -5,7 +5,7 @@ A router's routing table (`router_flows`), by destination:
     its own address, or another router's on a subnet that it reaches --> LOCAL, which answers pings
     a subnet          --> that subnet's network, by the interface there; the next hop is the destination
     a static route    --> its next hop, an endpoint in one of the router's subnets
-    several next hops --> ECMP: a hash of the connection selects a bucket, and NEXT_HOP applies its next hop
+    several next hops --> ECMP: a hash of the connection selects a link, and NEXT_HOP applies its next hop
     anything else     --> EXIT, if this router or a next-hop router has an external gateway (`egress.py`)
 
 A next hop is used only while an endpoint has its address. If a route has no such next hop, senders receive an
@@ -21,7 +21,7 @@ A router's interface as the gateway of local endpoints (`gateway_flows`):
     a ping of that address                  --> LOCAL, before any security group
     any other packet to the interface's MAC --> ROUTE, with the router's VNI in ROUTER
     to the interface's link-local address   --> LOCAL
-    to the MAC of the host's DNS resolver   --> ROUTE, too: it had the gateway's address before the router
+    to the MAC of the host's DNS resolver   --> ROUTE, too: it answers for the gateway until a router exists
 
 Every host with an endpoint of the network has these flows, so an endpoint's gateway is always on its host.
 
@@ -75,8 +75,10 @@ from plait.wire.openflow.oxm import Value, match
 SourceMacOf = Callable[[Network], int]
 """A function that returns the source MAC for packets that are routed into a given network."""
 LINKS_PER_HOP = 4
-"""The number of ECMP hash buckets (links) for each next hop. With several, the traffic of a failed next hop
-is spread over the remaining ones, which keep their own buckets."""
+"""The number of links (buckets of the ECMP hash) for each next hop.
+
+With several, the traffic of a failed next hop is spread over the remaining ones, which keep their own links.
+"""
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -116,9 +118,10 @@ def _route_flows(
 ) -> Iterator[Flow]:
     """Yield the flows that forward the packets for one connected or static route's prefix to a next hop.
 
-    `router_match` selects the router. Without a usable next hop, the sender gets an ICMP error. While no next
-    hop's network is known, the packets are dropped. `largest_bytes`, the largest packet that can reach the
-    router, decides whether an MTU check is needed.
+    `router_match` selects the router. If the route has no next hops, the sender gets the ICMP error "no
+    route". If none of them is usable, it gets "host unreachable", but the packets are dropped silently while
+    the networks of all next hops are unknown. `largest_bytes`, the size of the largest packet that can reach
+    the router, decides whether an MTU check is needed.
     """
     priorities = route_priorities(route.bits)
     destination = prefix_match(route.prefix, "dst")
@@ -137,11 +140,12 @@ def _route_flows(
 def route_links(
     lens: Lens, route: Route, *, largest_bytes: int = 0, mark: SourceMacOf | None = None
 ) -> list[bytes]:
-    """Return the actions that forward a packet to a route's next hop, as one entry for each ECMP bucket.
+    """Return, for each link (bucket of the ECMP hash) of a route, the actions that route to its next hop.
 
-    The list has a single entry if only one next hop is usable, and is empty if none is. `largest_bytes` is
-    the size of the largest packet that can arrive; a network with a smaller MTU gets an MTU check. `mark`, if
-    given, returns the source MAC for a next hop's network, which replaces the router interface's.
+    The list has a single link if only one next hop is usable, and is empty if none is. `largest_bytes` is the
+    size of the largest packet that can arrive; a network with a smaller MTU gets an MTU check. The packets'
+    source MAC becomes the router interface's. If the function `mark` is given, it becomes the MAC that `mark`
+    returns for the next hop's network, such as a marker.
     """
     hop_actions = [
         _next_hop_actions(lens, hop, network, largest_bytes, mark) if _is_usable(lens, hop) else None
@@ -157,9 +161,10 @@ def ecmp_route_flows(
 ) -> Iterator[Flow]:
     """Yield the flows that forward a route's packets to its next hop, or by ECMP to one of several.
 
-    `route_match` selects the packets. `links` has the next-hop actions of each hash bucket, and `goto_next`
-    is the instruction that follows them. With several buckets, one flow hashes the connection into the
-    register LINK, and a second table has a flow for each bucket.
+    `route_match` selects the packets. `links` has the next-hop actions of each link, and must not be empty.
+    `goto_next` is the instruction that follows them. With one link, the flow at `priorities.prefix` applies
+    its actions. With several, that flow hashes the connection into the register LINK, and each link has a
+    flow at `priorities.link`, in another table.
     """
     # ENTER_FIT has already decremented the TTL of packets from an external network.
     decrement_ttl = dec_ttl() if priorities.prefix.table is Table.ROUTE else b""
@@ -186,27 +191,28 @@ def _is_usable(lens: Lens, hop: Hop) -> bool:
 
 
 def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> list[bytes]:
-    """Return the next-hop actions of each ECMP hash bucket, with `LINKS_PER_HOP` buckets for each next hop.
+    """Return the next-hop actions of each link of an ECMP route, with `LINKS_PER_HOP` links a next hop.
 
-    `hop_actions` has each next hop's actions, or None if it has failed. A failed hop's buckets are spread
-    over the working hops' actions (`usable`), so that no other connection moves.
+    `hop_actions` has each next hop's actions, or None if it has failed. `usable` is the same list without the
+    Nones. Only a failed next hop's links are spread over `usable`, so that no other connection moves.
     """
     return [actions or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for actions in hop_actions]
 
 
 def _next_hop_actions(
-    lens: Lens, hop: Hop, network: Network, largest_bytes: int, mark: SourceMacOf | None
+    lens: Lens, hop: Hop, network: Network, largest_bytes: int, source_mac_of: SourceMacOf | None
 ) -> bytes:
     """Return the actions that route a packet into `network`, towards the next hop `hop`.
 
-    They store the next hop's IP address and the network in registers, and set the source MAC: the router
-    interface's, or `mark(network)` if given. They check the MTU if it is below `largest_bytes`, the largest
-    packet that can arrive.
+    They store the network and the next hop's IP address in registers; for a connected route, that address is
+    the packet's destination. They set the source MAC: the router interface's, or `source_mac_of(network)` if
+    given. They check the network's MTU if it is below `largest_bytes`, the size of the largest packet that
+    can arrive.
     """
     next_hop = (
         DESTINATION_AS_NEXT_HOP[hop.interface.version] if hop.address is None else set_next_hop(hop.address)
     )
-    source = mac_number(hop.interface.mac) if mark is None else mark(network)
+    source = mac_number(hop.interface.mac) if source_mac_of is None else source_mac_of(network)
     actions = next_hop + NETWORK.set(network.vni) + set_field("eth_src", source)
     mtu_bytes = lens.mtu_bytes(network)
     # The MTU check costs the switch a second pass through the tables, so add it only where it can fail.
@@ -218,8 +224,9 @@ def _next_hop_actions(
 def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the router interface `id` acts as the gateway of its subnet on this host.
 
-    They answer ARP, ND and pings for the interface's addresses. Other IP packets to its MAC go to the routing
-    table, if they have the subnet's IP version.
+    They exist while its network has a local port. They answer ARP, ND and pings for the interface's address
+    and, in IPv6, its link-local address. Other IP packets to its MAC go to the routing table, if they have
+    the subnet's IP version.
     """
     interface = lens.interface(id)
     if interface is None or not lens.takes_part(interface.network):
@@ -257,10 +264,10 @@ def gateway_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the tunnel flows between the router `id` and remote EVPN routers (symmetric IRB).
+    """Yield the tunnel flows between the router `id` and remote EVPN routers, if it has route targets.
 
     Tunnelled IP packets with the router's L3 VNI and this host's router MAC go to the routing table. Packets
-    that are routed to a remote router are encapsulated with that VNI.
+    that are routed to a remote router are encapsulated with that VNI (symmetric IRB).
     """
     router = lens.router(id)
     if router is None or not router.speaks_bgp:
@@ -285,9 +292,10 @@ def remote_router_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def remote_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the route that tunnels packets for the BGP-learned prefix `id` to a remote EVPN router.
+    """Yield the route for the BGP-learned prefix `id`, in the table of the router that has imported it.
 
-    If several remote routers announce the prefix, ECMP selects one of them.
+    Packets to the prefix get the MAC and the VTEP of the remote EVPN router that announces it, and go to
+    TRANSPORT in the importing router's VNI. If several remote routers announce it, ECMP selects one of them.
     """
     learned = lens.remote_prefix(id)
     router = None if learned is None else lens.router(learned.router)

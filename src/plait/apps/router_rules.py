@@ -77,8 +77,8 @@ MTU (RFC 8200, 5).
 class RoutePriorities(NamedTuple):
     """The table and priority for each of the two kinds of flows of a route.
 
-    `prefix` is for the flow that matches the destination prefix. `link` is for the flows of an ECMP route in
-    a second table, which apply the next hop that the hash has selected.
+    `prefix` is for the flow that matches the destination prefix, usually in ROUTE. `link` is for the flows of
+    an ECMP route that apply the next hop that the hash has selected, usually in NEXT_HOP.
     """
 
     prefix: Priority
@@ -121,9 +121,10 @@ def _unroutable_flows() -> Iterator[Flow]:
 
 
 def _icmp_error_flows() -> Iterator[Flow]:
-    """Yield the flows that send a routed packet to the agent if its TTL has expired or it exceeds the MTU.
+    """Yield the flows that send a routed packet to the agent for an ICMP error about its TTL or its size.
 
-    The agent replies with the ICMP error.
+    They match a TTL of 0 or 1 in ROUTE and ENTER_FIT. In NEIGHBOUR and ENTER_FIT they match the flag
+    OVERSIZE: the packet exceeds the MTU of the network that it enters.
     """
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
         expired = to_agent(Punt.TTL_EXPIRED, quoted_bytes)

@@ -4,10 +4,10 @@ A confined host is a cluster member that may use only the networks and addresses
 WireGuard authenticates the outer source address of its tunnels, so that address identifies the host.
 
     CLASSIFY   from a confined host's WireGuard address, unless it is a tunnel probe --> SCREEN
-    SCREEN     from a granted address, into its network or one that routers join to it --> L2
+    SCREEN     from a granted address, into that address's network or one that routers join to it --> L2
                from a granted address, to a router for which this host is a gateway host --> EXIT
                from a floating IP of the confined host that uses this host's uplink --> EXIT
-               a reply to a connection that this host port-forwards to the confined host --> EXIT
+               a reply from the confined host to a client of a published port --> EXIT
                BFD --> PEERS
                any other packet --> dropped, and reported to the agent
 
@@ -56,14 +56,14 @@ from plait.wire.openflow.oxm import match
 
 _REPORTED_BYTES = ETHERNET_HEADER_BYTES + 40
 _NEVER_TUNNELLED = (*ROUTER_ONLY_MATCHES, ANY_SOLICITATION, ROUTER_SOLICITATION, TO_DHCP_SERVER, DHCPV6)
-"""Matches for the ND, DHCP and ICMP redirects that are dropped if a partly trusted host tunnels them.
+"""Matches for the packets that are dropped if a confined host tunnels them: ICMP redirects, ND and DHCP.
 
 A correct host answers or drops these packets locally.
 """
 
 
 class Permit(NamedTuple):
-    """One entry of the allowlist for tunnelled packets from a partly trusted (confined) host.
+    """One entry of the allowlist for tunnelled packets from a confined host.
 
     `flow` admits the host's packets that have the VNI `vni` and the inner source IP `source`.
     """
@@ -99,10 +99,11 @@ def host_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
-    """Yield the allowlist flows for a partly trusted host's tunnelled packets, by VNI and source IP.
+    """Yield a `Permit` for each kind of tunnelled packet that this host accepts from a confined host.
 
-    `confinement` lists the host's granted networks and addresses, and must have its WireGuard address, which
-    the flows match as the outer source. Only frames without a VLAN tag match.
+    These are packets from its granted addresses, from its floating IPs that this host relays, and replies for
+    published ports. `confinement` lists the host's grants. Its `mesh_address` must be set, because the flows
+    match it as the outer source. Only frames without a VLAN tag match.
     """
     from_host = {**from_vtep(confinement.mesh_address), "vlan_vid": 0}
     source_kinds = (
@@ -116,17 +117,18 @@ def permits(lens: Lens, confinement: Confinement) -> Iterator[Permit]:
 
 
 _PermittedSource = tuple[int, str, Fields, bytes]
-"""One kind of tunnelled packet to accept from a partly trusted (confined) host.
+"""One kind of tunnelled packet to accept from a confined host.
 
 The fields are the VNI, the inner source IP, further match fields, and the instructions for accepted packets.
 """
 
 
 def _endpoint_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the VNIs and source IPs to accept in tunnelled packets from a partly trusted host's endpoints.
+    """Yield the VNIs and source IPs to accept in tunnelled packets from a confined host's endpoints.
 
-    Each address that `confinement` grants to the host is paired with each VNI that its network can reach. An
-    endpoint with an IPv6 address may also send from its link-local address, inside its own network.
+    Each address that `confinement` grants in a network is paired with each VNI that this network reaches
+    (`_reachable_vnis`). An endpoint of that host with a granted IPv6 address may also send from its
+    link-local address, but only with the VNI of its own network.
     """
     for network in filter(None, map(lens.network, sorted(confinement.networks))):
         if (grant := grant_in(confinement, network)) is None:
@@ -144,8 +146,8 @@ def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
     """Yield each VNI that a tunnelled packet from the network `id` may have, with instructions to accept it.
 
     The sender's host routes first, so these are the VNIs of the network and of all networks that it reaches
-    by routers, except physical ones. Packets for an external network have the router's VNI, which counts if
-    this host is one of the router's gateway hosts.
+    by routers. No physical network's VNI is yielded. Packets for an external network have the VNI of the
+    router that leads there, which is yielded only if this host is one of that router's gateway hosts.
     """
     for network in filter(None, map(lens.network, lens.joined(id))):
         if network.physical is None:
@@ -158,10 +160,11 @@ def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
 
 
 def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the floating IPs to accept as source addresses in tunnelled packets from a partly trusted host.
+    """Yield the floating IPs to accept as source addresses in tunnelled packets from a confined host.
 
-    If that host has no working uplink, this host may forward (relay) its floating IP traffic to the external
-    network. Such packets must have the router's VNI and the reserved destination MAC RELAYED_MAC.
+    A floating IP qualifies if its endpoint is on that host, in a granted network, and this host is a relay
+    for it, because that host has no working uplink. The packets must have the router's VNI, and the marker
+    RELAYED_MAC as their destination.
     """
     for network in sorted(confinement.networks):
         for id in sorted(lens.members("floating of network", network)):
@@ -173,11 +176,12 @@ def _floating_ip_sources(lens: Lens, confinement: Confinement) -> Iterator[_Perm
 
 
 def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_PermittedSource]:
-    """Yield the matches that accept a partly trusted host's tunnelled replies to port-forwarded connections.
+    """Yield the kinds of tunnelled replies to accept from a confined host for published ports.
 
-    Clients connect to an external address and L4 port (a published port) at this host, and the target
-    endpoint is on the other host. Only that host has the conntrack entries, so the matches are stateless: the
-    external address and L4 port as the source, and the reserved destination MAC PUBLISHED_REPLY_MAC.
+    A published port qualifies if it leads to an address that the confined host was granted. Clients connect
+    at this host, but only the confined host has the conntrack entries, so the matches are stateless: the
+    external network's VNI, the published address and L4 port as the source (`_reply_matches`), and the marker
+    PUBLISHED_REPLY_MAC as the destination.
     """
     for external in lens.external_networks():
         for _, publication in sorted(lens.members("publications", external.id).items()):
@@ -191,10 +195,10 @@ def _published_port_sources(lens: Lens, confinement: Confinement) -> Iterator[_P
 
 
 def _granted_targets(lens: Lens, confinement: Confinement, publication: Publication) -> Iterator[str]:
-    """Yield the DNAT targets of a port forwarding (`publication`) that a partly trusted host may use.
+    """Yield each inside IP address to which a published port leads, if `confinement` grants that address.
 
-    The targets are an endpoint's addresses, or those of a service's backends. `confinement` lists the
-    addresses that the host was granted.
+    The candidates are the addresses of the endpoint that `publication` names, or those of its service's
+    backends. The grant must be for the network that the address is in.
     """
     targets = [(publication.port_network, address) for address in publication.inside]
     if publication.service and (service := lens.service(publication.service)):
@@ -209,11 +213,11 @@ def _granted_targets(lens: Lens, confinement: Confinement, publication: Publicat
 
 
 def _reply_matches(publication: Publication, version: int) -> list[Fields]:
-    """Return stateless matches for the replies of a port forwarding (`publication`).
+    """Return stateless matches for the replies of the published port `publication`, in one IP version.
 
     Replies have its external L4 port as their source port. A TCP packet must have ACK or lack SYN, so that it
-    can't open a connection. For other protocols, fragments and ICMP "destination unreachable" errors match,
-    too.
+    can't open a connection. For other protocols, these match at any L4 port, too: all fragments of that
+    protocol, later fragments of any protocol, and ICMP "destination unreachable" errors.
     """
     from_port = l4_port_match(publication.protocol, "src", publication.number)
     if publication.protocol is Protocol.TCP:

@@ -75,10 +75,12 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Group | Meter]:
 
 
 def _table_miss_flows() -> Iterator[Flow]:
-    """Yield the table-miss flows, which drop a packet, pass it on, output it, or send it to the agent.
+    """Yield the table-miss flows, which drop a packet unless its table is in `miss_instructions`.
 
-    Drops are explicit flows, so that each table counts its own. Tables that most hosts don't use
-    (USUALLY_EMPTY) and the auxiliary tables after the forwarding pipeline (from OBSERVE on) get no such flow.
+    There, a miss in ROUTE, NEIGHBOUR, LOCAL or UPLINK goes to the agent, one in DELIVER or ENCAPSULATE is
+    output, and the others continue in the next table. Drops are explicit flows, so that each table counts its
+    own. Tables that most hosts don't use (USUALLY_EMPTY) and the auxiliary tables after the forwarding
+    pipeline (from OBSERVE on) get no table-miss flow.
     """
     miss_instructions = {
         Table.ROUTE: router_rules.NO_ROUTE,
@@ -174,8 +176,9 @@ def _arp_reply_flow() -> Flow:
 def _nd_reply_flows() -> Iterator[Flow]:
     """Yield the flows that rewrite an IPv6 neighbour solicitation into the advertisement that answers it.
 
-    A solicitation from :: (duplicate address detection) is answered to all nodes, and any other one to its
-    sender. The next table, ANSWER_ND, sets the flags and outputs the packet. Source: RFC 4861, 7.2.4.
+    The previous table, such as RESOLVE, has written the requested MAC into `eth_dst`. A solicitation from ::
+    (duplicate address detection) is answered to all nodes, and any other one to its sender. The next table,
+    ANSWER_ND, sets the flags and outputs the packet. Source: RFC 4861, 7.2.4.
     """
     to_sender = SWAP_MACS + move("ipv6_src", "ipv6_dst", 128)
     to_all_nodes = move("eth_dst", "eth_src", 48) + set_field("eth_dst", ALL_NODES_MAC)
@@ -228,8 +231,9 @@ def _set_nd_field(field: str, bits: int, value: int) -> tuple[bytes, bytes]:
 def _tunnel_guard_flows() -> Iterator[Flow]:
     """Yield the flows that keep a packet out of a tunnel if it came from one, or exceeds the network's MTU.
 
-    An oversized IP packet goes to the agent, which sends an ICMP error as a router would, so that path MTU
-    discovery works where an MTU is misconfigured. The other packets are dropped.
+    A packet from a tunnel is dropped, and so is an oversized one that is not IP. An oversized IP packet goes
+    to the agent, which sends an ICMP error as a router would, so that path MTU discovery works where an MTU
+    is misconfigured.
     """
     yield TransportTable.SPLIT_HORIZON.flow(match(**FROM_TUNNEL.is_(1)), b"")
     yield EncapsulateTable.OVERSIZE.flow(match(**OVERSIZE.is_(1)), b"")

@@ -1,8 +1,9 @@
 """Conntrack for ports with security groups (filtered ports): the flows before and after the rules.
 
-Each such port has its own conntrack zone. `*` stands for EGRESS (from the port) or INGRESS (to the port).
+Each such port has its own conntrack zone for the connections that its groups allow: its policy zone.
+`*` stands for EGRESS (from the port) or INGRESS (to the port).
 
-    EGRESS    a packet of a filtered port --> conntrack, in the port's zone --> EGRESS_RULES
+    EGRESS    a packet of a filtered port --> conntrack, in the port's policy zone --> EGRESS_RULES
     *_RULES   invalid --> drop
               an ICMP error about a known connection --> allowed
               a later fragment --> *_ADMIT, without a rule lookup
@@ -24,7 +25,7 @@ appends them to the next packet that passes conntrack, from any sender. So every
 enters a table, which drops expired fragments.
 
 `PortFilter` gives the other apps what they need to apply a port's security groups. Filtering fails closed: a
-filtered port passes no packet while one of its groups is unknown, or its set of groups has no number yet.
+filtered port passes no packet while one of its groups is unknown, or its policy has no number yet.
 """
 
 from collections.abc import Iterator
@@ -50,9 +51,9 @@ from plait.wire.openflow.actions import Bits, apply, clone, ct, goto, instructio
 from plait.wire.openflow.oxm import Value, match
 
 ZONE_OF_SENDER = Bits("in_port", 0, 16)
-"""The conntrack zone for the sender's security groups: the OpenFlow number of the input port."""
+"""The `ct` zone operand for the sender's policy zone: the OpenFlow number of the input port."""
 ZONE_OF_RECEIVER = Bits(OUT_PORT.field, 0, 16)
-"""The conntrack zone for the receiver's security groups: the OpenFlow port number in OUT_PORT."""
+"""The `ct` zone operand for the receiver's policy zone: the OpenFlow port number in OUT_PORT."""
 ZONE_OF_NAT = Bits(NAT_ZONE.field, NAT_ZONE.offset, NAT_ZONE.bits)
 """The `ct` zone operand for a local port's NAT entries, which is read from the register NAT_ZONE.
 
@@ -121,9 +122,11 @@ def _reassembly_flows() -> Iterator[Flow]:
 
     They match the flag NEEDS_REASSEMBLY, which fragments get after the rules. Conntrack releases all
     fragments with the last one, and they all get that fragment's actions. So they wait before the tunnel's
-    MTU check, before multicast replication, and before a ping is answered, which changes the ICMP type only
-    in the first fragment. They wait in the port's NAT zone, because its security group zone has already seen
-    them and would count them as duplicates.
+    MTU check, before multicast replication, before output to a local port, and before a ping is answered,
+    which changes the ICMP type only in the first fragment.
+
+    They wait in the NAT zone of the local receiver if one is chosen, and else in the sender's. The policy
+    zone has already seen them, and would count them as duplicates.
     """
     for eth_type in IP_TYPES:
         needs_reassembly: dict[str, Value] = {"eth_type": eth_type, **NEEDS_REASSEMBLY.is_(1)}
@@ -142,9 +145,10 @@ def _reassembly_flows() -> Iterator[Flow]:
 class PortFilter(NamedTuple):
     """The values that a flow needs to apply a local port's security groups to a packet.
 
-    `policy` is the number of the port's set of security groups; 0 means none. `domain` is a VNI that
-    identifies the router-connected networks in which the addresses of remote groups are matched; with 0, none
-    matches. `is_stateful` is false if one of the groups is stateless, so that packets skip conntrack.
+    `policy` is the number of the port's policy (its combination of groups); 0 means that it has no groups.
+    `domain` is the VNI of the routing domain in which addresses are matched against the members of remote
+    groups; with 0, no address counts as a member. `is_stateful` is false if one of the groups is stateless,
+    so that packets skip conntrack.
     """
 
     policy: int = 0
@@ -155,8 +159,7 @@ class PortFilter(NamedTuple):
     def marks(self) -> bytes:
         """Return the actions that select a port's security group rules; empty if it has no groups.
 
-        They load POLICY with the number of the port's set of groups, and DOMAIN with the scope in which the
-        addresses of remote groups are matched.
+        They load POLICY with the number of the port's policy, and DOMAIN with the VNI of its routing domain.
         """
         return POLICY.set(self.policy) + DOMAIN.set(self.domain) if self.policy else b""
 
@@ -167,8 +170,8 @@ UNFILTERED = PortFilter()
 def filter_of(lens: Lens, endpoint: ResolvedEndpoint) -> PortFilter | None:
     """Return the register values that select a local endpoint's security group rules.
 
-    Return `UNFILTERED` if it has no groups. Return None while one of its groups is unknown, or a register
-    value is not assigned yet; the port must then pass no packet.
+    Return `UNFILTERED` if it has no groups. Return None while one of its groups or its routing domain is
+    unknown, or its policy has no number yet; the port must then pass no packet.
     """
     if not endpoint.policy:
         return UNFILTERED
@@ -190,8 +193,9 @@ def receiver_actions(ofport: int) -> bytes:
 def ingress_policy_actions(ofport: int, port_filter: PortFilter) -> bytes:
     """Return the actions that send an IP packet to the ingress security group rules of the port `ofport`.
 
-    `port_filter` selects the rules. The packet first passes conntrack in the port's zone, unless one of the
-    groups is stateless.
+    They make that port the receiver, and select the rules by `port_filter`, which should be that of a
+    filtered port. The packet first passes conntrack in the port's policy zone, unless one of the groups is
+    stateless.
     """
     to_conntrack = ct(zone=ZONE_OF_RECEIVER, table=Table.INGRESS_RULES)
     return (

@@ -16,9 +16,9 @@ alive only while its switch has flows.
                from a tunnel, with VNI 0 --> PEERS
     PEERS      from a peer's VTEP --> the port of the session with that peer
 
-A switch gets the flows of PEERS last (`reconcile/switch.py`). Until then the other hosts consider its host
-dead, even if other programs on it already respond. A gateway host whose uplinks have no carrier counts as
-dead, too.
+A switch gets the flows of PEERS last (`reconcile/switch.py`). Until then its host receives no BFD, so the
+other hosts consider that host dead, even if its other programs already respond. They also consider a gateway
+host dead while its uplinks have no carrier.
 
 Tunnel probes test connectivity. `plait doctor` and the agents of other hosts send them, also with VNI 0. Two
 reserved destination MACs select whether the agent answers a probe, or the switch echoes it.
@@ -50,7 +50,11 @@ _TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ip
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that carry the packets of the network `id` through tunnels, from and to other hosts."""
+    """Yield the flows that carry the packets of the network `id` through tunnels, from and to other hosts.
+
+    They exist if the switch has a tunnel port of the network's tunnel type. Packets from such a port with the
+    network's VNI get `tunnel_ingress_instructions`. Packets to other hosts pass `tunnel_egress_flows`.
+    """
     network = lens.network(id)
     if network is None:
         return
@@ -67,8 +71,8 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def tunnel_ingress_instructions(network: Network) -> bytes:
     """Return the instructions that accept a tunnelled packet into `network`.
 
-    They set the network's register, and flag the packet so that it can't enter a tunnel again. It continues
-    at the MAC lookup (L2), or, in a physical network, at the table for egress to external networks (EXIT).
+    They load NETWORK, and set FROM_TUNNEL so that the packet can't enter a tunnel again. It continues in L2,
+    or in EXIT if `network` is any physical network.
     """
     return instructions(
         apply(NETWORK.set(network.vni), FROM_TUNNEL.set(1)),
@@ -77,11 +81,11 @@ def tunnel_ingress_instructions(network: Network) -> bytes:
 
 
 def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows for tunnelled packets to the host `id`, if it has another UDP port or a changed VTEP.
+    """Yield the flows for tunnelled packets to the host `id`, if it has another UDP port or a former VTEP.
 
-    If its tunnel UDP port differs from this host's, packets leave by the tunnel port for that UDP port, or
-    are dropped if the switch has none. If it has joined the WireGuard mesh, packets to its former,
-    unencrypted VTEP are redirected to its WireGuard address.
+    If that host's tunnel UDP port differs from this host's, packets leave by the tunnel port for that UDP
+    port, or are dropped if the switch has none. If that host has joined the WireGuard mesh, packets to its
+    former, unencrypted VTEP are redirected to its WireGuard address.
     """
     host = lens.host(id)
     if host is None or id == lens.here_is():
@@ -102,11 +106,12 @@ def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def tunnel_egress_flows(lens: Lens, network: Network, tunnel: int) -> Iterator[Flow]:
-    """Yield the flows that prepare a network's packets for output to other hosts by the tunnel port.
+    """Yield the flows in TRANSPORT that prepare a network's packets for output to other hosts.
 
-    They set the VNI, store the OpenFlow port `tunnel` in a register, and flag packets above the tunnel's MTU.
-    The next table, ENCAPSULATE, outputs the unflagged ones. With hardware offload, the TCP packets of an
-    overlay network skip the size check.
+    They set the VNI, and store the OpenFlow port `tunnel` in TUNNEL_PORT. They flag a packet as OVERSIZE if
+    it exceeds the network's MTU, or the size that the tunnels of all live hosts carry. The next table,
+    ENCAPSULATE, outputs the unflagged ones. With hardware offload, TCP packets skip the size check, except in
+    physical and direct networks.
     """
     mtu_bytes = lens.tunnel_mtu_bytes(network)
     if mtu_bytes is None:
@@ -137,8 +142,9 @@ def tunnel_egress_flows(lens: Lens, network: Network, tunnel: int) -> Iterator[F
 def bfd_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that tunnel BFD packets between this host and the hosts that it monitors.
 
-    Each BFD session has its own local switch port. Its packets have VNI 0, and use the first tunnel type that
-    the peer supports and for which this switch has a tunnel port.
+    Each BFD session has its own local switch port. Packets from that port are tunnelled to the peer with VNI
+    0, by the first tunnel type that the peer supports and for which this switch has a tunnel port. Tunnelled
+    packets with VNI 0 from one of the peer's VTEPs are output to the session's port.
     """
     tunnels: set[int] = set()
     for name, _, session_port in lens.peer_ports():
