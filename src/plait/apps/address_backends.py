@@ -1,4 +1,4 @@
-"""The router, network and endpoint behind a service's backend that is an IP address, not a logical port.
+"""The router, network and endpoint behind a backend given by address, which has no logical port.
 
 Such a backend is whatever the service's clients reach at the address. After DNAT, a client's packets are
 routed as if the client had sent them to that address, so its egress rules, SNAT and the drop flows that
@@ -47,7 +47,8 @@ def _candidate_routers(lens: Lens, service: Service, address: str) -> list[Route
 def router_for(lens: Lens, service: Service, address: str) -> Router | None:
     """Return the router that forwards packets from the service's network to a backend's `address`.
 
-    Return None if the address is on-link, or if no router has a route or an external gateway for it.
+    It is the router on that network with the longest route to the address, or else one with an external
+    gateway; of equals, the first by id. Return None if there is none, or if the address is on-link.
     """
     return router_to(address, _candidate_routers(lens, service, address), lens.routes)
 
@@ -55,8 +56,8 @@ def router_for(lens: Lens, service: Service, address: str) -> Router | None:
 def network_for(lens: Lens, service: Service, address: str) -> str | None:
     """Return the id of the network whose subnet contains a backend's `address`.
 
-    That is the service's own network, or one that its router reaches as a connected subnet. Return None for
-    any other address, such as an external one.
+    That is the service's own network, or one that is connected to the router that `router_for` returns.
+    Return None for any other address, such as an external one.
     """
     if _is_on_link(lens, service, address):
         return service.network
@@ -65,7 +66,10 @@ def network_for(lens: Lens, service: Service, address: str) -> str | None:
 
 
 def local_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpoint | None:
-    """Return the local endpoint that the service's clients reach at a backend's `address`, if any."""
+    """Return the local endpoint that has a backend's `address`, as its own or as a shared one; else None.
+
+    The address is looked up in the network that `network_for` returns. A next hop to it does not count.
+    """
     network = network_for(lens, service, address)
     return None if network is None else lens.holder(network, address)
 
@@ -82,10 +86,11 @@ def checkable_owner(lens: Lens, service: Service, address: str) -> ResolvedEndpo
 
 
 def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -> ResolvedEndpoint | None:
-    """Return the container or VM, on any host, that is a service's `backend`; None if none is known.
+    """Return the endpoint, on any host, that is a service's `backend`; None if none is known.
 
-    It is found by the backend's logical port, or by `address` if the backend has no port. Addresses are not
-    resolved in networks whose endpoints hosts fetch on demand, because hosts would not agree on the result.
+    It is found by the backend's logical port. A backend given by address is found by `address`, which is one
+    of its addresses. That fails in networks with on-demand lookup, because hosts would not agree on the
+    result.
     """
     if backend.port is not None:
         return lens.endpoint(backend.port)
@@ -96,8 +101,8 @@ def endpoint_for(lens: Lens, service: Service, backend: Backend, address: str) -
 def egress_router(lens: Lens, service: Service, address: str, external: Network) -> Router | None:
     """Return the router by which a service reaches a backend's `address` through the network `external`.
 
-    It is the first router by id on the service's network that has its gateway there and routes the address to
-    it. Return None if there is none.
+    It is the first router by id on the service's network that has its gateway on `external`, and routes the
+    address out by that gateway. Return None if there is none.
     """
     for router in _candidate_routers(lens, service, address):
         has_gateway = router.gateway is not None and router.gateway.network == external.id
@@ -107,7 +112,11 @@ def egress_router(lens: Lens, service: Service, address: str, external: Network)
 
 
 def ofports_at(lens: Lens, service: Service, address: str) -> Iterator[int]:
-    """Yield the OpenFlow ports of local endpoints that own a backend's `address` or are its only next hop."""
+    """Yield the OpenFlow ports of the local endpoints that receive packets for a backend's `address`.
+
+    Such an endpoint has the address, in the service's network or behind one of that network's routers. Or it
+    is the next hop of such a router's longest route to the address, if that route has only one next hop.
+    """
     next_hops = {(service.network, address)}
     for router in _candidate_routers(lens, service, address):
         route = longest_route(lens.routes(router.id), address)

@@ -1,9 +1,9 @@
-"""Health checks of backends that are configured as IP addresses: which host probes them, and by which flows.
+"""Health checks of backends given by address: which host probes them, and by which flows.
 
-An endpoint's own host checks its addresses, for services of its project (`host_services.py`). An address
-behind an external network is checked by a host that does SNAT for the service's router: the active gateway
-host (OVN's gateway chassis), or, without gateway hosts, any host with a SNAT address. If several hosts check
-a backend, the result of the first by name counts.
+If an endpoint in the service's project has the address, that endpoint's host checks it (`host_services.py`).
+An address behind an external network is checked by a host that does SNAT for the service's router: the active
+gateway host (OVN's gateway chassis), or, without gateway hosts, any host with a SNAT address. If several
+hosts check a backend, the result from the first host by name counts.
 
 The checker is one of the *host services*, which share a port on the switch. It sends all probes for external
 backends to one placeholder address, the *alias*. Each check has a source address of its own:
@@ -45,7 +45,7 @@ _HEALTH_CHECK_MARK = 1 << 20
 
 
 class ExternalCheckPath(NamedTuple):
-    """The route and SNAT by which this host's health probes reach a backend outside the cluster.
+    """The route and SNAT by which this host's health probes reach an external backend.
 
     The probes pass `router` to the network `external`, with SNAT to the address `public` in the conntrack
     `zone`. `number` is the check's id on this host, and determines the source address before SNAT.
@@ -63,11 +63,11 @@ class ExternalCheckPath(NamedTuple):
 def external_check_path(
     lens: Lens, service: Service, backend: Backend, address: str
 ) -> ExternalCheckPath | None:
-    """Return the route and SNAT by which this host health-checks a backend's `address` outside the cluster.
+    """Return the route and SNAT by which this host health-checks the `address` of an external backend.
 
-    Return None if the backend has no check, if this host does no SNAT for the router or is not trusted to
-    report results (confined), or if the target is a forbidden one, such as the host's own address or tunnel
-    port.
+    Return None if the backend has no check, if no router on the service's network sends the address to an
+    external network, or if this host does no SNAT for that router. Also return None on a confined host, whose
+    results are refused, and for a forbidden target, such as the host's own SNAT address or tunnel port.
     """
     check, port, number = (
         backend.check_in(service),
@@ -108,11 +108,11 @@ def _is_host_address(lens: Lens, external: Network, address: str) -> bool:
 
 
 def health_check_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
-    """Yield the flows and meters that carry this host's health probes to backends outside the cluster.
+    """Yield the flows and meters that carry this host's health probes to an external backend, and back.
 
-    `id` is the backends' comma-separated IP addresses. The host's checker sends each probe to a placeholder
-    address. The flows replace that with the backend's, apply SNAT, and send the probe towards the uplink.
-    Replies are rate-limited, and return to the checker.
+    `id` is the backend's comma-separated IP addresses. Each service with this backend has its own check. In
+    HOST, the flows match a check's source address and the alias, replace the alias with the backend's
+    address, apply SNAT, and go to LEAVE. Replies are rate-limited, and return to the checker.
     """
     backends = [backend for backend in lens.backends_at(id) if backend.port is None]
     services = lens.host_services() if backends else None

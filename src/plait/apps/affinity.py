@@ -1,9 +1,10 @@
 """Session affinity: the switch learns which backend of a service each client address uses.
 
-A *slot* is a hash bucket that belongs to one backend. AFFINITY and REMEMBER are OpenFlow tables.
+A *slot* is one share of a service's new connections, and belongs to one backend.
+AFFINITY and REMEMBER are OpenFlow tables.
 
     a new connection --> a slot, by a hash of its source --> AFFINITY: the client's learned slot replaces it
-    a slot that is not from AFFINITY --> REMEMBER: the switch adds a flow for the client to AFFINITY
+    a slot that a hash has chosen --> REMEMBER: the switch adds a flow for the client to AFFINITY
 
 A learned slot is only a first choice, like the hash: the slot's own flow decides whether its backend takes
 new connections. So the agent never reads or repairs AFFINITY. The switch removes a client's flow after the
@@ -46,32 +47,33 @@ class ClientTable(NamedTuple):
     def recall(self) -> bytes:
         """Return the actions that send a returning client's new connection to its previous backend.
 
-        They look up the source address among the learned flows. A match overwrites the hash's choice of
-        backend in the register LINK.
+        They look up the source address among the learned flows. A match overwrites the hashed slot in the
+        register LINK.
         """
         return self.enable_learning() + resubmit(Table.AFFINITY) if self.number else b""
 
     def enable_learning(self) -> bytes:
-        """Return the action that flags a packet, so that the switch learns the backend that is chosen for it.
+        """Return the action that enables learning, by writing this table's number into the register CLIENTS.
 
-        The flag is this table's number in the register CLIENTS. The flow of an already learned client clears
-        it, so that the client is not learned again.
+        A later `remember` learns the client only while the register has that number. A learned flow clears
+        the register when it matches, so that a known client is not learned again.
         """
         return CLIENTS.set(self.number) if self.number else b""
 
     def remember(self, slot: int) -> bytes:
-        """Return the actions that make the switch learn a client's backend, for its later connections.
+        """Return the actions that make the switch learn `slot` for the packet's source address.
 
-        `slot` is the number of the backend's hash bucket. Nothing is learned if a learned flow has chosen the
-        backend, because each `learn` makes the switch revalidate its datapath cache.
+        `slot` belongs to the chosen backend, which then gets the client's later connections. Nothing is
+        learned if a learned flow has chosen the backend, because each `learn` makes the switch revalidate its
+        datapath cache.
         """
         return LINK.set(slot) + resubmit(Table.REMEMBER) if self.number else b""
 
     def flows(self, version: int) -> Iterator[Flow]:
-        """Yield the flow whose `learn` action records each new client's backend, for one IP version.
+        """Yield the flow in REMEMBER that learns new clients of this table, for one IP version.
 
-        A learned flow matches the client's source address, and loads the number of the backend's hash bucket
-        into the register LINK, which selects the DNAT target.
+        It matches this table's number in the register CLIENTS, and adds a flow to AFFINITY. That flow matches
+        the client's source address, and loads the client's slot into the register LINK.
         """
         if not self.number:
             return
@@ -101,7 +103,8 @@ def client_table(
 
     `side` is where the clients are: "inside" or "outside" the cluster. Each side has its own table, so that
     external clients can't fill that of internal ones. If the whole service has affinity, the ports that all
-    backends serve share a table, so that a client has one backend for all these ports.
+    of its `backends` serve share a table, so that a client has one backend for all these ports. Draining
+    backends don't count for this. Any other port has its own table.
     """
     if not service.is_sticky(port):
         return ClientTable()

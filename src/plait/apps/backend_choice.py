@@ -1,14 +1,14 @@
 """Backend selection: the hash that assigns each new connection to one of a service's backends.
 
-Each backend owns as many hash buckets, or *slots*, as its weight. The chosen slot's number goes into the
-register LINK, which later flows match to apply DNAT. There are two ways to hash:
+Each backend has as many *slots* as its weight. The chosen slot's number goes into the register LINK, which
+later flows match to apply DNAT. There are two ways to hash:
 
     `multipath`       the same result on every host and in every version, but the datapath can't cache it
     a select group    cached by the kernel's datapath, but with a hash that no other host can repeat
 
 Rule 1: a connection that may move to another host uses no group, because its conntrack entry stays behind.
 Rule 2: the userspace datapath uses no group, because its hash leaves out the UDP ports.
-Rule 3: each backend's share of a group is within an eighth of its weight, or no group is used.
+Rule 3: no group is used if a backend's share of it would differ from its weighted share by over an eighth.
 
 docs/design/backend-choice.md has the reasons. Source: Open vSwitch 3.1, `group_setup_dp_hash_table` in
 ofproto/ofproto-dpif.c, and OVS_HASH_ALG_SYM_L4 in lib/odp-execute.c.
@@ -37,8 +37,8 @@ _GROUP_ID_BASES = {
 }
 """The first id of each range of select groups that choose a service's backend.
 
-There is a range for each table to which buckets resubmit, and each IP version. A group's id is the base plus
-this host's id for the service's L4 port.
+There is a range for each table to which a group's buckets resubmit, and each IP version. A group's id is the
+base plus this host's id for the service's L4 port.
 """
 _TOLERANCES = {16: 1 / 16, 32: 1 / 16, 64: 1 / 16, 128: 1 / 16, 256: 1 / 8}
 """How far a backend's share of a select group may deviate from its weight, as a fraction of that weight.
@@ -53,9 +53,9 @@ HashFields = Literal["source", "connection"]
 def hash_action(
     service: Service, port: ServicePort, slot_count: int, *, basis: int, fields: HashFields = "connection"
 ) -> bytes:
-    """Return the `multipath` action that chooses a backend by hashing a packet's `fields`.
+    """Return the `multipath` action that chooses a slot by hashing a packet's `fields`.
 
-    The action writes a bucket number below `slot_count` into the register LINK. A different `basis` gives a
+    The action writes a number below `slot_count` into the register LINK. A different `basis` gives a
     different hash. If the service's L4 `port` has session affinity, only the source address is hashed.
     """
     if service.is_sticky(port):
@@ -70,11 +70,11 @@ def first_choice(
     *,
     fields: HashFields = "connection",
 ) -> bytes:
-    """Return the action that chooses a new connection's backend, without a select group.
+    """Return the action that writes a new connection's slot into the register LINK, without a select group.
 
-    `by_slot` has each hash bucket's backend, or None if that takes no new connections. The action writes an
-    index of this list into the register LINK: a `multipath` hash of `fields`, or a constant if there is only
-    one backend.
+    `by_slot` has each slot's backend, or None if that is not active; at least one must be active. The slot is
+    a `multipath` hash of `fields` over the whole list. If only one backend is active, it is that backend's
+    first slot.
     """
     only, *more = set(by_slot) - {None}
     return (
@@ -96,13 +96,13 @@ def select_group(
 ) -> Group | None:
     """Return the select group that spreads new connections to a service's L4 `port` over backends, by weight.
 
-    `by_slot` has each backend once per unit of weight, or None in place of an unusable one. A bucket writes
-    its backend's index into the register LINK, and resubmits to the table `slots`. That table needs a flow
-    for unknown indexes, because a changed group may be installed before its flows. `number`, this host's id
-    for the port, becomes part of the group's id.
+    `by_slot` has each slot's backend, or None if that is not active. A bucket writes an active backend's
+    first slot into the register LINK, and resubmits to the table `slots`. That table needs a flow for unknown
+    slots, because a changed group may be installed before its flows. The group's id is made from that table,
+    the IP `version` and `number`, this host's id for the port.
 
-    Return None if `multipath` must be used instead: with fewer than two backends, with session affinity, on
-    the userspace datapath, or if a group can't approximate the weights.
+    Return None if `multipath` must be used instead: with fewer than two active backends, with session
+    affinity, on the userspace datapath, or if a group can't approximate the weights.
     """
     weights = Counter(backend for backend in by_slot if backend is not None)
     if len(weights) < 2 or service.is_sticky(port) or not has_kernel_datapath(lens):
@@ -139,11 +139,12 @@ def hash_shares(weights: tuple[int, ...]) -> tuple[int, ...] | None:
 
 
 def migration_mark(lens: Lens, id: str) -> bytes:
-    """Return the action that flags the packets of the local port `id` if its VM may migrate to another host.
+    """Return the action that sets MAY_MIGRATE for packets from the local port `id`, if its VM may migrate.
 
-    Flagged connections to services are hashed with `multipath` and not by a select group, so that the next
-    host chooses the same backend (rule 1). The action is empty for other ports, and on the userspace
-    datapath, which uses no select groups for services.
+    That applies to ports of libvirt's or a cloud's machines (`Port.may_migrate`). Their connections to
+    services are hashed with `multipath` and not by a select group, so that the next host chooses the same
+    backend (rule 1). The action is empty for other ports, and on the userspace datapath, which uses no select
+    groups for services.
     """
     port = lens.port(id)
     return MAY_MIGRATE.set(1) if port is not None and port.may_migrate and has_kernel_datapath(lens) else b""

@@ -39,14 +39,14 @@ _FAILOVER = {
     Table.ENTER_OTHER_SLOT: EnterOtherSlotTable.FAILOVER,
 }
 _NUMBER_BITS, _SLOT_BITS = 16, 12
-"""The bits that a fast-failover group's id has for the id of a service's L4 port, and for a backend's index.
+"""The bits in a fast-failover group's id for a service port's id, and for a backend's first slot.
 
 A service whose values don't fit gets no fast-failover groups.
 """
 _FAILOVER_CHOSEN = 1 << _SLOT_BITS
-"""A flag in the register LINK: a fast-failover group has chosen the backend whose index is in the lower bits.
+"""A flag in the register LINK: a fast-failover group has chosen the slot that is in the lower bits.
 
-The flows that match the flag forward to that backend without a further group, which prevents a loop.
+The flows that match the flag forward to that slot's backend without a further group, which prevents a loop.
 """
 _MAX_WATCHED = 8
 """The most local backends in one fast-failover group, so that the buckets don't grow quadratically."""
@@ -62,14 +62,15 @@ def with_failover(
     version: int,
     scope: Mapping[str, Value] = {},
 ) -> tuple[dict[int, bytes], list[Flow | Group]]:
-    """Add fast-failover groups to a service, so that new connections skip stopped local containers.
+    """Return `paths` with fast-failover groups for local containers, and the flows and groups to install.
 
-    `paths` has the instructions that send a new connection to each usable backend, keyed by the backend's
-    first hash bucket. Return a copy in which each local container's entry is a group that watches its link,
-    and the flows and groups to install.
+    `backends` are all of a service's backends. `paths` maps the first slot of each active one to the
+    instructions that send it a new connection. In the returned copy, a local container's entry leads to a
+    group that skips it while its link is down. With fewer than two paths, nothing changes.
 
-    The buckets resubmit to the table `slots`, where flows run the original instructions. These flows match
-    the IP `version`, `number` (this host's id for the service's L4 port) and the fields in `scope`.
+    The groups' buckets resubmit to the table `slots`, where flows run the original instructions. These flows
+    match the chosen slot, the IP `version`, `number` (this host's id for the service's L4 port) and any
+    further match fields in `scope`, such as a published address.
     """
     failover_paths, entries = dict(paths), list[Flow | Group]()
     if (

@@ -1,6 +1,6 @@
 """Distributed load balancing: the client's host matches a service's virtual IP, and DNATs to a backend.
 
-Each backend owns as many numbered hash buckets, or *slots*, as its weight, and a hash chooses a slot. A
+Each backend has as many numbered *slots* as its weight, and a hash chooses a slot for each new connection. A
 backend is *active* if it takes new connections. A packet passes these tables:
 
     SERVICE        to the service's address --> conntrack, in the client's NAT zone --> BACKEND
@@ -12,7 +12,7 @@ backend is *active* if it takes new connections. A packet passes these tables:
 Only the first packet of a connection is hashed. Each slot keeps its number, so `multipath` repeats its choice
 for a connection that has no conntrack entry, even after other backends were added, removed or drained. If no
 backend is active, the switch refuses connections like a closed port. A backend counts as inactive for a port
-that it does not serve, and on other hosts if the service is restricted to backends on the client's host.
+that it does not serve. If the service is restricted to the client's host, remote backends are inactive, too.
 
 Only the first fragment of a packet has port numbers. All fragments match the flow for the service's whole
 address, and conntrack reassembles them, so that fragments of a known connection are translated. For a new
@@ -82,7 +82,7 @@ first port.
 class _NumberedPort(NamedTuple):
     """A service's L4 `port`, with the id `number` that this host's flows match in the register SERVICE.
 
-    `clients` is the port's session affinity table, which is disabled by default.
+    `clients` is the port's session affinity table. The default is a disabled table, which learns nothing.
     """
 
     port: ServicePort
@@ -91,9 +91,10 @@ class _NumberedPort(NamedTuple):
 
 
 def service_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows that match local clients' packets to the virtual IPs of the service `id`.
+    """Yield the flows that match local endpoints' packets to the virtual IPs of the service `id`.
 
-    The packets pass conntrack, which translates known connections, and continue in the table BACKEND, which
+    They cover the service's network and those that routers join to it, each only if it has a local port. The
+    packets pass conntrack, which translates known connections, and continue in the table BACKEND, which
     chooses a backend for new ones.
     """
     service, ports = _numbered_ports(lens, id)
@@ -139,9 +140,10 @@ def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
-    """Yield each IP address of a backend on this host, with the OpenFlow port that leads to it.
+    """Yield (IP address, OpenFlow port) for each address of `backend` that a local port leads to.
 
-    That port's endpoint owns the address, or is the next hop to it.
+    That port's endpoint owns the address, or is the only next hop to it. A backend with a logical port has
+    one address for each IP version of the service, and yields nothing if it is on another host.
     """
     if backend.port is None:
         for address in backend.ips:
@@ -154,16 +156,18 @@ def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator
 def is_local_backend(lens: Lens, service: Service, backend: Backend) -> bool:
     """Return whether a service's backend is on this host.
 
-    That holds for a local endpoint, an address routed through a local endpoint, and the host's own address.
+    A backend with a logical port is local if its endpoint is. A backend given by address is local if a local
+    endpoint owns the address or is its only next hop, or if this host has it on its underlay or host uplink.
     """
     is_this_host = backend.port is None and not addresses_of(lens.here()).isdisjoint(backend.ips)
     return is_this_host or any(_local_addresses(lens, service, backend))
 
 
 def _numbered_ports(lens: Lens, id: str) -> tuple[Service | None, list[_NumberedPort]]:
-    """Return the service `id` and its L4 ports, each with the number by which this host's flows identify it.
+    """Return the service `id` and its L4 ports, each with the id that flows match in the register SERVICE.
 
-    Ports that have no number yet are left out. The service is None if it is unknown or no port is left.
+    Ports to which this host has assigned no such id yet are left out. The service is None if it is unknown or
+    no port is left.
     """
     service = lens.service(id)
     ports = [
@@ -175,10 +179,10 @@ def _numbered_ports(lens: Lens, id: str) -> tuple[Service | None, list[_Numbered
 
 
 def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -> list[Backend]:
-    """Return the backends that take new connections: those that are healthy and not draining.
+    """Return those of `backends` that take new connections: they are healthy and not draining.
 
-    A backend is left out while its host's agent is down, or while no host runs its health check, provided
-    that another backend can replace it.
+    Two more kinds are left out: those of `unchecked_backend_keys`, and those whose host's agent is down. The
+    latter stay if no backend would be left otherwise.
     """
     healthy = [
         backend for backend in backends if not backend.is_draining and is_healthy(lens, service, backend)
@@ -192,8 +196,9 @@ def active_backends(lens: Lens, service: Service, backends: Iterable[Backend]) -
 def unchecked_backend_keys(lens: Lens, service: Service, backends: Sequence[Backend]) -> set[str]:
     """Return the keys of the backends that get no new connections, because no host runs their health check.
 
-    This applies only to backends that are configured as an IP address, whose machine may be stopped. Such a
-    backend is skipped only while a checked one can replace it.
+    This applies only to backends given by address: such an address may belong to a stopped machine, which has
+    no host to check it. The backend is skipped only while another one can replace it: a healthy, not draining
+    backend with the same L4 ports and IP versions that is not unchecked itself.
     """
     if all(backend.port is not None for backend in backends):
         return set()
@@ -204,9 +209,9 @@ def unchecked_backend_keys(lens: Lens, service: Service, backends: Sequence[Back
 
 
 def health_of_address(lens: Lens, backend: Backend) -> BackendHealth | None:
-    """Return the health check result of a backend that is configured as an IP address, not as a logical port.
+    """Return the reported health check result of a backend given by address.
 
-    Return None if there is no result, or if the host that reported it is gone.
+    Return None if no host has reported one, or if the reporting host is no longer among the live hosts.
     """
     health = lens.backend_health(backend.service, backend.key)
     return None if health is None or lens.host(health.host) is None else health
@@ -222,13 +227,14 @@ class Target(NamedTuple):
     address: str
     port: int
     slot: int
-    """The number of the backend's first hash bucket, which also identifies the backend in the flows."""
+    """The backend's first slot, which also identifies the backend in the flows."""
 
 
 def target_of(backend: Backend, address: str, port: ServicePort) -> Target | None:
-    """Return the backend's address and L4 port to DNAT to, for a service's virtual IP `address` and `port`.
+    """Return the DNAT target at `backend` for connections to the service's L4 `port`.
 
-    Return None if the backend has no address of that IP version, or does not serve the port.
+    `address` is the address that clients connect to, and only selects the IP version. Return None if the
+    backend has no address of that version, or does not serve the port.
     """
     backend_ip, target_port = backend.address(version_of(address)), backend.target(port)
     return (
@@ -241,11 +247,11 @@ def target_of(backend: Backend, address: str, port: ServicePort) -> Target | Non
 def targets_by_slot(
     backends: tuple[Backend, ...], active: list[Backend], address: str, port: ServicePort
 ) -> list[Target | None]:
-    """Return each hash bucket's DNAT target, for new connections to the virtual IP `address` and L4 `port`.
+    """Return each slot's DNAT target, for new connections to the service's `address` and L4 `port`.
 
-    Each of `backends` owns as many buckets (slots) as its weight. An entry is None if the bucket's backend is
-    not in `active`, which take new connections, or does not serve the port. The list is empty if all entries
-    would be None.
+    `backends` are all of the service's backends, and their highest slot ends the list. An entry is None
+    unless the slot's backend is in `active`, serves the port, and has an address of the same IP version as
+    `address`. The list is empty if all entries would be None.
     """
     targets: list[Target | None] = [None] * (
         1 + max((max(backend.slots) for backend in backends), default=-1)
@@ -260,8 +266,9 @@ def targets_by_slot(
 def is_healthy(lens: Lens, service: Service, backend: Backend) -> bool:
     """Return whether a backend's endpoint and host exist, and its health check has not failed.
 
-    For a backend that is only an IP address, the check alone decides. Where hosts fetch remote endpoints on
-    demand, a backend that is not fetched yet counts as existing, so that its connections are not flushed.
+    A backend without a check, or without a result yet, has not failed. For a backend given by address, the
+    check alone decides. With on-demand lookup, an endpoint that is not fetched yet counts as existing, so
+    that its connections are not flushed.
     """
     if backend.port is None:
         health = None if backend.check_in(service) is None else health_of_address(lens, backend)
@@ -298,20 +305,21 @@ def _virtual_ip_flows(vni: int, address: str, ports: list[_NumberedPort]) -> Ite
 def _backend_choice_flows(
     lens: Lens,
     service: Service,
-    numbered: _NumberedPort,
+    service_port: _NumberedPort,
     by_slot: list[Target | None],
     address: str,
     active: list[Backend],
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and groups that hash a new connection to a backend, and DNAT it to that backend.
+    """Yield the flows and groups that hash a new connection to a slot, and DNAT it to the slot's backend.
 
-    They cover the virtual IP `address` and the L4 port `numbered`. `by_slot` has each hash bucket's backend;
-    where it has None, a second hash chooses another. `active` has all backends that take new connections,
-    including remote ones that serve only as failover for a preferred local one.
+    From BACKEND on, they match the id of `service_port` in the register SERVICE, and the IP version of the
+    virtual IP `address`. `by_slot` has each slot's DNAT target; where it has None, a second hash chooses
+    another. Yield nothing if it is empty. `active` has all active backends. If the service prefers local
+    ones, that includes remote ones that are not in `by_slot`, and serve only for failover.
     """
     if not by_slot:
         return
-    port, number, clients = numbered
+    port, number, clients = service_port
     paths = {
         target.slot: _dnat_instructions(
             target.address, target.port, port.number, clients.remember(target.slot)
@@ -365,8 +373,8 @@ def _udp_ports(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
 def _is_fragment_target_unambiguous(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
     """Return whether a UDP fragment can be translated without knowing its destination port.
 
-    That holds if the service has at most one UDP port, or if every backend serves every UDP port at the same
-    number.
+    That holds if the service has at most one UDP port, or if every backend serves every UDP port at the
+    service's own port number, so that DNAT changes only the address.
     """
     udp_ports = _udp_ports(ports)
     return len(udp_ports) < 2 or all(
@@ -381,12 +389,12 @@ def _fragment_flows(
     *,
     is_unambiguous: bool,
 ) -> Iterator[Flow]:
-    """Yield the flows that choose a backend for a new UDP connection whose first datagram is fragmented.
+    """Yield the flows in BACKEND that choose a slot for a new UDP connection that begins with fragments.
 
-    `by_port` has the backends for each L4 port of the virtual IP `address`. A datagram that conntrack has
-    reassembled is matched by its port. One that is still in fragments goes to the agent, which finds its
-    port. If the port does not affect DNAT (`is_unambiguous`), the first UDP port with backends is assumed
-    instead.
+    `by_port` has the result of `targets_by_slot` for each L4 port of the virtual IP `address`. A datagram
+    that conntrack has reassembled is matched by its port. One that is still in fragments goes to the agent,
+    which finds its port. If the port does not affect DNAT (`is_unambiguous`), the first UDP port with an
+    active backend is assumed instead.
     """
     served = [udp_port for udp_port in _udp_ports(by_port) if by_port[udp_port]]
     if not served:
@@ -416,11 +424,11 @@ def _fragment_flows(
 
 
 def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) -> list[T]:
-    """Return the backends among which a connection is rehashed if its first hash finds no usable backend.
+    """Return the list that a second hash indexes, if a connection's first slot has no active backend.
 
-    `by_slot` has the backend of each bucket of the first hash, or None. Without session affinity, the result
-    omits the None entries. With affinity, usable backends fill them in turn, because a client keeps its
-    backend only while that backend keeps its position in the list.
+    `by_slot` has each slot's backend, or None if that is not active. If the service's L4 `port` has no
+    session affinity, the result omits the None entries. With affinity, they are replaced round-robin by the
+    other entries, because a client keeps its backend only while that backend keeps its position in the list.
     """
     active = [target for target in by_slot if target is not None]
     if not service.is_sticky(port):
@@ -433,9 +441,9 @@ def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) 
 def _dnat_instructions(address: str, port: int, service_port: int, before: bytes) -> bytes:
     """Return the instructions that commit a new connection with DNAT to a backend's `address` and L4 `port`.
 
-    The port is not translated if it equals `service_port`. The actions in `before` run first, to learn
-    session affinity. The packet continues in the table HAIRPIN, which checks whether the backend is the
-    sender.
+    The port is not translated if it equals `service_port`, the port that the client has connected to. The
+    actions in `before` run first, to learn session affinity. The packet continues in the table HAIRPIN, which
+    checks whether the backend is the sender.
     """
     dnat = nat("dst", first=packed(address), first_port=None if port == service_port else port)
     return apply(before, ct(dnat, commit=True, zone=ZONE_OF_NAT, table=Table.HAIRPIN))
@@ -446,8 +454,9 @@ def _hairpin_flows(
 ) -> Iterator[Flow]:
     """Yield the flows for a local backend whose connection to its own service is balanced to itself.
 
-    The packet gets SNAT to the virtual IP `address`, so that replies pass the switch, and returns by the
-    switch port on which it arrived. `local_backends` has each local backend's address and OpenFlow port.
+    `local_backends` has pairs of a backend's address and its OpenFlow port. In HAIRPIN, the flows match
+    packets from that port to that address, after DNAT for one of the service's L4 `ports`. The packet gets
+    SNAT to the virtual IP `address`, so that replies pass the switch, and returns by the same OpenFlow port.
     """
     if not local_backends:
         return
@@ -494,8 +503,8 @@ def _backend_routers(lens: Lens, service: Service) -> dict[str, Router]:
     """Return, by destination prefix, the router from a service's network to its backends in other networks.
 
     Clients on the service's network send to the service's MAC, so their packets select no router themselves.
-    For a backend's subnet, the result has the first router by id that connects both networks. A backend that
-    is configured as an IP address gets a /32 or /128 prefix.
+    For a backend's subnet, the result has the first router by id that connects both networks. A backend given
+    by address gets a /32 or /128 prefix if `router_for` finds a router for it, so not if it is on-link.
     """
     routers = sorted({interface.router for interface in lens.interfaces_on(service.network)})
     by_prefix: dict[str, Router] = {}

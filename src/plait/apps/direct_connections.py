@@ -57,10 +57,11 @@ UNTRACKED_TO_EGRESS = instructions(apply(ct_clear()), goto(Table.EGRESS))
 
 
 def _conntrack_step(step: int, translation: bytes, *, commit: bool = False) -> bytes:
-    """Return the actions that pass a packet for a backend's own address through the client's conntrack zone.
+    """Return the actions that pass a direct connection's packet through conntrack in the client's NAT zone.
 
-    `translation` is the `nat` action, if any. The packet continues in the table HAIRPIN, whose flows match
-    `step` in the register SERVICE to know which lookup it has passed.
+    `translation` is the `nat` action, or empty. With `commit`, conntrack stores the connection. The actions
+    write `step` into the register SERVICE, so that the next table, HAIRPIN, knows which lookup the packet has
+    passed.
     """
     return SERVICE.set(step) + ct(translation, commit=commit, zone=ZONE_OF_NAT, table=Table.HAIRPIN)
 
@@ -96,11 +97,12 @@ def direct_hairpin_flows(lens: Lens) -> Iterator[Flow]:
 def direct_connection_flows(
     lens: Lens, address: str, ports: set[tuple[Protocol, int]], vnis: set[int]
 ) -> Iterator[Flow]:
-    """Yield the flows that track connections to a backend's own `address` and L4 `ports` in conntrack.
+    """Yield the flows in SERVICE that track direct connections to a backend's own `address`.
 
-    Untracked, their replies could match a connection to the virtual IP, and get NAT. The flows match clients
-    in the networks `vnis`. Fragments pass conntrack without a commit. If the backend serves all TCP ports,
-    only a SYN commits a TCP connection.
+    They match packets from the networks `vnis` to the backend's `ports`, which are pairs of protocol and L4
+    port. The packets pass conntrack in the client's NAT zone to HAIRPIN. Untracked, their replies could match
+    a connection to the virtual IP, and get NAT. All fragments to the address pass conntrack without a commit.
+    If the backend serves all TCP ports, only a SYN commits a TCP connection.
     """
     track = _TRANSLATE if has_kernel_datapath(lens) else _conntrack_step(_UNCOMMITTED, nat())
     for vni in vnis:

@@ -10,15 +10,15 @@ the client's packets; the endpoint may be on any host.
     fragments            the same paths, once their port is known (`nat_exceptions.py`)
 
 So the endpoint sees the client's address, and only the endpoint's host tracks the connection. In the tunnel,
-a reserved source MAC identifies the published port, because hosts may publish the same port number for
+a marker in the source MAC identifies the published port, because hosts may publish the same port number for
 different endpoints. An ICMP error about a reply is addressed to the ingress host. Only its quoted packet
 identifies the endpoint, so the agent parses it.
 
 A confined host, which other hosts trust only for its own addresses, forwards only to its own endpoints. The
 other hosts would drop its packets with a client's source address.
 
-For a service's published port, the ingress host chooses the backend. It hashes a new connection to a *slot*,
-a hash bucket of which each backend has as many as its weight:
+For a service's published port, the ingress host chooses the backend. It hashes a new connection to a *slot*.
+Each backend has as many slots as its weight:
 
     ENTER_FIT          conntrack lookup in the *published zone*, which this host's published services share
     ENTER_BACKEND      known connection --> the slot in its `ct_mark`; new --> a slot (`backend_choice.py`)
@@ -40,7 +40,7 @@ The published zone is not the host's SNAT zone. A client that leaves with SNAT t
 connects to a published service has the same addresses and ports on egress and on ingress, and one zone could
 not separate the two connections.
 
-In the tunnel, the source MAC identifies the service's port and the backend.
+In the tunnel, the marker identifies the service's port and the backend.
 
 A connection's `ct_label` identifies its backend, because a backend's slots may change until the backend is in
 the store. `ct_mark` also holds a slot, because earlier versions write and read only the mark. Replies pass
@@ -112,10 +112,10 @@ _MARKER_BYTES = 5
 _BALANCED_MATCH = {"ct_mark": (BALANCED, BALANCED)}
 """The match for a connection to a published service that has already been assigned a backend.
 
-The lower 16 bits of `ct_mark` then hold the backend's slot (its hash bucket).
+The lower 16 bits of `ct_mark` then hold the backend's slot.
 """
 _EXTERNAL_BACKEND_MARK = 1 << 19
-"""The `ct_mark` of connections that a published service forwards with SNAT to a backend outside the cluster.
+"""The `ct_mark` of connections that a published service forwards with SNAT to an external backend.
 
 Flows recognize the backend's replies by this mark, and reverse their DNAT.
 """
@@ -123,11 +123,11 @@ _FIRST_PACKETS: tuple[tuple[Mapping[str, Value], HashFields, Priority, Priority]
     ({}, "connection", EnterBackendTable.NEW, EnterSlotTable.INACTIVE_SLOT),
     (FRAGMENT, "source", EnterBackendTable.NEW_FRAGMENT, EnterSlotTable.INACTIVE_SLOT_FRAGMENT),
 )
-"""How a new connection to a published service is hashed to a backend: by default, and for IP fragments.
+"""How a new connection to a published service is hashed to a slot: by default, and for IP fragments.
 
-Each entry has the match fields, the fields to hash, and two flow priorities: for the first hash, and for the
-rehash if the first finds no usable backend. Fragments are hashed by source address, because only the first
-one has L4 ports and all must reach the same backend.
+Each entry has the match for that kind of packet, the fields to hash, and two flow priorities: for the first
+hash, and for the second hash if the first slot has no active backend. Fragments are hashed by source address,
+because only the first one has L4 ports and all must reach the same backend.
 """
 _CLEAR_IN_PORT = set_field("in_port", CONTROLLER & 0xFFFF)
 """The action that replaces `in_port`, so that a packet can leave by the switch port on which it arrived.
@@ -172,18 +172,18 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def marker_mac(publication: str) -> int:
-    """Return the source MAC that tells the host at a tunnel's far end which published port a packet is for.
+    """Return the marker, a source MAC, that tells a tunnel's far end which published port a packet is for.
 
     VXLAN carries no metadata, so that host selects the DNAT target by this MAC. It is a locally administered
-    address, made from a digest of `publication`: the id of a published port, or a string that identifies a
-    service's backend.
+    address, made from a digest of `publication`. That is the id of a port that is published for an endpoint.
+    For a service, it is a string that identifies the service's port and the chosen backend.
     """
     digest = blake2b(publication.encode(), digest_size=_MARKER_BYTES).digest()
     return 0x02 << 8 * _MARKER_BYTES | int.from_bytes(digest, "big")
 
 
 class _EndpointReceiver(NamedTuple):
-    """A container or VM that receives a published port's traffic, with the `address` and L4 `port` for DNAT.
+    """An endpoint that receives a published port's traffic, by DNAT to its own `address` and L4 `port`.
 
     Clients arrive from the network `external`. If they arrive at another host, that host tunnels their
     packets with the source MAC `marker`, by which the endpoint's host selects this DNAT target.
@@ -224,11 +224,12 @@ class _EndpointReceiver(NamedTuple):
     def tunnel_ingress_flows(
         self, lens: Lens, protocol: Protocol, *, only_errors: bool = False
     ) -> Iterator[Flow]:
-        """Yield the flows that DNAT to a local endpoint the clients' packets that other hosts tunnel here.
+        """Yield the flows that DNAT clients' packets that other hosts tunnel here, if the endpoint is local.
 
-        Those hosts have received the packets at a published port, and identify it by a reserved source MAC.
-        The flows also deliver ICMP errors about the endpoint's replies; with `only_errors`, they deliver
-        nothing else.
+        The flows match the external network and the marker. They also deliver ICMP errors about the
+        endpoint's replies. With `only_errors` they deliver nothing else, which suffices if only this host
+        publishes the port. `protocol` is the published port's: UDP over IPv6 needs further flows for "packet
+        too big".
         """
         local, local_host = ingress_target(lens, self.endpoint, self.address, self.external), lens.here()
         if local is None or local_host is None:
@@ -262,7 +263,7 @@ def _record_ingress_host(local_host: LiveHost) -> bytes:
 
 
 def _to_public(public: PublicAddress) -> dict[str, Value]:
-    """Return the match for packets to the MAC and the IP address at which a port is published."""
+    """Return the match for packets to `public`: the external address of a published port, and its MAC."""
     return {"eth_dst": mac_number(public.mac), **prefix_match(public.address, "dst")}
 
 
@@ -275,11 +276,12 @@ def _port_match_flows(
     external: Network,
     network: Network,
 ) -> Iterator[Flow]:
-    """Yield the flows that match external clients' packets to a published L4 port at the address `public`.
+    """Yield the flows that match packets to the L4 port of `publication` at the external address `public`.
 
-    The table ENTER runs the actions `mtu_check`, which flag oversized packets and move the packet from the
-    network `external` to `network`. The table ENTER_FIT then runs the instructions `forward`. IP fragments
-    are matched by the port number that the agent has found and written into the register LINK.
+    In ENTER, the packets arrive in the network `external`. The actions `mtu_check` flag oversized ones and
+    move all to `network`, the inside network whose MTU applies. ENTER_FIT matches them again there, and runs
+    the instructions `forward`. IP fragments are matched by the port number that the agent has found and
+    written into the register LINK.
     """
     protocol, number = publication.protocol, publication.number
     to_public = _to_public(public)
@@ -295,7 +297,7 @@ def _port_match_flows(
 
 
 class _ExternalReceiver(NamedTuple):
-    """A published service's backend outside the cluster, such as a server on the physical network.
+    """An external backend of a published service, such as a server on the physical network.
 
     `actions` DNAT a client's packet to the backend, SNAT it to the published address so that replies return
     to this host, and send it towards the uplink.
@@ -304,7 +306,7 @@ class _ExternalReceiver(NamedTuple):
     actions: bytes
 
     def path(self, lens: Lens, commit: bytes = b"") -> bytes:
-        """Return the instructions that forward a client's packet to a service's backend outside the cluster.
+        """Return the instructions that forward a client's packet to a published service's external backend.
 
         The packet gets DNAT to the backend and SNAT to the published address, and leaves by the uplink.
         `commit` has actions that run first, to record the choice of backend in conntrack.
@@ -326,9 +328,9 @@ class _PublishedService(NamedTuple):
     port: ServicePort
 
     def targets(self, lens: Lens, address: str) -> Iterator[tuple[Backend, Target]]:
-        """Yield each backend that serves the published L4 port, with the address and port to DNAT to.
+        """Yield each backend that serves the service's `port`, healthy or not, paired with its DNAT target.
 
-        Only backends with an address of the same IP version as `address` are included, healthy or not.
+        `address` only selects the IP version. Backends without an address of that version are left out.
         """
         for backend in lens.backends(self.service.id):
             if (target := target_of(backend, address, self.port)) is not None:
@@ -337,11 +339,11 @@ class _PublishedService(NamedTuple):
     def receiver(
         self, lens: Lens, backend: Backend, target: Target, public_ip: str
     ) -> _EndpointReceiver | _ExternalReceiver | None:
-        """Return where a published service sends packets for a backend: to an endpoint or out of the cluster.
+        """Return the receiver of a published service's packets for `backend`: an endpoint, if one is known.
 
-        `target` is the backend's address and L4 port. Packets that leave the cluster get SNAT to `public_ip`,
-        the published address. Return None while the backend has neither a known endpoint nor a permitted
-        external route.
+        Otherwise a backend given by address is treated as external, and its packets get SNAT to `public_ip`,
+        the published address. `target` is the backend's address and L4 port. Return None if the endpoint of a
+        backend with a logical port is unknown, or if `_external_receiver` returns None.
         """
         receiver = self.endpoint_receiver(lens, backend, target)
         return (
@@ -351,9 +353,10 @@ class _PublishedService(NamedTuple):
         )
 
     def endpoint_receiver(self, lens: Lens, backend: Backend, target: Target) -> _EndpointReceiver | None:
-        """Return the container or VM, on any host, to which a published service sends packets for a backend.
+        """Return the receiver for the endpoint that is `backend`, on any host; None if none is known.
 
-        `target` is the backend's address and L4 port, for DNAT. Return None if no such endpoint is known.
+        `target` is the backend's address and L4 port, for DNAT. The receiver's marker identifies the
+        service's port and the backend.
         """
         publication, endpoint = (
             self.publication,
@@ -369,11 +372,11 @@ class _PublishedService(NamedTuple):
         )
 
     def _external_receiver(self, lens: Lens, target: Target, source: str) -> _ExternalReceiver | None:
-        """Return the actions, as a receiver, that forward clients' packets to a backend outside the cluster.
+        """Return an external backend's receiver: DNAT to `target`, SNAT to the published address `source`.
 
-        They DNAT to `target`, and SNAT to the published address `source`. Return None if no router sends the
-        backend's address to the published port's external network, if a conntrack zone is not allocated yet,
-        or if the target is a forbidden one, such as this host's tunnel port.
+        Return None if no router sends the backend's address to the published port's external network, if the
+        conntrack zone of either translation is not allocated yet, or if `is_forbidden` blocks the target,
+        such as this host's tunnel port.
         """
         external, floating = self.external, self.publication.floating
         floating_ip = None if floating is None else lens.floating(floating)
@@ -434,9 +437,10 @@ def published_service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) -> Iterator[Flow | Group]:
     """Yield the flows and groups that load-balance the external clients that arrive at this host's uplink.
 
-    They cover one published port of a service, in one IP version. Clients' packets pass conntrack, in a zone
-    that stores each connection's backend, and go to that backend. Replies of local and remote backends pass
-    the same zone before they leave, so that conntrack sees both directions.
+    They match packets of the IP `version` to the external address and L4 port of `published`. The packets
+    pass conntrack in the published zone, which stores each connection's backend, and go to that backend.
+    Replies of local and remote backends pass the same zone before they leave, so that conntrack sees both
+    directions. Yield nothing if this host does not serve that address.
     """
     publication, service, external, number, _ = published
     public = public_address(lens, publication, version)
@@ -469,11 +473,12 @@ def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) 
 
 
 def _external_reply_flows(lens: Lens, external: Network, version: int, zone: int) -> Iterator[Flow]:
-    """Yield the flows that reverse DNAT for replies from backends outside the cluster to external clients.
+    """Yield the flows that reverse DNAT in external backends' replies to clients on the network `external`.
 
-    The replies also pass the conntrack `zone` that tracks the clients' connections. There a SYN-ACK marks its
-    connection as accepted, so that a later reset does not count as a refusal. All published ports of the
-    network `external` share these flows.
+    In ENTER_BACKEND, they match `_EXTERNAL_BACKEND_MARK` on packets whose SNAT is already reversed. The
+    replies then pass the published zone `zone` to LEAVE. In that zone a SYN-ACK marks its connection as
+    accepted, so that a later reset does not count as a refusal. All published ports of `external` share these
+    flows.
     """
     dnat_zone = lens.shared_zone(f"translated/{external.id}")
     if dnat_zone is None:
@@ -490,7 +495,10 @@ def _external_reply_flows(lens: Lens, external: Network, version: int, zone: int
 
 
 def _smallest_mtu_network(lens: Lens, service: Service, backends: tuple[Backend, ...]) -> Network | None:
-    """Return the network with the smallest MTU among the networks of `backends`; None if none is known."""
+    """Return the network with the smallest MTU among the networks of `backends`; None if none is known.
+
+    A backend given by address counts with the network whose subnet has its address. An external one has none.
+    """
     addresses = (address for backend in backends if backend.port is None for address in backend.ips)
     ids = {backend.network for backend in backends} | {
         address_backends.network_for(lens, service, address) for address in addresses
@@ -505,12 +513,13 @@ def _backend_choice_flows(
 ) -> Iterator[Flow | Group]:
     """Yield the flows and groups that choose a backend for a published service's client, and forward to it.
 
-    A known connection goes to the backend in its `ct_label`, if that is healthy or draining. A new connection
-    is hashed to a backend, which is recorded in the conntrack `zone`. If that backend takes no new
-    connections, a second hash chooses another.
+    They match packets that have passed the published zone `zone`, from ENTER_BACKEND on. `backends` are all
+    of the service's backends. A known connection goes to the backend in its `ct_label`, if that is healthy or
+    draining, and to an active one otherwise. A new connection is hashed to a slot, whose backend is recorded
+    in `zone`. If that backend is not active, a second hash chooses another.
 
-    The flows match the `public` address, because the service's port may also be published at a floating IP or
-    on another external network, with other zones and tunnels.
+    The flows match the external address `public`, because the service's port may also be published at a
+    floating IP or on another external network, with other zones and tunnels.
     """
     address = public.address
     service_match = _to_public(public) | SERVICE.is_(published.number)
@@ -592,11 +601,12 @@ def _new_connection_flows(
     clients: ClientTable,
     public: PublicAddress,
 ) -> Iterator[Flow | Group]:
-    """Yield the flows and the select group that choose the backend for a published service's new connections.
+    """Yield the flows and the select group that choose a slot for a published service's new connections.
 
-    `by_slot` has each hash bucket's backend, and a hash writes an index of this list into the register
-    LINK. With session affinity, the client's entry in `clients` overrides the hash. If `by_slot` is empty,
-    the packet goes to the agent, which refuses it like a closed port.
+    In ENTER_BACKEND, they match new connections to the service's port at the external address `public`, write
+    a slot into the register LINK, and go to ENTER_SLOT. `by_slot` has each slot's DNAT target, or None if its
+    backend is not active. With session affinity, the client's entry in `clients` overrides the hash. If
+    `by_slot` is empty, the packet goes to the agent, which refuses it like a closed port.
     """
     publication, service, _, number, port = published
     version = version_of(public.address)

@@ -131,8 +131,8 @@ _REPLIES_BY_ADDRESS = (
 _MAX_COPIES = 32
 """The most copies of a SYN that one flow sends to conntrack, to clear closed connections to services.
 
-A SYN sent straight to a backend outside the cluster is copied once for each service that has this backend.
-Any number of services may have it, so the limit bounds the flow's size.
+A SYN to an external backend's own address is copied once for each service that has this backend. Any number
+of services may have it, so the limit bounds the flow's size.
 """
 
 _FLAGS = TCP_SYN | TCP_RST | TCP_ACK
@@ -141,12 +141,12 @@ _RST_ACK: dict[str, Value] = {"ip_proto": PROTO_TCP, "tcp_flags": (TCP_RST | TCP
 
 
 def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the load balancer's flows that depend on no particular service or backend.
+    """Yield the load balancer's flows that depend on no particular service or backend. `id` is unused.
 
-    For packets to a virtual IP, after conntrack, they forward known connections and ICMP errors, return the
-    replies of a client that is its own backend, and refuse new connections that have no backend (pings are
-    answered). They also reverse DNAT in ICMP errors to clients, and finish the tracking of connections that
-    clients open to a backend's own address.
+    In BACKEND, they pass known connections and their ICMP errors to HAIRPIN, and return the replies of a
+    client that is its own backend. A new connection without a backend goes to LOCAL, which answers pings and
+    refuses the rest. In RESTORE, all ICMP errors pass conntrack to reverse their DNAT. The flows of
+    `direct_hairpin_flows` are included.
     """
     hairpin_reply = apply(*HAIRPIN_ACTIONS, ct(nat(), zone=ZONE_OF_NAT, table=Table.DELIVER))
     for eth_type in IP_TYPES:
@@ -165,7 +165,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
 def client_vnis(lens: Lens, service: Service) -> Iterator[int]:
     """Yield the VNI of each network from which endpoints on this host can reach a service's virtual IP.
 
-    These are the service's network and those that routers join to it, if they have a port on this host.
+    These are the service's network and those that routers join to it, each only if it has a local port.
     """
     for id in lens.joined(service.network):
         network = lens.network(id) if lens.takes_part(id) else None
@@ -176,9 +176,12 @@ def client_vnis(lens: Lens, service: Service) -> Iterator[int]:
 def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that restore the virtual IP as the source of one backend's replies to local clients.
 
-    They also track connections to the backend's own address, whose replies could be mistaken for a service's.
-    `id` is the backend's logical port, or its comma-separated IP addresses if it has no port. The flows cover
-    all services that have this backend.
+    In RESTORE, they match packets from the backend's addresses and served L4 ports, and all fragments from
+    those addresses. These pass conntrack in the client's NAT zone. Further flows handle direct connections to
+    the backend, whose replies could be mistaken for a service's.
+
+    `id` is the backend's logical port, or the comma-separated IP addresses of a backend given by address. The
+    flows cover all services that have this backend.
     """
     ports_by_ip: dict[str, set[tuple[Protocol, int]]] = {}
     backends, vnis = lens.backends_at(id), set[int]()
@@ -219,12 +222,13 @@ def backend_reply_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
-    """Yield the flows that keep connections to a backend's own `address` apart from those to its virtual IP.
+    """Yield the flows in SERVICE for direct connections to `address`, that of a backend given by address.
 
-    The backend is one that is configured as an IP address. If it is in a subnet that the service's network
-    reaches, such connections are tracked in the client's conntrack zone. Otherwise conntrack gets a copy of
-    each TCP SYN, readdressed to the virtual IP. That removes a closed connection to the service from the same
-    source port, whose entry would translate the backend's replies.
+    They cover local clients' packets to the L4 ports that the backend serves for any service. If the address
+    is in a subnet that the service's network reaches, the connections are tracked in the client's NAT zone.
+    Otherwise a TCP SYN goes on to EGRESS, and conntrack gets a copy that is readdressed to the service's
+    virtual IP. That removes a closed connection to the service from the same source port, whose entry would
+    translate the backend's replies.
     """
     copies: dict[tuple[int, int], set[bytes]] = {}
     for backend in lens.backends_with(address):
@@ -255,8 +259,10 @@ def _direct_address_flows(lens: Lens, address: str) -> Iterator[Flow]:
 def refusal_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that send a backend's refusal of a TCP connection to the agent, for a client's retry.
 
-    A SYN-ACK marks its connection as accepted, and only an RST-ACK of an unmarked connection counts as a
-    refusal. The flows are the same on every host.
+    In HANDSHAKE, a backend's TCP packets to local clients get reverse DNAT, and a SYN-ACK marks its
+    connection as accepted. A refusal is an RST-ACK of a load-balanced connection without that mark. REFUSAL
+    matches it for local clients, and LEAVE for those of a published service. The flows are the same on every
+    host, and `id` is unused.
     """
     accepted = apply(ct(MARK_ACCEPTED, nat(), commit=True, zone=ZONE_OF_NAT, table=Table.DELIVER))
     track_reset = apply(ct(nat(), zone=ZONE_OF_NAT, table=Table.REFUSAL))
