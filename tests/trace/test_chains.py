@@ -342,8 +342,10 @@ def test_a_classifier_drops_the_packets_of_a_port_that_no_router_joins_with_the_
     assert "no router joins" in reason
 
 
-def test_overlapping_classifiers_agree_on_a_receiver_that_no_router_joins_with_the_functions() -> None:
-    """The router `r2` joins a's network with lone's, but not with the functions'."""
+@pytest.mark.parametrize("others", [(), (Classifier(end(A)),), (Classifier(end(A), protocol=Protocol.UDP),)])
+def test_a_classifier_drops_packets_to_a_target_that_no_router_joins_with_the_functions(others) -> None:
+    """The router `r2` joins a's network with lone's. `double` has lone's address, behind the functions."""
+    double = replace(port("double", "db", 11, "h1"), addresses=LONE.addresses)
     second_mac = "02:99:00:00:00:02"
     interfaces = (
         RouterInterface(
@@ -356,11 +358,12 @@ def test_overlapping_classifiers_agree_on_a_receiver_that_no_router_joins_with_t
         )
         for name in ("web", "apart")
     )
-    classifiers = Classifier(end(A)), Classifier(end(A), end(LONE))
+    classifiers = *others, Classifier(end(A), end(LONE), protocol=Protocol.TCP)
     chain = replace(INSPECT, sources=(), targets=(), ports=(), classifiers=classifiers, is_one_way=True)
-    world = stored(Router(id="r2", name="r2", vni=1001), *interfaces, chains=[chain])
-    path = send(world, A, tcp(A, LONE, to_mac=second_mac))
-    assert (path.arrivals, [loss.table for loss in path.losses]) == ((), ["chain_end"])
+    world = stored(Router(id="r2", name="r2", vni=1001), *interfaces, chains=[chain], ports=[double])
+    (reason,) = way(send(world, A, tcp(A, LONE, to_mac=second_mac)))
+    assert "no router joins" in reason
+    assert way(send(world, A, tcp(A, B)))[-1] == "b"
 
 
 @pytest.mark.parametrize("to", ["stranger", "wall0-out"])

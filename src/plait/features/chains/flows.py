@@ -264,34 +264,34 @@ class _DirectionFlows:
         """Yield the flows that divert a local port's packets into the chain if one of its classifiers
         matches.
 
-        A packet is dropped if no router joins its sender's or its target's network with the functions'.
-        If the sender also has a classifier without a target, the two may overlap. Both then divert the
-        packet, and CHAIN_END drops it.
+        A packet is dropped if no router joins its sender's or its target's network with the functions'. A
+        sender's classifiers may overlap, so they have equal actions, and it is CHAIN that drops the packets
+        to such a target.
         """
         lens, priority, first_step = self._lens, _priority(self._chain, self._direction), self._next_step(0)
         if first_step is None:
             return
-        classifiers = list(_classifiers(self._chain, self._direction))
-        to_anybody = {classifier.source.port for classifier in classifiers if classifier.target is None}
-        for classifier in classifiers:
+        at_first_step = STEP.is_(step_mark(self._number, self._direction, first_step))
+        for classifier in _classifiers(self._chain, self._direction):
             sender = _local_endpoint(lens, classifier.source.port)
             receiver = None if classifier.target is None else lens.endpoint(classifier.target.port)
             if sender is None or (classifier.target is not None and receiver is None):
                 continue
-            ends = (sender,) if receiver is None or sender.id in to_anybody else (sender, receiver)
-            is_joined = all(_is_joined(lens, self._chain, end) for end in ends)
+            is_joined = _is_joined(lens, self._chain, sender)
             if classifier.version == 6 and not sender.security:
                 yield from _nd_bypass_flows(sender)
             select_member, selection_flows = self._member_selection(first_step)
             yield from selection_flows if is_joined else ()
-            for destination, traffic in product(
-                _destination_matches(lens, receiver), _classifier_matches(classifier)
-            ):
-                matched = match(in_port=sender.ofport or 0, **destination, **traffic)
-                if is_joined:
-                    yield priority.flow(matched, instructions(apply(select_member), _TO_CHAIN))
-                else:
-                    yield from _refusal_flows(priority, matched, ChainRefusal.NOT_JOINED)
+            for destination in _destination_matches(lens, receiver):
+                ends: Fields = {"in_port": sender.ofport or 0, **destination}
+                if is_joined and receiver is not None and not _is_joined(lens, self._chain, receiver):
+                    yield InChain.UNJOINED_TARGET.flow(match(**ends, **at_first_step), b"")
+                for traffic in _classifier_matches(classifier):
+                    matched = match(**ends, **traffic)
+                    if is_joined:
+                        yield priority.flow(matched, instructions(apply(select_member), _TO_CHAIN))
+                    else:
+                        yield from _refusal_flows(priority, matched, ChainRefusal.NOT_JOINED)
 
     def member_flows(self) -> Iterator[Flow | Meter]:
         """Yield the flows that deliver chained packets to the functions' local members, and send the packets

@@ -1,6 +1,6 @@
 """The flow priorities of service chains, table by table."""
 
-from plait.flows.pipeline import Table
+from plait.flows.pipeline import REFUSALS, ChainRefusal, Table
 from plait.flows.priority import Priorities, Priority, PriorityRange
 
 
@@ -28,9 +28,10 @@ class InL2(Priorities, table=Table.L2):
     """Unicast ND from an IPv6 classifier's port without port security loses its input port, and passes this
     table again, so that it enters no chain."""
     CLASSIFIER = PriorityRange(1000, 20999)
-    """A packet that a chain's groups or classifiers match gets STEP and a hash, and goes to CHAIN. If no
-    router joins its networks with the functions', STEP is a reason for refusal. The priority is 1000 plus
-    twice the distance of the chain's position from 10,000, plus 1 for a request."""
+    """A packet that a chain's groups or classifiers match gets STEP and a hash, and goes to CHAIN. STEP is a
+    reason for refusal if no router joins the functions' networks with that of a classifier's sender, or of a
+    group's receiver. The priority is 1000 plus twice the distance of the chain's position from 10,000, plus 1
+    for a request."""
     TO_MEMBER = Priority(210)
     """A frame with the chains' source MAC to a function's local port goes to RESTORE, past the port's
     rules."""
@@ -42,6 +43,9 @@ class InL2(Priorities, table=Table.L2):
 
 
 class InChain(Priorities, table=Table.CHAIN):
+    UNJOINED_TARGET = Priority(110, reason=REFUSALS[Table.CHAIN][ChainRefusal.NOT_JOINED])
+    """A packet that has just entered the chain is dropped if it is for a classifier's target whose network no
+    router joins with the functions'."""
     FIRST_CHOICE = Priority(100)
     """A packet goes to the healthy member in the slot FIRST_CHOICE."""
     REFUSED = Priority(100)

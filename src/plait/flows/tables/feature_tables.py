@@ -53,7 +53,7 @@ class ChainTable(TableDeclaration, table=Table.CHAIN):
     or to TRANSPORT.
     """
 
-    matches = "reg10 reg11"
+    matches = "reg0 reg10 reg11 eth_dst in_port"
     next_tables = (Table.RESTORE, Table.TRANSPORT)
     miss = "drop: a function of its chain has no living member"
 
