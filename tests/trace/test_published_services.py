@@ -33,7 +33,7 @@ from plait.model.entities import FixedAddress, Network, Subnet
 from plait.model.external import HostSnatAddresses, Publication, RouterGateway
 from plait.model.policy import Protocol
 from plait.model.routers import Router, RouterInterface
-from plait.model.services import Backend, Service, ServicePort
+from plait.model.services import Backend, Declaration, Service, ServicePort
 from plait.model.view.records import Change, Neighbour, Uplinks
 
 from .test_outside import address, arrived, changed, ends_of, from_inside, from_outside, out, reason_of, tcp
@@ -254,4 +254,12 @@ def test_a_port_that_is_published_on_two_external_networks_answers_on_each(endpo
             uplink,
             ends_of(tcp(public, 8088, client, port)),
         )
-    assert not compile_all(view_of("h1", *shared, *on_h1)).conflicts()
+    # Two containers of this host also have the flows of fast-failover groups.
+    containers = (
+        msgspec.structs.replace(backend(*each), declared=Declaration(ports=SHOP.ports))
+        for each in ((A, 0), (C, 1))
+    )
+    for more in ((), [Change(Backend, each.id, each) for each in containers]):
+        compiler = compile_all(view_of("h1", *shared, *on_h1, *more))
+        assert not compiler.conflicts()
+    assert any(entry.owner.kind == "publication" for entry in compiler.groups.values())

@@ -30,9 +30,10 @@ Where logging is on, an allowed connection has its first packet logged. A statel
 first packet, so all its allowed packets are logged, and so are all denied packets. Each project that logs has
 a meter, so that no project can crowd out the log of another.
 
-Rules of one rank may overlap, and OpenFlow does not define which of their flows a packet matches. So all of
-these flows have the same actions, and a rule's log action is in a table of its own, EGRESS_LOG or
-INGRESS_LOG. There the most specific rule has the highest priority.
+Rules of one rank may overlap, and OpenFlow does not define which of their flows a packet matches. So a rule's
+log action is in a table of its own, EGRESS_LOG or INGRESS_LOG, where the most specific rule has the highest
+priority. The deciding flows differ only in the conjunction id that they pass to that table: rules about an
+address set log only if their own conjunction has decided.
 
 A rule has flows in the table of its direction and, with source and destination reversed, in the other table.
 A packet in its connection's original direction matches the rules of its own direction. A reply matches the

@@ -83,6 +83,7 @@ class EgressLogTable(TableDeclaration, table=Table.EGRESS_LOG):
     """A subroutine of EGRESS_RULES, which logs a packet under the most specific rule of the deciding rank.
 
     The rules' own flows can't log, because those of one rank may overlap, and so must have equal actions.
+    A rule about a group logs only if its own conjunction has decided, whose id is in DECISION.
     """
 
     matches = f"reg5 reg6 reg7 ct_state {PROTOCOL} {ADDRESSES} {PORTS}"
