@@ -140,10 +140,11 @@ def backend_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 
 
 def _local_addresses(lens: Lens, service: Service, backend: Backend) -> Iterator[tuple[str, int]]:
-    """Yield (IP address, OpenFlow port) for each address of `backend` that a local port leads to.
+    """Yield (IP address, OpenFlow port) for each address at which `backend` is reached by a local port.
 
-    That port's endpoint owns the address, or is the only next hop to it. A backend with a logical port has
-    one address for each IP version of the service, and yields nothing if it is on another host.
+    If the backend is an endpoint of this host, these are its own addresses and port; a remote one yields
+    nothing. For a backend given by address, the port is that of the local endpoint which has the address, or
+    which is the only next hop of the route to it.
     """
     if backend.port is None:
         for address in backend.ips:

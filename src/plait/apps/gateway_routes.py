@@ -52,11 +52,11 @@ The endpoint's host then counts the sender as a member of no security group, wha
 def inward_route_flows(
     lens: Lens, router: Router, external: Network, mac: int, version: int
 ) -> Iterator[Flow]:
-    """Yield the flows by which a gateway host routes one IP version's ingress to a router's networks.
+    """Yield a gateway host's routes from the external network to the prefixes behind a router.
 
-    They cover the routes whose next hops are all on subnets that use the router's external gateway. Replies
-    to SNAT follow these routes in ENTER_BACKEND, after conntrack. A routed prefix also gets flows that admit
-    its ingress and let its egress leave. `mac` is the router's MAC on the external network.
+    Replies to the router's SNAT follow these routes in ENTER_BACKEND, after conntrack. For a prefix without
+    NAT, further flows accept packets to it in ENTER, and packets from it in LEAVE. A route is left out if one
+    of its next hops is on a subnet that has no egress by this router. `mac` is the router's external MAC.
     """
     gateway = router.gateway
     if gateway is None or (address := gateway.address(version)) is None:
@@ -112,11 +112,11 @@ def _router_ping_flows(
 def _route_flows(
     lens: Lens, router: Router, external: Network, route: Route, mac: int, *, is_routed: bool
 ) -> Iterator[Flow]:
-    """Yield the flows of ENTER_BACKEND and ENTER_SLOT that send ingress to a prefix by its `route`.
+    """Yield the flows that give a packet from outside the next hop of one `route`, and send it to NEIGHBOUR.
 
-    They match packets to `mac`, the router's external MAC. If the prefix `is_routed`, that is without NAT,
-    its packets get the marker `routed_ingress_mac` as their source. If `route_links` finds no next hop, they
-    are dropped.
+    ENTER_BACKEND matches the route's prefix and `mac`, the router's external MAC. With several next hops,
+    ENTER_SLOT picks one by a hash; with none, the packet is dropped. If the prefix has no NAT (`is_routed`),
+    a special source MAC tells the receiver's host that the packet is from outside (`routed_ingress_mac`).
     """
     to_prefix = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(route.prefix, "dst")}
     source_mac = partial(routed_ingress_mac, lens.here_is()) if is_routed else None

@@ -54,11 +54,11 @@ from plait.wire.openflow.oxm import match
 
 
 def link_local_route_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield the flows in ROUTE that send packets for this host's link-local IPv4 addresses to its kernel.
+    """Yield the flows that route to the 169.254.0.0/16 addresses on the host's own network devices.
 
-    They match packets from the subnet of the router interface `id`, and pass them to EXIT. There are none
-    unless the subnet is IPv4 and the router's external network is a host uplink. The cloud's metadata address
-    gets such a flow, too, if the network may reach it.
+    Routers otherwise drop link-local packets. These flows in ROUTE send those from the IPv4 subnet of the
+    router interface `id` to EXIT, and so to the host's kernel, if the router's gateway is the host uplink.
+    The cloud's metadata address gets such a flow, too, if the network has `reaches_metadata`.
     """
     interface = lens.interface(id)
     network = None if interface is None else lens.network(interface.network)

@@ -242,11 +242,11 @@ def _router_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
 
 
 def _port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
-    """Yield the conntrack entries to flush when the local port `id` loses a path to the outside.
+    """Yield the filters that select the conntrack entries to flush when a local port loses an egress path.
 
-    Each path has one `Mapping`: SNAT to an external network, or routing by the host's kernel without NAT. For
-    SNAT, it selects the port's connections in its NAT zone as well as in the SNAT zone, because a port may
-    lose its egress without being removed.
+    The port `id` has one `Mapping` for each path. For SNAT, it selects the entries of both translation steps:
+    in the port's NAT zone and in the host's SNAT zone. For an address that the host's kernel routes without
+    NAT, it selects all connections from and to that address in the port's NAT zone.
     """
     port = lens.port(id)
     if port is None or (ofport := lens.ofport(id)) is None:

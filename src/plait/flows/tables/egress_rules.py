@@ -60,8 +60,8 @@ class EgressRulesTable(TableDeclaration, table=Table.EGRESS_RULES):
     addresses and its protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches goes to EGRESS_ADMIT if all of the sender's groups allow by default, and
-    is otherwise dropped and counted. A reply gets the default of its connection's direction. Only a policy
-    that is still incomplete lacks this flow."""
+    is otherwise dropped and counted. A reply gets the default of its connection's direction. Only the packets
+    of a policy that the host has not compiled yet reach the miss."""
 
 
 class EgressAdmitTable(TableDeclaration, table=Table.EGRESS_ADMIT):

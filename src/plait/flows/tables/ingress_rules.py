@@ -21,11 +21,12 @@ class UntrackedTable(TableDeclaration, table=Table.UNTRACKED):
 class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     """The security groups of the receiver allow or drop the packet.
 
-    The previous table has set OUT_PORT, POLICY and DOMAIN for the receiver, and has passed conntrack in its
-    policy zone. Established connections have no shortcut, so a changed rule also applies to them. A packet in
-    its connection's original direction matches the ingress rules. A reply matches the egress rules, with
-    addresses and ports reversed. If one of the port's groups is stateless, the packet comes from UNTRACKED
-    without conntrack state, and matches the ingress rules even if it is a reply.
+    Only IP packets for a filtered local port come here; those of the host services and of service chains skip
+    the table. The previous table has set OUT_PORT, POLICY and DOMAIN for the receiver, and has passed
+    conntrack in its policy zone. Established connections have no shortcut, so a changed rule also applies to
+    them. A packet in its connection's original direction matches the ingress rules. A reply matches the
+    egress rules, with addresses and ports reversed. If one of the port's groups is stateless, the packet
+    comes from UNTRACKED without conntrack state, and matches the ingress rules even if it is a reply.
 
     Above the rules are the cases that no rule may override, or that rules can't evaluate: limits, conntrack's
     verdicts, senders whose groups are not known yet, and fragments without ports.
@@ -60,8 +61,8 @@ class IngressRulesTable(TableDeclaration, table=Table.INGRESS_RULES):
     addresses and its protocol and ports."""
     DEFAULT = Priority(5)
     """A packet that no rule matches goes to INGRESS_ADMIT if all of the receiver's groups allow by default,
-    and is otherwise dropped and counted. A reply gets the default of its connection's direction. Only a
-    policy that is still incomplete lacks this flow."""
+    and is otherwise dropped and counted. A reply gets the default of its connection's direction. Only the
+    packets of a policy that the host has not compiled yet reach the miss."""
 
 
 class IngressAdmitTable(TableDeclaration, table=Table.INGRESS_ADMIT):

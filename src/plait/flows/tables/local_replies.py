@@ -13,7 +13,7 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     queries from Docker's bridges by the host uplink. Below, a plain *request* is an ARP request or a
     neighbour solicitation, and an *announcement* is a gratuitous ARP or an unsolicited advertisement.
 
-    - 210 to 200: replies and announcements from an uplink are delivered, and learned.
+    - 210 to 200: replies and announcements from an uplink go to local ports, or to the agent to learn from.
     - 130 to 110: requests that this host must not answer are taken out above the responder.
     - 100 to 90: the responder answers for each address that the host knows, with a few exceptions between.
     - 81 to 60: DNS, metadata, health checks, pings, DHCP and multicast reports go to their services.
@@ -146,9 +146,9 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """While another machine has a withheld address, an unanswered request from that address is dropped,
     because neighbours would learn the wrong MAC."""
     FLOODED = Priority(57)
-    """If the network has a port with unknown addresses, a local port's unanswered request from one of its
-    known addresses goes to L2, which floods it, and on an overlay also to the agent. From a port that accepts
-    all frames, any request, ARP reply or router solicitation is flooded."""
+    """If the network has a port with unknown addresses, a local port's unanswered request from one of the
+    port's addresses goes to L2, which floods it, and on an overlay also to the agent. From a port that
+    accepts all frames, any unanswered request, ARP reply or router solicitation is flooded."""
     UPLINK_UNANSWERED = Priority(57)
     """Unanswered ARP or an ND request from the uplink is copied to all local ports of the network."""
     PHYSICAL_UNANSWERED = Priority(56)

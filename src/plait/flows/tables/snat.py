@@ -9,29 +9,21 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     """Packets that enter the external network in NETWORK, or cross it between hosts, are sorted by their
     origin.
 
-    The flows for tunnelled packets match FROM_TUNNEL, so they are above those from 120 down, which take any
-    other:
+    The flows for local packets are the lowest, because they don't match FROM_TUNNEL, and would take any packet.
 
     - From 500 up: senders that get no egress are dropped, and ICMPv6 errors are protected from conntrack.
     - 420 to 400: this host is the relay or the gateway host of another host's endpoint.
     - 300: a local packet that is too large gets its ICMP error before translation, so that the error quotes
       the sender's own packet. A tunnelled one was checked by its sender's host.
     - 211 to 200: this host has received a request for a published port, and a remote endpoint replies.
-    - 160 and 150: another host has received a request from outside, and its receiver is on this host.
+    - 160 and 150: another host has received a packet from outside, and takes this host for its receiver's.
     - 120 to 100: a local endpoint's packet comes from ROUTE, and is looked up in the sender's NAT zone.
     """
 
     matches = (
         f"reg0 reg2 reg9 eth_dst in_port ip_frag metadata tcp_flags tun_id {PROTOCOL} {ADDRESSES} {PORTS}"
     )
-    next_tables = (
-        Table.EXIT_NEW,
-        Table.LEAVE,
-        Table.OUTSIDE,
-        Table.ENTER,
-        Table.ENTER_BACKEND,
-        Table.TRANSPORT,
-    )
+    next_tables = (Table.EXIT_NEW, Table.LEAVE, Table.OUTSIDE, Table.ENTER, Table.ENTER_BACKEND)
     miss = "drop: this host has no egress to the external network"
 
     SAVE_MTU = Priority(500)
@@ -64,8 +56,8 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     RELAYED_TWICE = Priority(160)
     """On a relay, a tunnelled packet to a relayed floating IP is dropped, so that none is relayed twice."""
     TUNNELLED_INGRESS = Priority(150)
-    """Any other tunnelled IP packet is a request that another host has received from outside for a local
-    endpoint, and goes to ENTER."""
+    """Any other tunnelled IP packet is one that another host has received from outside for a local endpoint,
+    and goes to ENTER."""
     TO_EXTERNAL_GATEWAY = Priority(120)
     """A local IPv6 packet to the external subnet's gateway, which may lie in the pool but is no endpoint, is
     treated as by `LOCAL_EGRESS`."""
