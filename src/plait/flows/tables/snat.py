@@ -9,7 +9,7 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     """Packets that enter the external network in NETWORK, or cross it between hosts, are sorted by their
     origin.
 
-    The flows for local packets are the lowest, because they don't match FROM_TUNNEL, and would take any packet.
+    Local packets have the lowest flows, because these do not match FROM_TUNNEL, and would take any packet.
 
     - From 500 up: senders that get no egress are dropped, and ICMPv6 errors are protected from conntrack.
     - 420 to 400: this host is the relay or the gateway host of another host's endpoint.
