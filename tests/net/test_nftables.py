@@ -13,21 +13,31 @@ NAME = "inet plait-test"
 CHAIN = nftables.chain("come", ["udp dport { 1, 2 } drop"], hook="filter hook input priority 0")
 
 
-@pytest.mark.parametrize("other", ["", "flush", "delete"])
-def test_a_table_is_intact_unless_another_program_emptied_it_right_after_the_write(
+@pytest.mark.parametrize(
+    "other",
+    [
+        "",
+        f"flush table {NAME}",
+        f"delete table {NAME}",
+        f"flush chain {NAME} come",
+        f"insert rule {NAME} come accept",
+    ],
+)
+def test_a_table_is_intact_unless_another_program_changed_it_right_after_the_write(
     other: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def racing(*command: str, lines: str) -> None:
         write(*command, lines=lines)
         if other:
-            write("nft", f"{other} table {NAME}")
+            write("nft", other)
 
     write, table, host = nftables.run, nftables.Table(NAME), f"nftables-{os.getpid()}"
     monkeypatch.setattr(nftables, "run", racing)
+    chains = CHAIN, nftables.chain("second", ["tcp dport 3 drop"]), nftables.chain("empty", [])
     run("ip", "netns", "add", host)
     try:
-        inside(host, lambda: table.ensure(CHAIN))
-        assert inside(host, lambda: table.ensure(CHAIN)) == (not other)
+        inside(host, lambda: table.ensure(*chains))
+        assert inside(host, lambda: table.ensure(*chains)) == (not other)
     finally:
         run("ip", "netns", "del", host)
 

@@ -17,6 +17,8 @@ _NOTICE_BYTES = 256 * 1024
 _MARK = "written-by-plait"
 """A chain that each write adds and deletes first. Its notice tells Plait's transactions from others."""
 _RULE = re.compile(r"[^{] # handle \d+$", re.MULTILINE)
+_WRITTEN_RULE = re.compile(r"^    (?!type )\S", re.MULTILINE)
+"""A line of `chain` that is a rule."""
 
 
 class Table:
@@ -43,9 +45,10 @@ class Table:
         )
         if chains != self._chains or not is_intact:
             self.write(*chains)
-            # The listing is part of no transaction: without a rule, another program has flushed the table.
+            # The listing is part of no transaction, so another program may have changed the table already.
             listed = self.listing() if is_suspect else ""
-            self._chains, self._listed = chains, listed if _RULE.search(listed) else ""
+            is_as_written = len(_RULE.findall(listed)) == len(_WRITTEN_RULE.findall("\n".join(chains)))
+            self._chains, self._listed = chains, listed if is_as_written else ""
         return is_intact
 
     def remove(self) -> None:
@@ -75,7 +78,10 @@ def write_tables(tables: Mapping[str, Iterable[str]]) -> None:
 
 
 def chain(name: str, rules: Iterable[str], *, hook: str = "") -> str:
-    """Return a chain for `Table`. `hook`: the words behind "type", as in "filter hook input priority 0"."""
+    """Return a chain for `Table`; each of `rules` is exactly one rule.
+
+    `hook`: the words behind "type", as in "filter hook input priority 0".
+    """
     lines = (f"type {hook};", *rules) if hook else rules
     return f"chain {name} {{\n" + "".join(f"    {line}\n" for line in lines) + "}"
 
