@@ -116,7 +116,7 @@ def egress_route_flows(
 
 
 def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:
-    """Yield the flows of a `route` of `router` that leads out by a second router, `route.out_by`.
+    """Yield the flows of a `route` of `router` whose egress is by a second router, `route.out_by`.
 
     Packets to the route's prefix go to EXIT as the second router's egress, and get its NAT. There are no
     flows unless the second router's external gateway serves a subnet of `router` in the route's IP version.

@@ -147,7 +147,7 @@ def _reachable_vnis(lens: Lens, id: str) -> Iterator[tuple[int, bytes]]:
 
     The sender's host routes first, so these are the VNIs of the network and of all networks that it reaches
     by routers. No physical network's VNI is yielded. Packets for an external network have the VNI of the
-    router that leads there, which is yielded only if this host is one of that router's gateway hosts.
+    router with that egress, which is yielded only if this host is one of that router's gateway hosts.
     """
     for network in filter(None, map(lens.network, lens.joined(id))):
         if network.physical is None:
