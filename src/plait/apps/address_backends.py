@@ -56,7 +56,7 @@ def router_for(lens: Lens, service: Service, address: str) -> Router | None:
 def network_for(lens: Lens, service: Service, address: str) -> str | None:
     """Return the id of the network whose subnet contains a backend's `address`.
 
-    That is the service's own network, or one that is connected to the router that `router_for` returns.
+    The network is the service's own, or one that is connected to the router that `router_for` returns.
     Return None for any other address, such as an external one.
     """
     if _is_on_link(lens, service, address):

@@ -141,7 +141,7 @@ def hash_shares(weights: tuple[int, ...]) -> tuple[int, ...] | None:
 def migration_mark(lens: Lens, id: str) -> bytes:
     """Return the action that sets MAY_MIGRATE for packets from the local port `id`, if its VM may migrate.
 
-    That applies to ports of libvirt's or a cloud's machines (`Port.may_migrate`). Their connections to
+    Such ports are those of libvirt's or a cloud's machines (`Port.may_migrate`). Their connections to
     services are hashed with `multipath` and not by a select group, so that the next host chooses the same
     backend (rule 1). The action is empty for other ports, and on the userspace datapath, which uses no select
     groups for services.

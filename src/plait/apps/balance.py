@@ -374,7 +374,7 @@ def _udp_ports(ports: Iterable[_NumberedPort]) -> list[_NumberedPort]:
 def _is_fragment_target_unambiguous(ports: list[_NumberedPort], backends: tuple[Backend, ...]) -> bool:
     """Return whether a UDP fragment can be translated without knowing its destination port.
 
-    That holds if the service has at most one UDP port, or if every backend serves every UDP port at the
+    It can if the service has at most one UDP port, or if every backend serves every UDP port at the
     service's own port number, so that DNAT changes only the address.
     """
     udp_ports = _udp_ports(ports)

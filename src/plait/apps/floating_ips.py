@@ -249,7 +249,7 @@ def is_active_gateway(lens: Lens, floating: FloatingAddress) -> bool:
 def public_address(lens: Lens, publication: Publication, version: int) -> PublicAddress | None:
     """Return the external address of IP `version` at which this host receives a published port's connections.
 
-    That is the shared floating IP of `publication` if it has one, or else this host's SNAT address. Return
+    The address is the shared floating IP of `publication`, if any, or else this host's SNAT address. Return
     None if there is no such address of `version`, if this host has no uplink to its network, if this is no
     gateway host of the floating IP's router, or if the port is published only at another host.
     """
