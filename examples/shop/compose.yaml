@@ -30,6 +30,7 @@ services:
     ports: ["8080:80"]
     labels:
       plait.http: ${SHOP_HOST:-shop.example.com}
+      plait.no-data: /var/log/nginx # Logs need no copy when the service moves to another host.
     volumes:
       - ./nginx.conf:/etc/nginx/nginx.conf
       - logs:/var/log/nginx

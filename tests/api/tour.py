@@ -179,6 +179,7 @@ TOUR = (*BUILD, *USE, *REMOVE)
 OF_PLACEMENT = (
     Step("application place", "app sql", {"hosts": ["rented"]}, '"belongs_to":["rented"]'),
     Step("application forget", "app sql", {}, '"services":[]'),
+    Step("application end", "app", {}, '"hosts":[]'),
 )
 """These steps need a host."""
 OF_DEVICES = (

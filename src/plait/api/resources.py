@@ -107,6 +107,7 @@ _CORE = (
     *collection(_APPLICATION, application),
     Resource("PUT", _APPLICATION + "/services/{service}", application["place"]),
     Resource("DELETE", _APPLICATION + "/services/{service}", application["forget"]),
+    Resource("POST", _APPLICATION + "/end", application["end"]),
     Resource("GET", P + "/export", export),
     Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
     Resource("POST", P + "/apply", apply, without=("more_files", "yes")),

@@ -5,7 +5,6 @@ Rule 2: a placed server that does not run is one problem. If it has failed, that
 Rule 3: the problem is planned if the owner has stopped or removed the server's containers.
 """
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace
@@ -23,11 +22,11 @@ from plait.model.applications import (
     open_services,
     running_ports,
 )
-from plait.model.docker import DockerNetwork
 from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.policy import Group
 from plait.model.service_data import GUIDE, ServiceData
+from plait.model.volumes import separate_copies
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
@@ -56,25 +55,12 @@ async def application_problems(
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):
             deployment = _Deployment(application, reports, ports, held)
-            problems += deployment.problems(
-                await _retirement(store, application) if deployment.is_removed else ""
-            )
+            problems += deployment.problems()
             for name in open_services(application, ports, groups):
                 problems.append(
                     deployment.problem(fault_kinds.SERVICE_OPEN(service=name, **deployment.named))
                 )
     return problems
-
-
-async def _retirement(store: Store, application: Application) -> str:
-    """Return the commands that remove an application's record and its adopted networks."""
-    commands = [f"'plait application delete {application.name}{application.project_option}'"]
-    for host in sorted(application.hosts):
-        networks = readable(DockerNetwork, (await store.snapshot(keys.docker.prefix(host))).items)
-        bridges = filter(None, (network.bridge for network in networks))
-        if names := sorted(bridge.name for bridge in bridges if bridge.compose_project == application.name):
-            commands.append(f"'plait docker adopt --delete {shlex.join(names)}' on {host}")
-    return f"; if it is gone for good, run {', then '.join(commands)}"
 
 
 class _Deployment:
@@ -98,8 +84,8 @@ class _Deployment:
         self._runs_on = {service.name: self._hosts_running(service) for service in self._services}
 
     @property
-    def is_removed(self) -> bool:
-        """Whether it has no container. Deleting it ends the guard of its data, so that must not be lost."""
+    def _is_removed(self) -> bool:
+        """Whether it has no container. Its end also ends the guard of its data, so that must not be lost."""
         hosts = self._application.hosts
         if any(self._runs_on.values()) or any(map(self._may_lack_data, self._services)):
             return False
@@ -108,8 +94,11 @@ class _Deployment:
     def problem(self, fault: Fault, *, seen_by: str = "") -> Problem:
         return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
 
-    def problems(self, retirement: str) -> Iterator[Problem]:
-        """`retirement`: the further remedy of an application that `is_removed`."""
+    def problems(self) -> Iterator[Problem]:
+        if self._application.ended_at:
+            yield self.problem(fault_kinds.APPLICATION_ENDING(**self.named))
+            return
+        yield from self._of_separate_copies()
         absent = []
         for service in self._services:
             if problem := self._of_placement(service):
@@ -123,12 +112,26 @@ class _Deployment:
         stopped = [one for one in absent if not any((one.name, host) in self._failures for host in one.hosts)]
         if stopped and not failures and not any(self._runs_on.values()):
             hosts = sorted(self._application.hosts)
-            fault = fault_kinds.APPLICATION_DOWN(hosts=", ".join(hosts), details=retirement)
+            end = "; if it is gone for good, run 'plait application end {application}{options}'"
+            details = end.format(**self.named) if self._is_removed else ""
+            fault = fault_kinds.APPLICATION_DOWN(hosts=", ".join(hosts), details=details)
             yield self._of_stopped(fault, stopped, hosts)
             return
         for service in stopped:
             fault = fault_kinds.SERVICE_STOPPED(service=service.name, hosts=", ".join(service.hosts))
             yield self._of_stopped(fault, [service], service.hosts)
+
+    def _of_separate_copies(self) -> Iterator[Problem]:
+        for services, hosts, volumes in separate_copies(self._application, self._runs_on):
+            yield self.problem(
+                fault_kinds.SEPARATE_DATA(
+                    hosts=" and ".join(hosts),
+                    volumes=", ".join(map(repr, volumes)),
+                    services=", ".join(map(repr, services)),
+                    service=services[0],
+                    host=next(host for host in self._runs_on[services[0]] if host in hosts),
+                )
+            )
 
     # -- rule 1
 

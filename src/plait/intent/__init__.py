@@ -50,7 +50,9 @@ _TYPES = {
     "intent.services.backend_spec": "BackendSpec",
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
-    "model.applications": "Application ApplicationService DataContents DataCopy DataMount Machine Mode",
+    "model.applications": (
+        "Application ApplicationService DataContents DataCopy DataMount DataVolume Machine Mode VolumeHolder"
+    ),
     "model.checks": "Invalid",
     "model.containers": "Egress",
     "model.entities": (

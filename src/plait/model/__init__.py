@@ -6,6 +6,8 @@ codec.py     their versioned JSON
 formats.py   the numbers of the formats of files
 topology.py, verdict.py
              which networks the routers connect, and which connections the rules allow
+applications.py, volumes.py, volume_files.py, service_data.py
+             the services of Compose projects, their volumes, and the machines that have their data
 
 view/        the part of the model that one host needs: single facts arrive (records.py), the view joins
              them (view.py), and apps read the result (lens.py)

@@ -158,10 +158,72 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
         return replace(self, mounts=tuple(replace(mount, contents=None) for mount in self.mounts))
 
 
+class VolumeHolder(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A machine that has a copy of a volume, and the `services` whose containers have it there.
+
+    `replaced_at`: when another service has taken the volume over elsewhere, as `DataCopy.taken_at`.
+    `contents`: as they were when its last container had stopped; None: unknown.
+    """
+
+    host: str
+    machine_id: str = ""
+    services: tuple[str, ...] = ()
+    is_outdated: bool = False
+    replaced_at: int = 0
+    contents: DataContents | None = None
+
+    def __post_init__(self) -> None:
+        checks.name(self.host, "host")
+
+    @property
+    def machine(self) -> Machine:
+        return Machine(self.host, self.machine_id)
+
+    def is_on(self, machine: Machine) -> bool:
+        return self.host == machine.host and self.machine_id in (machine.id, "")
+
+
+class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A volume or a folder (`volumes.py`). `name`: its `DataMount.source`, or SERVICE:PATH if it has none.
+
+    Moves write all fields but the `holders` (`volume_files.py`). None: no move has seen that yet.
+    `services`: those that mount it in the Compose files. `of_images`: all whose image had a `VOLUME` there.
+    `is_no_data`: a label declares that. `needs_no_copy`: it is a single text file, or remote storage.
+    `accepted_hosts`: those that have separate copies on purpose.
+    `checkout`: the `DataContents.digest` of a folder that has only the project's files; "" if it has others.
+    """
+
+    name: str
+    services: tuple[str, ...] | None = None
+    holders: tuple[VolumeHolder, ...] = ()
+    of_images: tuple[str, ...] | None = None
+    is_no_data: bool = False
+    needs_no_copy: bool = False
+    accepted_hosts: tuple[str, ...] = ()
+    checkout: str | None = None
+
+    @property
+    def is_anonymous(self) -> bool:
+        return ":" in self.name.partition("/")[0]
+
+    @property
+    def current(self) -> list[VolumeHolder]:
+        return [holder for holder in self.holders if not holder.is_outdated]
+
+    @property
+    def left(self) -> list[VolumeHolder]:
+        """The current copies that no service of the files uses."""
+        return [holder for holder in self.current if not any(map(self.is_used_by, holder.services))]
+
+    def is_used_by(self, service: str) -> bool:
+        return self.services is None or service in self.services
+
+
 class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     """`name` is that of the Compose project. A move places new services on the `default_hosts`.
 
     `data_copies` are no field of their services, because an earlier version would drop that.
+    `ended_at`: when it was ended, in seconds since 1970. It then stays only until its hosts have removed it.
     """
 
     kind: ClassVar[str] = "application"
@@ -172,6 +234,8 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     services: tuple[ApplicationService, ...] = ()
     default_hosts: tuple[str, ...] = ()
     data_copies: tuple[DataCopy, ...] = ()
+    volumes: tuple[DataVolume, ...] = ()
+    ended_at: float = 0
 
     def __post_init__(self) -> None:
         checks.name(self.id, "application id")
@@ -186,12 +250,21 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
         return {host for service in self.services for host in service.hosts}
 
     @property
+    def hosts_with_data(self) -> set[str]:
+        holders = (holder.host for volume in self.volumes for holder in volume.holders)
+        return {*holders, *(copy.host for copy in self.data_copies)}
+
+    @property
     def project_option(self) -> str:
         """The option that commands about it need, behind a space."""
         return "" if self.project == DEFAULT_PROJECT else f" --project {self.project}"
 
     def service_named(self, name: str) -> ApplicationService | None:
         return next((service for service in self.services if service.name == name), None)
+
+    def volume_named(self, name: str) -> DataVolume:
+        """Return its record, or a blank one."""
+        return next((volume for volume in self.volumes if volume.name == name), DataVolume(name=name))
 
     def services_of(self, host: str) -> set[str]:
         return {service.name for service in self.services if host in service.hosts}

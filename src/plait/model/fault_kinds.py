@@ -654,6 +654,11 @@ APPLICATION_DOWN = _warning(
     "deploy it on {hosts}{details}",
     explained_by=HOST_FAILURES,
 )
+APPLICATION_ENDING = _notice(
+    "application-ending",
+    "it was ended, but a host still has its containers or networks",
+    "'plait application end {application}{options}' names that host",
+)
 SERVICE_STOPPED = FaultKind(
     "application-service-stopped",
     "service {service!r} runs nowhere",
@@ -711,6 +716,13 @@ DATA_LEFT_BEHIND = FaultKind(
     "bring the data along as docs/how-to/replace-server.md says, or run 'plait application place "
     "{application} {service} {former}{options}'",
     is_planned=True,
+    subject="{service}",
+)
+SEPARATE_DATA = _notice(
+    "application-separate-data",
+    "{hosts} each have their own {volumes} for {services}, so clients may get different data",
+    "for a database, take it from all hosts but one; else declare the path by the label plait.no-data, or "
+    "run 'plait docker move --only --accept-data {service}' on {host}",
     subject="{service}",
 )
 SERVICE_SUPERSEDED = FaultKind(

@@ -1,4 +1,6 @@
-"""The machines that have a service's data, and the copies that may start and answer. Pure.
+"""The machines on which a service has used its volumes, and the containers that may answer. Pure.
+
+`volumes.py` derives each volume's holders from these copies, and decides whether a service may start.
 
 Data is the files in a writable volume or bind mount (`is_data`), unless the mount is known to be empty or
 a single text file (`DataContents.is_data`).
@@ -242,14 +244,21 @@ class ServiceData:
         return self._with_copy(own, staying=self.hosts)
 
     def also_on(self, hosts: Collection[str]) -> "ServiceData":
-        """Add the placed hosts that run the service, and whose agents may be too old to record that."""
+        """Add the placed hosts that run the service, and whose agents may be too old to record that.
+
+        They are no first hosts, because they may have run it before they were placed.
+        """
         unrecorded = {*hosts}.intersection(self.service.hosts) - {copy.host for copy in self.copies}
         further = (
             replace(copy, host=host, machine_id="", first_hosts=())
             for copy in self.current[:1]
             for host in unrecorded
         )
-        return self._with_copies((*self.copies, *further))
+        known = (
+            replace(copy, first_hosts=tuple(host for host in copy.first_hosts if host not in unrecorded))
+            for copy in self.copies
+        )
+        return self._with_copies((*known, *further))
 
     @property
     def _last_taken_at(self) -> int:

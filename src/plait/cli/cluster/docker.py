@@ -95,6 +95,7 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
     "plait docker move",
     "plait docker move api worker",
     "plait docker move --add mailer",
+    "plait docker move --remove db --only",
     "plait docker move --undo",
     group=docker,
 )
@@ -113,12 +114,25 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
 @click.option("--add", is_flag=True, help="Run SERVICES here, besides this host's others.")
 @click.option("--remove", is_flag=True, help="Take SERVICES from this host, and keep its others.")
 @click.option(
+    "--only",
+    "is_only",
+    is_flag=True,
+    help="Start and stop only the services that come or go, and do not deploy this host's others.",
+)
+@click.option(
     "--accept-data",
     "accepted_data",
     metavar="SERVICE[:PATH]",
     multiple=True,
     help="Use this host's volumes for a service whose data is or was on another machine, even if they are "
-    "empty or older. With PATH, only the one at that path of its container (repeatable).",
+    "empty or older, or a second copy. With PATH, only the one at that path of its container (repeatable).",
+)
+@click.option(
+    "--copied",
+    "has_copied",
+    is_flag=True,
+    help="The files here are the current copy of data whose former host has not measured it, for example "
+    "because it has died. An empty volume is still refused.",
 )
 @click.option(
     "--remove-orphans",
@@ -140,7 +154,9 @@ def move(
     runs_all: bool,
     add: bool,
     remove: bool,
+    is_only: bool,
     accepted_data: tuple[str, ...],
+    has_copied: bool,
     remove_orphans: bool,
     no_start: bool,
     renumber: bool,
@@ -155,13 +171,15 @@ def move(
     The command checks the project before it stops anything. Its first run adopts the networks, and leaves the
     containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
     compose.plait.yaml, with which Compose leaves the services of other hosts out.
+
+    A service starts only on a host that has its data. The label plait.no-data lists its paths that need no
+    copy, such as a folder of logs.
     """
     from plait.docker.compose.folder import find_folder
     from plait.docker.compose.handover import DataRefusal
     from plait.docker.compose.moving import Mover
-    from plait.docker.compose.placing import Choice
     from plait.docker.compose.reading import read_project
-    from plait.docker.compose.request import Request
+    from plait.docker.compose.request import Choice, Request
 
     if bool(services) + runs_all + undo > 1:
         raise click.UsageError("SERVICES, --all and --undo exclude each other: give only one")
@@ -171,8 +189,10 @@ def move(
         )
     if undo and (no_start or renumber):
         raise click.UsageError("--undo takes neither --no-start nor --renumber: leave them out")
-    if undo and accepted_data:
-        raise click.UsageError("--undo takes over no data: leave out --accept-data")
+    if undo and is_only:
+        raise click.UsageError("--undo moves the whole project back: leave out --only")
+    if undo and (accepted_data or has_copied):
+        raise click.UsageError("--undo takes over no data: leave out --accept-data and --copied")
     if session.project_option:
         raise click.UsageError("-p and --project name a project of Plait: for Compose's, use --project-name")
     if not undo and agentless.lacks_store(session.store_url):
@@ -194,6 +214,8 @@ def move(
         flags=tuple(
             flag for flag, is_set in (flags | {"--remove-orphans": remove_orphans}).items() if is_set
         ),
+        is_only=is_only,
+        has_copied=has_copied,
     )
     mover = Mover(*read_project(folder, session, request), remark, is_dry)
     try:

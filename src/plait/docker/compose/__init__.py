@@ -7,9 +7,10 @@ reading    asks Compose, Docker, the agent and the store
 contents   measures a volume or a folder
 facts      their answers
 request    the user's arguments
-decision   the services of this host, with all refusals and warnings; it uses the next six
+decision   the services of this host, with all refusals and warnings; it uses the next seven
 placing    the application that a move stores
-handover   the data that it takes over from another machine
+declarations  the label plait.no-data, and the facts about volumes in that application
+handover   the check of the data that it takes over from another machine
 departure  the data that it leaves behind
 orphans    the containers of services that the files lack
 obstacles  the checks of files, labels and containers

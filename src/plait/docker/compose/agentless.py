@@ -48,7 +48,7 @@ def plan_move(
         for container in stale:
             _check_unchanged(project, container)
     else:
-        stale = project.stranded(decision.here)
+        stale = project.stranded(decision.touched if request.is_only else decision.here)
     restarted = decision.here & {*services_of(running(stale)), *project.files.before.restarts}
     decision = replace(decision, started=decision.started | restarted)
     # After an interruption, nothing but the override file would show that these have run.
@@ -59,11 +59,11 @@ def plan_move(
     ]
     texts = project.files.moved(config.name, lines, decision.in_header)
 
-    planned = list(steps.fetch_images(project, decision.started))
+    planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
     planned += planner.place(project, cluster, decision)
     planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
-    planned += steps.retire(project.containers_of(decision.elsewhere))
+    planned += steps.retire(project.containers_of(decision.elsewhere if bridges else decision.leaving))
     planned += steps.record_data(decision.departures)
     planned += steps.restore_policies(project, decision.touched)
     planned += steps.stop(stale)

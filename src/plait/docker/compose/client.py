@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 from typing import Any, TypeVar
 
 import msgspec
@@ -188,6 +189,12 @@ class Compose:
         command = (*program, "--file=-", "--profile=*", "config", "--hash=*")
         printed = _run(command, self.folder, self.environment, stdin=self.run("config"))
         return dict(line.partition(" ")[::2] for line in printed.splitlines())
+
+    def run_with(self, override: str, *arguments: str) -> None:
+        """Run a command with a further file of this text."""
+        with NamedTemporaryFile("w", suffix=".yaml") as file:
+            print(override, file=file, flush=True)
+            self.with_options(f"--file={file.name}").run(*arguments)
 
     def run(self, *arguments: str) -> str:
         return _run((*self.command, *arguments), self.folder, self.environment, warn=self.warn)

@@ -38,6 +38,11 @@ async def read_contents(config: Config, location: str, engine: DockerEngine) -> 
     return _contents_at(path)
 
 
+def is_older(folder: str, time_s: float) -> bool:
+    """Whether all files below a folder are older than a time, in seconds since 1970."""
+    return all(status.st_mtime < time_s for _, status in islice(_files_below(folder, []), _MOST_FILES))
+
+
 def _contents_at(path: str) -> DataContents | None:
     errors: list[OSError] = []
     is_text = False

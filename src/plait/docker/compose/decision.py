@@ -1,22 +1,23 @@
 """The services that a move gives this host, and those that it starts. Pure.
 
-A host's first move leaves each container that stays as it is. Later moves deploy the files.
+A host's first move leaves each container that stays as it is. Later moves deploy the files. With
+`--only`, a move starts and stops only the services that it names or takes.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import grants, handover, obstacles, orphans
+from plait.docker.compose import declarations, grants, handover, obstacles, orphans
 from plait.docker.compose.departure import Departure, announcement, departures
 from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
 from plait.docker.compose.folder import FolderState, Texts
 from plait.docker.compose.handover import Handover, handovers
-from plait.docker.compose.placing import Choice, Placement
-from plait.docker.compose.request import Request
+from plait.docker.compose.placing import Placement, mode_of
+from plait.docker.compose.request import Choice, Request
 from plait.frontends.engines import options
-from plait.model.applications import Application
+from plait.model.applications import Application, Mode
 from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
@@ -41,6 +42,12 @@ class Decision:
     """Those of this host that are to run."""
     started: set[str]
     """Those of them that Compose is to start or to deploy."""
+    touched: set[str]
+    """Those of this host whose containers may change."""
+    left_out: set[str]
+    """Those that Compose must not start as dependencies."""
+    leaving: set[str]
+    """Those `elsewhere` whose containers have to go."""
     is_first: bool
     deploys: bool
     """Whether the `started` follow the files. A repeated first move deploys, or a failed start would last."""
@@ -49,9 +56,9 @@ class Decision:
     departures: list[Departure]
 
     @property
-    def touched(self) -> set[str]:
-        """The services of this host whose containers may change."""
-        return self.started if self.is_first else self.here
+    def needs_image(self) -> set[str]:
+        """The check of a further copy needs its image, too."""
+        return self.started | {handover.service for handover in self.handovers if handover.is_separate}
 
     @property
     def in_header(self) -> list[str]:
@@ -78,13 +85,16 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         present=frozenset(services_of([*project.own, *(() if request.removes_orphans else project.orphans)])),
         in_folder=before.services if before.project else None,
         retired=frozenset(() if has_bridge else _retired(project)),
-        running=frozenset(project.running),
-        mounts={name: [mount.recorded for mount in project.data_mounts(name)] for name in config.services},
+        volumes=declarations.volume_facts(project, cluster, request),
+    )
+    placement = replace(
+        placement, volumes=declarations.measured(project, placement(stored), placement.volumes)
     )
     of_labels = obstacles.check_labels(
         config, placement.networks, images=project.images, missing_groups=cluster.missing_groups
     )
     placed = placement(stored)
+    project, former = project.as_declared_in(placed), stored.services_of(host)
     if cluster.confined:
         grants.check_move(cluster.confined, stored, placed)
     here = placed.services_of(host) & config.services.keys()
@@ -99,21 +109,34 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     unfinished = before.first_starts(host)
     is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
     wanted = here & (project.wanted | request.named)
-    arriving, elsewhere = wanted | request.accepted_services, config.services.keys() - here
-    orphans.check(project, wanted, request)
+    elsewhere = config.services.keys() - here
+    chosen, leaving = wanted, elsewhere
+    if request.is_only:
+        chosen = wanted - former if request.choice in (Choice.EXACTLY, Choice.ALL) else wanted & request.named
+        leaving = elsewhere if is_first else elsewhere & (former | request.named)
+    arriving = chosen | (wanted - former) | request.accepted_services
+    orphans.check(project, chosen, request)
+    orphans.check_undeployed(project, chosen, here - chosen if request.is_only else (), request)
     taken = handovers(project, cluster, placed, arriving, request)
-    leaving = list(departures(project, cluster, placed, elsewhere, request))
-    started = set(wanted) if request.starts else set()
+    left = list(departures(project, cluster, placed, leaving, request))
+    taken_away = {name for name in leaving & (former | request.named) if not cluster.live_hosts(name)}
+    skipped = set() if is_first else _jobs_without(project, chosen, taken_away)
+    started = chosen - skipped if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
         spared = services_of(c for c in project.own if c.has_run or not c.state.error)
         started -= set(spared).difference(unfinished or ())
-    warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
+    warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here, request)]
+    warnings += declarations.warnings(project)
+    if skipped and request.starts:
+        warnings.append(
+            f"{', '.join(sorted(skipped))} is not run again, because a service that it needs leaves"
+        )
     warnings += (*orphans.warnings(project, request), *handover.warnings(project, placed, arriving, request))
-    if behind := " ".join(services_of(project.in_renamed_networks(wanted - started))):
+    if behind := " ".join(services_of(project.in_renamed_networks(chosen - started))):
         command = f"docker compose up -d --force-recreate {behind}"
         warnings.append(f"containers stay in a network that the files have renamed: run '{command}'")
-    paths, commands = announcement(project, placed, leaving, request)
+    paths, commands = announcement(project, placed, left, request)
     warnings += (*paths.values(), *commands)
     return Decision(
         placement=placement,
@@ -123,12 +146,24 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         on_demand=_on_demand(project, placed, here),
         wanted=wanted,
         started=started,
+        touched=started if is_first else chosen if request.is_only else here,
+        left_out=here - started if request.is_only else skipped,
+        leaving=leaving,
         is_first=is_first,
         deploys=not is_first or (unfinished is not None and not has_bridge),
         warnings=warnings,
         handovers=taken,
-        departures=leaving,
+        departures=left,
     )
+
+
+def _jobs_without(project: Project, wanted: set[str], absent: set[str]) -> set[str]:
+    """Return the jobs that would run again without one of the `absent` services, or without such a job."""
+    config = project.config
+    ended = wanted.intersection(services_of(project.own)) - project.running
+    jobs = {name for name in ended if mode_of(config, name, has_port=True) is Mode.JOB}
+    skipped = {name for name in jobs if not absent.isdisjoint(config.services[name].depends_on)}
+    return skipped and skipped | _jobs_without(project, wanted - skipped, skipped)
 
 
 def _on_demand(project: Project, placed: Application, here: set[str]) -> set[str]:
@@ -193,19 +228,22 @@ def _refuse_copies(project: Project, cluster: ClusterFacts, placed: Application,
             )
 
 
-def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here: set[str]) -> Iterator[str]:
+def _warnings(
+    project: Project, cluster: ClusterFacts, placed: Application, here: set[str], request: Request
+) -> Iterator[str]:
     config, former = project.config, cluster.stored.services_of(cluster.host)
     if here != former:
-        yield from obstacles.split_volumes(config, here)
+        yield from obstacles.split_volumes(project, here)
         yield from obstacles.split_addresses(config, here)
     for name in sorted(config.services):
         data, own = ServiceData(placed, name), project.containers_of([name])
         others = ", ".join(sorted({*data.service.hosts} - {cluster.host}))
         mounts = project.mounts_in(own) or project.data_mounts(name)
-        if others and name in here - former and project.has_data(mounts):
+        if others and name in here - former - request.accepted_data and project.has_data(mounts):
+            undo = request.other(Choice.REMOVE, [name]).command()
             yield Message(
                 f"service {name!r} also belongs to {others}, and the copy here has data of its own",
-                f"clients reach BOTH, so for a database, run the move here with '--remove {name}' at once",
+                f"clients reach BOTH, so for a database, run '{undo}' at once",
             )
         has_other_copy = cluster.runs_on.get(name) or {*data.hosts} - {cluster.host}
         retiring = project.mounts_in(container for container in own if not is_retired(container))

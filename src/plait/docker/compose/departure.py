@@ -13,8 +13,7 @@ from msgspec.structs import replace
 
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running
 from plait.docker.compose.handover import advice
-from plait.docker.compose.placing import Choice
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Application, DataMount, Machine, Mode
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
@@ -103,7 +102,7 @@ def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, s
     for used in departure.mounts:
         contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
         path, shown = (mount or used).path, str(contents or "size unknown")
-        remedy = advice(word := f"{name}:{path}", mount)
+        remedy = advice(project, name, path, mount)
         if contents is not None and contents.is_text and mount is not None:
             if used.is_in_project:
                 continue
@@ -115,4 +114,4 @@ def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, s
         elif contents is not None and contents.is_remote and mount is not None:
             continue
         problem = f"the data of service {name!r} stays on this host, in {used.recorded} ({shown})"
-        yield path, Message(problem, remedy), "" if mount and mount.source else word
+        yield path, Message(problem, remedy), "" if mount and mount.source else f"{name}:{path}"

@@ -3,7 +3,7 @@
 A failed deployment is not undone, because the former files are gone. The error has Docker's state.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -35,8 +35,8 @@ class Executor:
         """Raises Invalid, IntentError and StoreError."""
         clients, folder = self.clients, self.project.files.folder
         match step:
-            case steps.FetchImage(verb, service):
-                clients.compose.run(verb, service)
+            case steps.FetchImages(services, override):
+                self._fetch_images(services, override)
             case steps.SwapNetwork(swap):
                 self._ask_agent("adopt", swap.adoption)
             case steps.RemoveNetworks(names):
@@ -77,6 +77,14 @@ class Executor:
             case _:
                 assert_never(step)
 
+    def _fetch_images(self, services: Sequence[str], override: str) -> None:
+        flags = "--no-start", "--no-recreate", "--no-deps", "--remove-orphans=false"
+        try:
+            self.clients.compose.run_with(override, "up", *flags, *services)
+        except Invalid as error:
+            problem = f"Compose can't get the images of {', '.join(services)} ({error})"
+            raise Invalid(problem, "pull or build them, and run this again") from None
+
     def _ask_agent(self, call: str, request: msgspec.Struct) -> None:
         caller = self.clients.caller
         caller.wait(ask_agent(caller.agent_socket, call, **msgspec.to_builtins(request)))
@@ -86,7 +94,8 @@ class Executor:
 
     def _take_data(self, handover: Handover) -> None:
         arguments = self.project.config.name, handover.service, handover.machine
-        self._in_store(lambda to: to.applications.hand_over(*arguments, has_data=handover.has_data))
+        has_data, mounts = handover.has_data, handover.mounts
+        self._in_store(lambda to: to.applications.hand_over(*arguments, has_data=has_data, mounts=mounts))
 
     def _record_data(self, departure: Departure) -> None:
         """A failure leaves the contents unknown, which counts as data."""

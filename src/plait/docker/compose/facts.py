@@ -1,7 +1,7 @@
 """All that the planners know of a project, on this host and in the cluster. Pure."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from os.path import normpath
 from pathlib import PurePath
@@ -15,6 +15,7 @@ from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.membership import Admission
 from plait.model.service_data import is_data, source_name
+from plait.model.volumes import volume_name
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
@@ -55,6 +56,10 @@ class Project:
     agent: HostState | None
     contents: Callable[[str], DataContents | None] = field(default=lambda _: None)
     """By location; None if it is missing or unreadable. Reading is slow, so it waits for the first use."""
+    is_older: Callable[[str, float], bool] = field(default=lambda *_: False)
+    """Whether all files in a folder are older than a time, in seconds since 1970."""
+    no_data: Collection[str] = ()
+    """The names of the volumes that are declared as no data. `data_mounts` and `mounts_in` skip them."""
 
     @cached_property
     def own(self) -> list[Container]:
@@ -115,7 +120,21 @@ class Project:
         return mounts
 
     def data_mounts(self, service: str) -> list[LocalMount]:
-        return [mount for mount in self.mounts(service) if mount.is_writable]
+        return [mount for mount in self.mounts(service) if self._is_data(service, mount)]
+
+    def _is_data(self, service: str, mount: LocalMount) -> bool:
+        return mount.is_writable and volume_name(service, mount.recorded) not in self.no_data
+
+    def as_declared_in(self, application: Application) -> "Project":
+        return replace(self, no_data={volume.name for volume in application.volumes if volume.is_no_data})
+
+    def image_volumes(self, service: str) -> set[str]:
+        """Return the paths of the `VOLUME`s in a service's image, if this host has that."""
+        return {*map(normpath, self.images[service].volumes)} if service in self.images else set()
+
+    def location_of(self, source: str) -> str:
+        """Return the `LocalMount.location` of a `DataMount.source`."""
+        return normpath(self.files.folder.files[0].parent / source) if source.startswith("./") else source
 
     def counterpart(self, service: str, recorded: DataMount) -> LocalMount | None:
         """Return the mount of the files that has a recorded one's source, or else its path."""
@@ -123,14 +142,17 @@ class Project:
         by_source = [mount for mount in mounts if mount.source and mount.source == recorded.source]
         return next(iter(by_source or [mount for mount in mounts if mount.path == recorded.path]), None)
 
-    def mounts_in(self, containers: Iterable[Container]) -> list[LocalMount]:
+    def mounts_in(self, containers: Iterable[Container], *, also_new: bool = False) -> list[LocalMount]:
         """Return the writable mounts of those that have run. A path with several volumes has no location."""
         by_path: dict[str, LocalMount] = {}
-        for container in (container for container in containers if container.has_run):
+        for container in (container for container in containers if container.has_run or also_new):
             for mount in container.data_mounts:
                 source = mount.recorded(container.origin.folder).source
                 own = LocalMount(mount.destination, source, mount.location, source.startswith("./"))
-                by_path[own.path] = own if by_path.get(own.path, own) == own else own._replace(location="")
+                if self._is_data(container.origin.service, own):
+                    by_path[own.path] = (
+                        own if by_path.get(own.path, own) == own else own._replace(location="")
+                    )
         return [by_path[path] for path in sorted(by_path)]
 
     def has_data(self, mounts: Iterable[LocalMount]) -> bool:

@@ -65,6 +65,12 @@ async def confined_member(store: Store, host: str) -> Admission | None:
 def check_move(member: Admission, stored: Application, wanted: Application) -> None:
     """Raise Invalid unless the stored application grants a confined host all that a move asks for."""
     host, own = member.host, [grant for grant in member.grants or () if grant.project == stored.project]
+    for volume in wanted.volumes:
+        if volume.is_no_data and not stored.volume_named(volume.name).is_no_data and stored.services:
+            raise Invalid(
+                f"the confined host {host} can't declare that {volume.name!r} is no data",
+                "first run 'plait docker move --only' with these files on a host that is not confined",
+            )
     for service in wanted.services:
         known = stored.service_named(service.name)
         is_placed = known is not None and host in known.hosts

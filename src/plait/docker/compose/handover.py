@@ -1,25 +1,30 @@
-"""The data that a move takes over from another machine (`model/service_data.py`). Pure.
+"""The check of this host's files for each volume that a service needs from others (`model/volumes.py`). Pure.
 
-Rule 1: a service does not start while a live former host runs it, also under a former name.
+Rule 1: a service does not take over data while a live former host runs it, or another service on that data.
 Rule 2: each path with data needs files here. In the project's folder, or where the service has been before,
-they have to be the ones that the former host recorded. Anything else needs `--accept-data` for that path.
+they have to be the ones that the former host recorded. If it has recorded none, `--copied` vouches for them.
+Anything else needs `--accept-data` for that path.
 Rule 3: a dead host's service gets no further copy unasked, because that host may return.
-Rule 4: after the first deployment, a further copy that is empty or outdated needs `--accept-data SERVICE`.
-Rule 5: one refusal has the findings of all services. Its command accepts no path that lacks its copy.
+Rule 4: after the first deployment, a further copy needs `--accept-data SERVICE` if it is empty or outdated.
+At an image's `VOLUME` it always does, unless both hosts have just the checkout's files there.
+Rule 5: one refusal has the findings of all services, and ends with one command. That accepts no path that
+lacks its copy, and no second database.
 """
 
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from plait.docker.compose.declarations import label_line
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Application, DataContents, DataCopy, DataMount, Machine
 from plait.model.checks import Invalid
 from plait.model.messages import Message
 from plait.model.service_data import GUIDE, ServiceData
+from plait.model.volumes import Arrival, Need, arrival
 
 
 class Handover(NamedTuple):
@@ -31,17 +36,23 @@ class Handover(NamedTuple):
     service: str
     machine: Machine
     former: str
-    is_separate: bool = False
-    evidence: tuple[str, ...] = ()
-    has_data: bool = True
+    mounts: tuple[DataMount, ...]
+    is_separate: bool
+    evidence: tuple[str, ...]
+    has_data: bool
 
 
 class Finding(NamedTuple):
-    """A reason for a refusal. `word`: the value of `--accept-data` that it needs even after a copy."""
+    """A reason for a refusal. `word`: the value of `--accept-data` in the repeated command.
+
+    `first`: the command that has to run before that, with its host. `is_unmeasured`: it needs `--copied`.
+    """
 
     service: str
     message: Message
     word: str = ""
+    first: str = ""
+    is_unmeasured: bool = False
 
 
 class DataRefusal(Invalid):
@@ -49,12 +60,16 @@ class DataRefusal(Invalid):
 
     def __init__(self, findings: Sequence[Finding], request: Request) -> None:
         self.lines = [finding.message for finding in findings]
-        retry = request.accepting(finding.word for finding in findings if finding.word)
+        words = [finding.word for finding in findings if finding.word]
+        retry = request.accepting(words, has_copied=any(f.is_unmeasured for f in findings)).command()
         services = ", ".join(dict.fromkeys(finding.service for finding in findings))
-        super().__init__(
-            f"nothing has changed, because of the data of {services}",
-            f"do what each line above says ({GUIDE}), and then run '{retry.command()}'",
-        )
+        if first := next((finding.first for finding in findings if finding.first), ""):
+            remedy = f"to move it ({GUIDE}), first run {first}"
+        elif len(words) == len(findings):
+            remedy = f"to use this host's files as they are, run '{retry}'"
+        else:
+            remedy = f"do what each line says ({GUIDE}), and then run '{retry}'"
+        super().__init__(f"nothing has changed, because of the data of {services}", remedy)
 
 
 class DataPath(NamedTuple):
@@ -97,27 +112,38 @@ class DataPath(NamedTuple):
         return f"{both}; the files or their dates DIFFER" if differs else both
 
 
-def data_paths(project: Project, service: str, recorded: Sequence[DataMount]) -> list[DataPath]:
+def data_path(project: Project, service: str, recorded: DataMount) -> DataPath:
     """Compose reuses the anonymous volumes of a container that has stayed here."""
     used = project.mounts_in(project.containers_of([service]))
-    anonymous, paths = {mount.path: mount.location for mount in used if not mount.source}, []
-    for mount in recorded:
-        own = project.counterpart(service, mount)
-        location = (own and own.location) or anonymous.get(mount.path)
-        paths.append(DataPath(mount, own, project.contents(location) if location else None))
-    return paths
+    anonymous = {mount.path: mount.location for mount in used if not mount.source}
+    own = project.counterpart(service, recorded)
+    location = (own and own.location) or anonymous.get(recorded.path)
+    return DataPath(recorded, own, project.contents(location) if location else None)
 
 
-def advice(word: str, mount: LocalMount | None) -> str:
-    """Return the remedy under rule 2. `word`: SERVICE:PATH."""
-    option = f"'--accept-data {shlex.quote(word)}'"
-    if mount is None or not mount.source:
-        return f"name a volume for it and copy it, or start without it by {option}"
-    return f"copy it, or add {option} to start without it{_hint(mount)}"
+def advice(project: Project, service: str, path: str, mount: LocalMount | None) -> str:
+    """Return the remedy under rule 2."""
+    copy = "copy it" if mount and mount.source else "name a volume for it and copy it"
+    option = f"'--accept-data {shlex.quote(f'{service}:{path}')}'"
+    return f"{copy}, or add {option} to start without it; {offer(project, service, [path])}"
 
 
-def _hint(mount: LocalMount) -> str:
-    return " (a mount with ':ro' is no data)" if "/" in mount.source else ""
+def offer(project: Project, service: str, paths: Iterable[str]) -> str:
+    return f"if it is no data, give {service!r} the label '{label_line(project, service, paths)}'"
+
+
+def arrival_here(project: Project, cluster: ClusterFacts, placed: Application, name: str) -> Arrival:
+    """Without a record, the data is where the service has ports. An older or a dead agent writes none."""
+    mounts = [mount.recorded for mount in project.data_mounts(name)]
+    has_run = any(container.has_run for container in project.containers_of([name]))
+    if mounts and not (has_run or ServiceData(placed, name).current):
+        first_hosts = ServiceData(cluster.stored, name).service.hosts
+        copies = (
+            DataCopy(service=name, host=host, machine_id="", first_hosts=first_hosts).with_mounts(mounts)
+            for host in cluster.runs_on.get(name, ())
+        )
+        placed = replace(placed, data_copies=(*placed.data_copies, *copies))
+    return arrival(placed, name, project.machine(cluster.host), mounts)
 
 
 def handovers(
@@ -126,20 +152,11 @@ def handovers(
     """Return those that the `wanted` services need before they start. Raises DataRefusal."""
     taken, findings = [], list[Finding]()
     for name in sorted(wanted):
-        arrival = _Arrival(project, cluster, request, _data_of(project, cluster, placed, name))
-        data, machine = arrival.data, arrival.machine
-        if data.is_further_host(machine.host):
-            begins = data.needs_move(machine) and not _has_no_data_here(project, name)
-            if name not in request.accepted_data:
-                findings += arrival.as_further_copy(begins=begins)
-            if begins and ServiceData(placed, name).current:
-                taken.append(arrival.handover()._replace(is_separate=True))
-        elif data.needs_handover(machine):
-            findings += (*arrival.while_running(), *arrival.of_paths(arrival.paths))
-            taken.append(arrival.handover())
-        elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
-            # A disk image may have given a reinstalled machine the former one's id.
-            findings += arrival.of_paths([path for path in arrival.paths if path.is_empty])
+        check = _Check(project, cluster, request, arrival_here(project, cluster, placed, name))
+        findings += check.findings()
+        is_recorded = arrival(placed, name, check.arrival.machine, check.mounts).needs_move
+        if check.begins and (is_recorded or not check.arrival.is_further):
+            taken.append(check.handover())
     if findings:
         raise DataRefusal(findings, request)
     return taken
@@ -152,6 +169,7 @@ def warnings(
     for name in sorted(wanted):
         recorded = ServiceData(placed, name).mounts
         known = {mount.path for mount in recorded} | {mount.path for mount in project.mounts(name)}
+        known |= project.image_volumes(name)
         for path in sorted(request.accepted_paths(name) - known):
             yield f"--accept-data has no effect on {path!r}, because {name!r} has no data at that path"
         for former in recorded:
@@ -165,134 +183,145 @@ def warnings(
                 )
 
 
-def _data_of(project: Project, cluster: ClusterFacts, placed: Application, name: str) -> ServiceData:
-    """Without a record, the data is where the service has ports. An older or a dead agent writes none."""
-    data, paths = ServiceData(placed, name), tuple(mount.path for mount in project.data_mounts(name))
-    if data.current or not paths or any(container.has_run for container in project.containers_of([name])):
-        return data
-    hosts = cluster.runs_on.get(name, ())
-    first_hosts = ServiceData(cluster.stored, name).service.hosts
-    copies = tuple(
-        DataCopy(service=name, host=host, machine_id="", paths=paths, first_hosts=first_hosts)
-        for host in hosts
-    )
-    return ServiceData(replace(placed, data_copies=copies), name)
-
-
-def _has_no_data_here(project: Project, name: str) -> bool:
-    """Hosts may have different files. Only a container shows the volumes of its image."""
-    containers = project.containers_of([name])
-    return bool(containers) and not (project.data_mounts(name) or any(c.data_mounts for c in containers))
-
-
-class _Arrival(NamedTuple):
+class _Check:
     """A service that is to start on this host."""
 
-    project: Project
-    cluster: ClusterFacts
-    request: Request
-    data: ServiceData
-
-    @property
-    def machine(self) -> Machine:
-        return self.project.machine(self.cluster.host)
-
-    @property
-    def former(self) -> str:
-        return self.data.whereabouts(self.machine) or f"the machine that was {self.cluster.host} before"
-
-    @property
-    def paths(self) -> list[DataPath]:
-        return data_paths(self.project, self.data.name, self.data.mounts)
-
-    @property
-    def has_data(self) -> bool:
-        return not self.paths or any(path.has_data for path in self.paths)
+    def __init__(self, project: Project, cluster: ClusterFacts, request: Request, arrival: Arrival) -> None:
+        self.project, self.cluster, self.request, self.arrival = project, cluster, request, arrival
+        self.name, self.former = arrival.data.name, arrival.whereabouts
+        self.own = project.containers_of([self.name])
+        self.mounts = tuple(mount.recorded for mount in project.data_mounts(self.name))
+        self.paths = [(need, data_path(project, self.name, need.mount)) for need in arrival.needs]
+        self.has_data = not self.paths or any(path.has_data for _, path in self.paths)
+        # Hosts may have different files. Only a container shows the volumes of its image.
+        has_none_here = bool(self.own) and not (self.mounts or project.mounts_in(self.own, also_new=True))
+        self.begins = arrival.needs_move and not (arrival.is_further and has_none_here)
 
     def handover(self) -> Handover:
-        evidence = tuple(f"{path.path}: {path.evidence(self.former)}" for path in self.paths)
-        return Handover(self.data.name, self.machine, self.former, evidence=evidence, has_data=self.has_data)
+        evidence = tuple(f"{path.path}: {path.evidence(self.former)}" for _, path in self.paths)
+        machine, is_separate = self.arrival.machine, self.arrival.is_further
+        return Handover(self.name, machine, self.former, self.mounts, is_separate, evidence, self.has_data)
 
-    def while_running(self) -> Iterator[Finding]:
-        """Apply rule 1. Hosts may have different files, so the user can deny that a service was renamed."""
-        data, name = self.data, self.data.name
+    def findings(self) -> Iterator[Finding]:
+        project, data = self.project, self.arrival.data
+        further = [(need, path) for need, path in self.paths if need.is_further and path.has_data]
+        if further and self.name not in self.request.accepted_data:
+            yield from self._as_further_copy(further)
+        if self.begins and not self.arrival.is_further:
+            yield from self._while_running()
+            yield from self._of_paths(path for need, path in self.paths if not need.is_further)
+        elif project.agent and project.config.name not in (project.agent.moved or ()) and not project.own:
+            # A disk image may have given a reinstalled machine the former one's id.
+            held = data.mounts if data.copy_on(self.arrival.machine) in data.current else ()
+            paths = (data_path(project, self.name, mount) for mount in held)
+            yield from self._of_paths(path for path in paths if path.is_empty)
+
+    def _removal(self, hosts: Iterable[str]) -> str:
+        return f"'{self.request.other(Choice.REMOVE, [self.name]).command()}' on {', '.join(sorted(hosts))}"
+
+    def _while_running(self) -> Iterator[Finding]:
+        """Apply rule 1. Hosts may have different files, so the user can deny that a volume has passed on."""
+        data, name, paths = self.arrival.data, self.name, [p.path for _, p in self.paths if p.has_data]
         if not self.has_data:
             return
-        if hosts := ", ".join(sorted(self.cluster.live_hosts(name) - {*data.service.hosts})):
-            problem = f"service {name!r} still runs on {hosts}, with its data"
-            yield Finding(
-                name, Message(problem, f"first run '{self.request.other().command('--remove', name)}' there")
-            )
-        for other in () if name in self.request.accepted_data else data.other_names:
-            if hosts := ", ".join(sorted(self.cluster.live_hosts(other))):
-                problem = f"service {name!r} has the volumes of {other!r}, which still runs on {hosts}"
-                remedy = (
-                    f"first run '{self.request.other().command('--remove-orphans')}' there with these files"
-                )
+        label = offer(self.project, name, paths) if paths else ""
+        if hosts := self.cluster.live_hosts(name) - {*data.service.hosts}:
+            problem = f"service {name!r} still runs on {', '.join(sorted(hosts))}, with its data"
+            yield Finding(name, Message(problem, label), first=self._removal(hosts))
+        users = {user for need in self.arrival.needs for user in need.former_users}
+        users.update((other, host) for other in data.other_names for host in self.cluster.live_hosts(other))
+        for other, host in sorted(users) if paths and name not in self.request.accepted_data else ():
+            if host in self.cluster.live_hosts(other):
+                redeploy = self.request.other(Choice.ADD, [other]).command()
+                if other not in self.project.config.services:
+                    redeploy = self.request.other().command("--remove-orphans", "--only")
+                problem = f"service {name!r} has the volumes of {other!r}, which still runs on {host}"
+                remedy = f"for separate data, add '--accept-data {name}'; {label}"
                 yield Finding(
-                    name, Message(problem, f"{remedy}; for separate data, add '--accept-data {name}'")
+                    name, Message(problem, remedy), first=f"'{redeploy}' on {host} with these files"
                 )
 
-    def of_paths(self, paths: Sequence[DataPath]) -> Iterator[Finding]:
+    def _of_paths(self, paths: Iterable[DataPath]) -> Iterator[Finding]:
         """Apply rule 2."""
-        data, name = self.data, self.data.name
-        has_been_here = data.needs_handover(self.machine) and bool(
-            data.copy_on(self.machine) or self.project.containers_of([name, *data.other_names])
+        data, name, machine = self.arrival.data, self.name, self.arrival.machine
+        volumes = (need.volume for need in self.arrival.needs)
+        has_been_here = self.begins and bool(
+            data.copy_on(machine)
+            or self.project.containers_of([name, *data.other_names])
+            or any(holder.is_on(machine) for volume in volumes for holder in volume.holders)
         )
         for path in paths:
             if not path.needs_copy or path.is_equal or self.request.accepts(name, path.path):
                 continue
-            mount, word = path.mount, f"{name}:{path.path}"
-            remedy, may_be_own = advice(word, mount), has_been_here or (mount and mount.is_in_project)
-            former = path.recorded.contents
+            mount, word, former = path.mount, f"{name}:{path.path}", path.recorded.contents
+            label, option = offer(self.project, name, [path.path]), f"'--accept-data {shlex.quote(word)}'"
+            remedy = advice(self.project, name, path.path, mount)
+            may_be_own = has_been_here or (mount and mount.is_in_project)
+            is_unmeasured = bool(may_be_own) and not (former and (former.digest or former.is_text))
             if mount is None or not mount.source:
-                state = f"the files name no volume for {path.path!r}"
-            elif not (may_be_own or path.is_empty):
-                continue
-            elif self.cluster.live_hosts(name) and not path.is_empty:
+                state, is_unmeasured = f"the files name no volume for {path.path!r}", False
+            elif path.is_empty:
+                state, word = f"{mount.recorded} is empty here", ""
+            elif may_be_own and not (is_unmeasured and self.request.has_copied):
                 state, word = f"{mount.recorded} may be an older or separate copy", ""
-                remedy = f"copy it after the service has stopped{_hint(mount)}"
-            elif former is None and not path.is_empty:
-                state = f"{mount.recorded} may be an older or separate copy"
-                remedy = f"make sure that it is current, because the command below uses it{_hint(mount)}"
+                remedy = f"copy it exactly, or add {option} to use this host's files; {label}"
+                if self._is_in_use:
+                    remedy = f"copy it after the service has stopped; {label}"
+                elif is_unmeasured:
+                    remedy = f"make sure that it is current, because the command below uses it; {label}"
             else:
-                option = f"'--accept-data {shlex.quote(word)}'"
-                if may_be_own and not (former and (former.digest or former.is_text)):
-                    remedy = f"copy it, and only then add {option}"
-                elif not path.is_empty:
-                    remedy = f"copy it exactly, or add {option} to use this host's files{_hint(mount)}"
-                finding = "is empty here" if path.is_empty else "may be an older or separate copy"
-                state, word = f"{mount.recorded} {finding}", ""
+                continue
             problem = f"the data of service {name!r} is on {self.former}, and {state}"
-            yield Finding(name, Message(f"{problem} ({path.evidence(self.former)})", remedy), word)
+            message = Message(f"{problem} ({path.evidence(self.former)})", remedy)
+            yield Finding(name, message, word, is_unmeasured=is_unmeasured)
 
-    def as_further_copy(self, *, begins: bool) -> Iterator[Finding]:
+    @property
+    def _is_in_use(self) -> bool:
+        users = (self.name, *(name for need in self.arrival.needs for name, _ in need.former_users))
+        return any(map(self.cluster.live_hosts, users))
+
+    def _as_further_copy(self, further: Sequence[tuple[Need, DataPath]]) -> Iterator[Finding]:
         """Apply rules 3 and 4."""
-        data, name, application = self.data, self.data.name, self.data.application
-        hosts, separate = (
-            ", ".join(data.hosts),
-            f"for separate copies under one name, add '--accept-data {name}'",
-        )
-        if {*data.hosts} <= {*self.cluster.down} and self.has_data:
+        name, application = self.name, self.arrival.data.application
+        hosts = sorted({holder.host for need, _ in further for holder in need.holders})
+        lacking = [(need, path) for need, path in further if path.needs_copy and self.begins]
+        is_outdated = self.arrival.data.copy_on(self.arrival.machine) is not None
+        is_unused = is_outdated or name not in self.project.running
+        states = {
+            "an empty": [path for _, path in lacking if path.is_empty and is_unused],
+            "an outdated": [
+                path for _, path in lacking if is_outdated or (is_unused and any(c.has_run for c in self.own))
+            ],
+            "a second": [path for need, path in lacking if self._is_database(need, path)],
+        }
+        paths = [path.path for _, path in further if any(path in found for found in states.values())]
+        first, where = "", ", ".join(hosts)
+        if {*hosts} <= {*self.cluster.down} and {*hosts} & {*self.arrival.data.service.hosts}:
             place = f"{application.name} {name} {self.cluster.host}{application.project_option}"
-            problem = f"service {name!r} also belongs to {hosts}, which is down and has its data"
-            remedy = f"to replace that host, run 'plait application place {place}'"
-        elif begins and (state := self._state_of_further_copy()):
-            lacking = (path for path in self.paths if path.needs_copy and (path.is_empty or state != "empty"))
-            paths = ", ".join(repr(path.path) for path in lacking)
-            problem = f"service {name!r} stays on {hosts}, and would get an {state} copy here ({paths})"
-            remedy = f"to move it, first run '{self.request.other().command('--remove', name)}' there"
+            problem = f"service {name!r} also belongs to {where}, which is down and has its data"
+            paths, first = [path.path for _, path in further], f"'plait application place {place}'"
+        elif paths:
+            state, listed = next(filter(states.get, states)), ", ".join(map(repr, paths))
+            problem = f"service {name!r} stays on {where}, and would get {state} copy here ({listed})"
+            if {*hosts}.isdisjoint(self.arrival.data.service.hosts):
+                problem = (
+                    f"service {name!r} would get {state} copy of a volume that stays on {where} ({listed})"
+                )
+            elif states["a second"] or any(need.volume.of_images != () for need, _ in lacking):
+                first = self._removal(hosts)
         else:
             return
-        yield Finding(name, Message(problem, f"{remedy}; {separate}"))
-        yield from self.of_paths(self.paths)
+        remedy = f"for separate copies, add '--accept-data {name}'; {offer(self.project, name, paths)}"
+        yield Finding(name, Message(problem, remedy), name, first)
 
-    def _state_of_further_copy(self) -> str:
-        is_outdated = self.data.copy_on(self.machine) is not None
-        if self.data.name in self.project.running and not is_outdated:
-            return ""
-        has_run = any(container.has_run for container in self.project.containers_of([self.data.name]))
-        paths = [path for path in self.paths if path.needs_copy]
-        if any(path.is_empty for path in paths):
-            return "empty"
-        return "outdated" if paths and (is_outdated or has_run) else ""
+    def _is_database(self, need: Need, path: DataPath) -> bool:
+        """Whether its image has a `VOLUME` there, with other files than the checkout's.
+
+        Until this host has the image, that of a former service of the volume stands in.
+        """
+        volume, name = need.volume, self.name
+        if volume.checkout and path.here and path.here.digest == volume.checkout:
+            return False
+        formers = (other for other in volume.of_images or () if not volume.is_used_by(other))
+        is_of_image = name in (volume.of_images or ()) or path.path in self.project.image_volumes(name)
+        return is_of_image or (name not in self.project.images and any(formers))

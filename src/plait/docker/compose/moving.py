@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from tempfile import NamedTemporaryFile
 from typing import NamedTuple
 
 from plait.docker.adoption import adopting, updating
@@ -55,16 +54,29 @@ class Mover:
             cluster = self._read_cluster(reading.agentless_host(project, self.clients))
             zone = caller.in_file("dns_zone", str)[0] or "plait.internal"
             resolver = Resolver(zone, default_setting("search"), default_setting("options"))
-            plan = agentless.plan_move(project, cluster, resolver, request, read_kernel(()))
+            planning = partial(
+                agentless.plan_move, resolver=resolver, request=request, kernel=read_kernel(())
+            )
         else:
-            networks = caller.run(partial(self._plan_networks, renumber=renumber))
+            networks = caller.run(partial(self._plan_networks, renumber=renumber, is_only=request.is_only))
             cluster = self._read_cluster(project.agent.host)
-            plan = planner.plan_move(project, cluster, networks, request)
-        self._check_override(plan.override)
-        self._carry_out(plan)
+            planning = partial(planner.plan_move, networks=networks, request=request)
+        plan = planning(project, cluster)
+        self.clients.compose.run_with(plan.override, "config", "--quiet")  # It reads the files as `up` will.
+        fetches = [step for step in plan.steps if isinstance(step, steps.FetchImages)]
+        if fetches and not self.is_dry:  # The checks need the images' volumes and ports.
+            self._carry_out(Plan(steps=fetches))
+            cluster = self._read_cluster(cluster.host)
+            plan = planning(reading.with_images(project, self.clients), cluster)
+            rest = [step for step in plan.steps if not isinstance(step, steps.FetchImages)]
+            self._carry_out(replace(plan, steps=rest))
+            plan = replace(plan, steps=[*fetches, *rest])
+        else:
+            self._carry_out(plan)
         if not self.is_dry:
             self._announce_late_data(plan, request)
-            self._note_reading()
+            if not request.is_only:
+                self._note_reading()
             cluster = self._read_cluster(cluster.host)
             if any(isinstance(step, steps.Place) for step in plan.steps):
                 plan = replace(plan, placed=cluster.stored)  # Other hosts may have moved meanwhile.
@@ -110,20 +122,14 @@ class Mover:
     def _read_cluster(self, host: str) -> ClusterFacts:
         return self.clients.caller.run(partial(reading.read_cluster, self.project, host))
 
-    async def _plan_networks(self, intent: Intent, *, renumber: bool) -> NetworkPlan:
+    async def _plan_networks(self, intent: Intent, *, renumber: bool, is_only: bool) -> NetworkPlan:
         socket, name = self.clients.caller.agent_socket, self.project.config.name
         needs = planner.network_needs(self.project)
         networks = await adopting.plan_project(
             socket, intent.store, name, needs.defined, external=needs.external, renumber=renumber
         )
-        networks.note((*networks.differences, *needs.warnings))
+        networks.note((*(() if is_only else networks.differences), *needs.warnings))
         return networks
-
-    def _check_override(self, text: str) -> None:
-        """Let Compose read the files as `up` will."""
-        with NamedTemporaryFile("w", suffix=".yaml", buffering=1) as draft:
-            draft.write(text)
-            self.clients.compose.with_options(f"--file={draft.name}").run("config", "--quiet")
 
     def _carry_out(self, plan: Plan) -> None:
         for warning in plan.warnings:

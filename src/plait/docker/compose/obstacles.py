@@ -5,10 +5,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from plait.docker.compose.client import Config, Service
+from plait.docker.compose.facts import Project
 from plait.docker.driver.protocol import interface_prefix
 from plait.frontends.engines import labels
 from plait.model.checks import Invalid
-from plait.model.service_data import is_data
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import Image
 
@@ -44,12 +44,11 @@ def check_split(config: Config, here: Collection[str]) -> None:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
 
 
-def split_volumes(config: Config, here: Collection[str]) -> Iterator[str]:
-    """Yield a warning for each volume or folder that a service writes, and that two hosts would use."""
-    mounts = [(name, each) for name, service in config.services.items() for each in service.volumes]
-    written = {each.source for _, each in mounts if not each.read_only and is_data(each.type, each.source)}
-    for source in sorted(written - {""}):
-        users = {name in here: name for name, each in mounts if each.source == source}
+def split_volumes(project: Project, here: Collection[str]) -> Iterator[str]:
+    """Yield a warning for each volume or folder with data that two hosts would use."""
+    services = project.config.services
+    for source in sorted({mount.source for name in services for mount in project.data_mounts(name)} - {""}):
+        users = {name in here: name for name in services for m in project.mounts(name) if m.source == source}
         if len(users) == 2:
             yield f"{users[True]!r} and {users[False]!r} no longer share {source}: each host has its own"
 

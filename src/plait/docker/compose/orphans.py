@@ -7,7 +7,7 @@ import msgspec
 
 from plait.docker.compose.facts import Project, running
 from plait.docker.compose.placing import mode_of
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Mode
 from plait.model.checks import Invalid
 from plait.model.messages import Message
@@ -18,6 +18,23 @@ def check(project: Project, starting: Collection[str], request: Request) -> None
     """Raise Invalid if a service would start on the data of a running orphan."""
     if problems := "; ".join(_conflicts(project, starting, request)):
         raise Invalid(problems, f"run '{request.command('--remove-orphans')}', which keeps the volumes")
+
+
+def check_undeployed(
+    project: Project, starting: Collection[str], spared: Collection[str], request: Request
+) -> None:
+    """Raise Invalid if a service would start on a volume that a `spared` one has until its deployment."""
+    for container in running(project.containers_of(spared)):
+        other = container.origin.service
+        lost = {m.source for m in project.mounts_in([container])} - {m.source for m in project.mounts(other)}
+        for name, mount in (
+            (n, m) for n in sorted(starting) for m in project.data_mounts(n) if m.source in lost
+        ):
+            if mount.source:
+                problem = (
+                    f"service {name!r} would start on {mount.recorded}, which {container.name} still uses"
+                )
+                raise Invalid(problem, f"first run '{request.other(Choice.ADD, [other]).command()}'")
 
 
 def _conflicts(project: Project, starting: Collection[str], request: Request) -> Iterator[str]:

@@ -144,6 +144,22 @@ def host_lines(
     return ["services:", *lines] if lines else []
 
 
+def images_file(config: Config, counts: Mapping[str, int]) -> str:
+    """Return the file with which `up --no-recreate` creates no container, network or volume.
+
+    `counts`: the containers of each service.
+    """
+    lines = ["services:"]
+    for name in config.services:
+        count = counts.get(name, 0)
+        fields = [
+            f"{key}: {RESET} null" for key in ("networks", "volumes", "volumes_from", "links", "ipc", "pid")
+        ]
+        fields += ("network_mode: none", f"scale: {count}", f"deploy: {OVERRIDE} {{replicas: {count}}}")
+        lines += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields))
+    return "\n".join(lines)
+
+
 def has_added_resolver(service: Service, container: Container) -> bool:
     """Whether a move without adoption has given a container Plait's resolver."""
     return any(

@@ -1,26 +1,16 @@
 """The application that a move stores, from the stored one and the project's files. Pure."""
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
-from enum import Enum, auto
+from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from plait.docker.compose import grants
 from plait.docker.compose.client import Config
+from plait.docker.compose.request import Choice
 from plait.frontends.engines import labels
-from plait.model.applications import Application, ApplicationService, DataMount, Mode
-from plait.model.service_data import ServiceData
-
-
-class Choice(Enum):
-    """The meaning of the services that a move names."""
-
-    AS_BEFORE = auto()
-    ALL = auto()
-    EXACTLY = auto()
-    ADD = auto()
-    REMOVE = auto()
+from plait.model.applications import Application, ApplicationService, Mode
+from plait.model.volume_files import VolumeFacts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,11 +30,9 @@ class Placement:
     runs_on: Mapping[str, Collection[str]]
     present: frozenset[str]
     in_folder: Collection[str] | None
+    volumes: VolumeFacts
     retired: frozenset[str] = frozenset()
     """The services whose containers are here only to hold their volumes."""
-    running: frozenset[str] = frozenset()
-    mounts: Mapping[str, Collection[DataMount]] = field(default_factory=dict)
-    """By service, the writable ones of the files."""
 
     def __call__(self, stored: Application) -> Application:
         known = stored.with_services(
@@ -56,33 +44,7 @@ class Placement:
         is_default = self.host in stored.default_hosts and self.choice is not Choice.EXACTLY
         here = self._all if chosen is None else chosen & self._all
         placed = known.with_host(self.host, here | orphans, is_default=is_default or chosen is None)
-        placed = self._with_renames(stored, placed)
-        copies = (
-            copy.without_contents() if copy.host == self.host and copy.service in here else copy
-            for copy in placed.data_copies
-        )
-        lasting = [service for service in placed.services if self._lasts(ServiceData(placed, service.name))]
-        return replace(placed, data_copies=tuple(copies)).with_services(lasting)
-
-    def _with_renames(self, stored: Application, placed: Application) -> Application:
-        """Give each service that has no data yet that of the services whose volumes it has taken."""
-        gone = sorted({copy.service for copy in stored.data_copies} - self._all)
-        settled = self.running & stored.services_of(self.host)
-        for name, mounts in self.mounts.items():
-            data = ServiceData(placed, name)
-            if not (data.current or self.runs_on.get(name) or name in settled):
-                for former in gone:
-                    data = data.succeeding(ServiceData(stored, former), mounts)
-                placed = data.application
-        return placed
-
-    def _lasts(self, data: ServiceData) -> bool:
-        """A service that has left the files stays for its hosts, and for data that no successor has."""
-        if data.name in self._all or data.service.hosts:
-            return True
-        taken = [mount for name in data.other_names for mount in self.mounts.get(name, ())]
-        is_renamed = bool(taken) and data.is_covered_by(taken) and not self.runs_on.get(data.name)
-        return bool(data.current) and not is_renamed
+        return self.volumes.apply(placed)
 
     @property
     def _all(self) -> set[str]:

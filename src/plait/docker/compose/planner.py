@@ -63,14 +63,15 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     decision = decide(project, cluster, networks, request)
     lines = host_lines(project.config, decision.here, project.own, on_demand=decision.on_demand)
     texts = project.files.moved(project.config.name, lines, decision.in_header)
-    leaving = project.containers_of(decision.elsewhere)
     joins = any(step.action == "join" for step in networks.steps)
+    leaving = project.containers_of(decision.elsewhere if joins else decision.leaving)
 
-    planned = list(steps.fetch_images(project, decision.started))
+    planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
     if joins:
         planned += steps.retire(leaving)
-    swaps, placing = map(steps.SwapNetwork, networks.steps), place(project, cluster, decision)
+    swaps = (steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only)
+    placing = place(project, cluster, decision)
     if _superseded(project, cluster, decision):
         planned += (*placing, *swaps)
     else:
@@ -99,14 +100,14 @@ def noting_first_move(project: Project, decision: Decision, planned: list[Step],
     if not (decision.is_first and project.containers_of(decision.here)):
         return planned
     files, host, started = project.files, decision.placement.host, sorted(decision.started)
-    noted: list[Step] = [step for step in planned if isinstance(step, steps.FetchImage)]
+    noted: list[Step] = [step for step in planned if isinstance(step, steps.FetchImages)]
     noted += steps.write(project, steps.WriteFiles(files.before.with_first_starts(host, started), "begin"))
     for step in planned:
         if isinstance(step, steps.WriteFiles):
             meanwhile = step.texts.with_first_starts(host, started)
             if not files.has(meanwhile):
                 noted.append(steps.WriteFiles(meanwhile))
-        elif not isinstance(step, steps.FetchImage | steps.KeepUsersText | steps.BackUp):
+        elif not isinstance(step, steps.FetchImages | steps.KeepUsersText | steps.BackUp):
             noted.append(step)
     return [*noted, steps.WriteFiles(texts, "finish")]
 
@@ -136,7 +137,7 @@ def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterat
 def _superseded(project: Project, cluster: ClusterFacts, decision: Decision) -> list[str]:
     """Return the services that are to stay here, but that must not answer before this move."""
     machine = project.machine(cluster.host)
-    staying = project.running & decision.here
+    staying = project.running & (decision.here if decision.is_first else decision.touched)
     return [name for name in staying if ServiceData(cluster.stored, name).is_superseded(machine)]
 
 
@@ -145,14 +146,15 @@ def start(project: Project, decision: Decision, *, scales: Mapping[str, int]) ->
         return
     renamed = services_of(project.in_renamed_networks(decision.started))
     yield from steps.recreate(project, project.containers_of(renamed))
-    with_dependencies = True
+    services = project.config.services
+    with_dependencies = all(decision.left_out.isdisjoint(services[n].depends_on) for n in decision.started)
     if decision.is_first:
         scales = {**scales, **steps.raised_scales(project, project.containers_of(decision.started))}
         # An older Compose recreates a container later if --no-deps has hidden its dependencies. So that
         # option is only for containers that Compose would start, recreate or remove.
         spared = project.containers_of(decision.here - decision.started)
         would_change = any(decision.deploys or not container.state.running for container in spared)
-        with_dependencies = not (would_change or steps.raised_scales(project, spared))
+        with_dependencies &= not (would_change or steps.raised_scales(project, spared))
     yield steps.Start(
         sorted(decision.started), scales, deploys=decision.deploys, with_dependencies=with_dependencies
     )

@@ -16,7 +16,7 @@ from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import HostState, ProjectSource
 from plait.docker.compose import agentless, grants
 from plait.docker.compose.client import Compose, Config, Network, find_compose
-from plait.docker.compose.contents import read_contents
+from plait.docker.compose.contents import is_older, read_contents
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.folder import ProjectFolder, is_override
 from plait.docker.compose.request import Request
@@ -30,6 +30,7 @@ from plait.model.docker import (
     DockerNetwork,
     plait_name,
 )
+from plait.model.volumes import with_holders
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
@@ -110,6 +111,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         images=clients.docker(partial(_images, config)),
         hashes=hashes,
         agent=agent,
+        is_older=is_older,
     )
     return with_contents(project, clients), replace(clients, texts=texts)
 
@@ -133,6 +135,11 @@ def _needs_agent(config: Config, networks: Mapping[str, PresentNetwork]) -> bool
     present = [networks[n.name].definition for n in config.movable_networks if n.name in networks]
     has_adopted = any(network.driver == DRIVER and not network.compose_project for network in present)
     return has_adopted or not config.movable_networks
+
+
+def with_images(project: Project, clients: Clients) -> Project:
+    """Return the project with the images that this host has now."""
+    return replace(project, images=clients.docker(partial(_images, project.config)))
 
 
 async def _images(config: Config, engine: DockerEngine) -> dict[str, Image]:
@@ -170,9 +177,10 @@ def _check_files(folder: ProjectFolder, project: str, containers: Sequence[Conta
 
 
 async def read_application(project: Project, intent: Intent) -> Application:
-    """Return the stored application, or a blank one."""
+    """Return the stored application, or a blank one. One that was ended begins anew."""
     applications, name = intent.within(project.plait_project).applications, plait_name(project.config.name)
-    return await applications.named(name) or applications.blank(name)
+    stored = await applications.named(name) or applications.blank(name)
+    return with_holders(msgspec.structs.replace(stored, ended_at=0))
 
 
 async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFacts:
@@ -182,7 +190,7 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
         host=host,
         stored=stored,
         runs_on={name: hosts_of(own) for name, own in running_ports(stored, ports).items()},
-        down=await down_hosts(intent.store, also=(copy.host for copy in stored.data_copies)),
+        down=await down_hosts(intent.store, also=stored.hosts_with_data),
         confined=await grants.confined_member(intent.store, host),
         missing_groups=await _missing_groups(project.config, intent.within(stored.project)),
     )

@@ -13,6 +13,7 @@ from plait.docker.compose.departure import Departure
 from plait.docker.compose.facts import Project, is_retired, running, services_of
 from plait.docker.compose.folder import LINK, Texts
 from plait.docker.compose.handover import Handover
+from plait.docker.compose.override import images_file
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
 from plait.model.applications import Application
@@ -25,12 +26,14 @@ from plait.net.docker.containers import Container
 
 
 @dataclass(frozen=True, slots=True)
-class FetchImage:
-    verb: Literal["build", "pull"]
-    service: str
+class FetchImages:
+    """Compose pulls or builds them as its `up` does, under an `override` file that changes no container."""
+
+    services: Sequence[str]
+    override: str
 
     def __str__(self) -> str:
-        return f"{self.verb} the image of {self.service}"
+        return f"get the images of {', '.join(self.services)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,7 +195,7 @@ class Start:
 
 
 Step = (
-    FetchImage
+    FetchImages
     | SwapNetwork
     | RemoveNetworks
     | Place
@@ -228,9 +231,16 @@ class Plan:
 
 
 def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:
-    for name in sorted(services):
-        if name not in project.images:
-            yield FetchImage("build" if project.config.services[name].build else "pull", name)
+    """Another host's service may have the `build` of an image."""
+    config = project.config
+    if missing := set(services).difference(project.images):
+        images = set(map(config.image_of, missing))
+        missing.update(
+            name for name, s in config.services.items() if s.build and config.image_of(name) in images
+        )
+        yield FetchImages(
+            sorted(missing), images_file(config, Counter(c.origin.service for c in project.own))
+        )
 
 
 def guard(project: Project, *, placed_in: str) -> Iterator[Step]:

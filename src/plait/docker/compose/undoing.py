@@ -9,13 +9,13 @@ an interrupted run has removed from the store and from Docker.
 from collections.abc import Iterator, Mapping, Sequence
 
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import obstacles, orphans, steps
+from plait.docker.compose import declarations, obstacles, orphans, steps
 from plait.docker.compose.client import Config
 from plait.docker.compose.departure import departures
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running, services_of
-from plait.docker.compose.handover import data_paths
+from plait.docker.compose.handover import arrival_here, data_path, offer
 from plait.docker.compose.override import has_added_resolver
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.docker.compose.steps import Plan, Step
 from plait.model.applications import Application
 from plait.model.checks import Invalid
@@ -25,6 +25,7 @@ from plait.model.docker import (
 )
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
+from plait.model.volumes import Arrival
 from plait.net.docker.containers import Container
 
 
@@ -43,13 +44,18 @@ def plan_undo(
     if not (networks.steps or of_file or files.before.project or files.unmoved != files.before):
         failure = Invalid(f"project {config.name!r} is not moved", "'docker compose up -d' starts it")
         return Plan(steps=list(_leave(project, host, stored)), failure=failure)  # It was moved back by hand.
-    here = _placed_here(project, host, stored)
-    if stored is not None:
-        here = {name for name in here if not ServiceData(stored, name).needs_move(project.machine(host))}
-    known = stored or Application(id="unknown", name=plait_name(config.name))
-    lacking = {
-        name: _lacking(project, host, ServiceData(known, name)) for name in sorted(project.wanted - here)
+    cluster = ClusterFacts(
+        host=host, stored=stored or Application(id="unknown", name=plait_name(config.name))
+    )
+    known = declarations.volume_facts(project, cluster, request).apply(cluster.stored)
+    project = project.as_declared_in(known)
+    arrivals = {name: arrival_here(project, cluster, known, name) for name in config.services}
+    here = {
+        name
+        for name in _placed_here(project, host, stored)
+        if name in arrivals and not arrivals[name].needs_move
     }
+    lacking = {name: _lacking(project, arrivals[name]) for name in sorted(project.wanted - here)}
     missing_data = _missing_data(project, known, here, lacking, request)
     stale = project.own if of_file else _stale(project, here)
     obstacles.check_strangers(of_file, orphans.staying_strangers(project, request))
@@ -63,8 +69,7 @@ def plan_undo(
             )
         ]
         started: list[str] = []
-        cluster = ClusterFacts(host=host, stored=known)
-        leaving = list(departures(project, cluster, known, here & config.services.keys(), request))
+        leaving = list(departures(project, cluster, known, here, request))
         warnings += (
             f"the files of service {departure.service!r} in {mount.recorded} stay on this host"
             for departure in leaving
@@ -115,12 +120,13 @@ def _placed_here(project: Project, host: str, stored: Application | None) -> set
     return set(services_of(container for container in project.own if container.has_run))
 
 
-def _lacking(project: Project, host: str, data: ServiceData) -> list[str]:
+def _lacking(project: Project, arrival: Arrival) -> list[str]:
     """Return the paths at which another host may have data of a service."""
-    if not data.service.hosts and data.current == [data.copy_on(project.machine(host))]:
+    data, needed = arrival.data, [need.mount for need in arrival.needs]
+    if not (needed or data.service.hosts) and data.current == [data.copy_on(arrival.machine)]:
         return []
-    recorded = data.mounts or [mount.recorded for mount in project.data_mounts(data.name)]
-    return [path.path for path in data_paths(project, data.name, recorded) if path.has_data]
+    recorded = needed or data.mounts or [mount.recorded for mount in project.data_mounts(data.name)]
+    return [path.path for mount in recorded if (path := data_path(project, data.name, mount)).has_data]
 
 
 def _missing_data(
@@ -139,16 +145,14 @@ def _missing_data(
     ]
     missing = sorted({name for name, _ in declared})
     if own and missing:
-        paths, move = ", ".join(str(mount.recorded) for _, mount in declared), request.other()
+        paths = ", ".join(str(mount.recorded) for _, mount in declared)
         placed = [name for name in missing if ServiceData(stored, name).service.hosts]
-        fetch = (
-            f"'{move.command('--remove', *placed)}' on their host"
-            if placed
-            else f"'{move.command('--add', *missing)}'"
-        )
+        fetch = request.other(Choice.REMOVE, placed) if placed else request.other(Choice.ADD, missing)
+        label = offer(project, missing[0], [mount.path for name, mount in declared if name == missing[0]])
         raise Invalid(
             f"this host has the data of {', '.join(own)}, but not that of {', '.join(missing)} ({paths})",
-            f"to keep the project here, first run {fetch}; to give it up, '{move.command('--remove', *own)}'",
+            f"{label}; to give the project up, take {', '.join(own)} away with --remove; "
+            f"to keep it here, first run '{fetch.command()}'{' on their host' if placed else ''}",
         )
     if not (missing or own or project.has_data(project.mounts_in(project.containers_of(here)))):
         missing = [name for name in lacking if lacking[name] and ServiceData(stored, name).service.hosts]

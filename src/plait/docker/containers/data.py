@@ -1,10 +1,12 @@
-"""This host's part in the rules of `model/service_data.py`.
+"""This host's part in the rules of `model/service_data.py` and `model/volumes.py`.
 
 It records the data of its containers in their applications, and keeps other hosts' superseded containers out
 of its view. `placement.py` applies the verdicts to its own containers.
 """
 
 from collections.abc import Callable, Collection, Iterable
+
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.work_queue import WorkQueue
@@ -14,6 +16,7 @@ from plait.model.applications import Application, DataCopy, DataMount, Machine
 from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.service_data import ServiceData
 from plait.model.view.screening import confined_hosts
+from plait.model.volumes import Arrival, after_inspection, arrival, data_among, with_holders, without_no_data
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.store import keys
 
@@ -35,6 +38,8 @@ class DataKeeper:
         """The services with data, including the handovers that only this host remembers."""
         self._keys: dict[tuple[str, str, str], str] = {}
         """By project, application and service."""
+        self._applications: dict[tuple[str, str], Application] = {}
+        """By project and name, with their volumes' holders."""
         self._containers: dict[str, dict[str, Container]] = {}
         """By key and id, the last inspections of the containers that have run."""
         self.on_change: Callable[[], None] = lambda: None
@@ -50,6 +55,7 @@ class DataKeeper:
         self._stored, self._known, self._keys = {}, {}, {}
         handovers = self._records.notes(HANDOVERS, DataCopy)
         applications = self._records.find_all(Application, keys.placement.prefix())
+        self._applications = {(a.project, a.name): with_holders(a) for a in applications}
         for application in applications:
             for service in application.services:
                 key = f"{application.id}/{service.name}"
@@ -67,6 +73,7 @@ class DataKeeper:
         data = self._stored[key]
         if handover is not None and handover.machine == self.machine:
             data = data.remembering(handover)
+        data = ServiceData(without_no_data(data.application), data.name)
         if data.current:
             self._known[key] = data
         own = data.copy_on(self.machine)
@@ -79,25 +86,22 @@ class DataKeeper:
         """Return the recorded data of a container's service; None also until Docker has shown the machine."""
         return self._known.get(self._key(origin, projects)) if self.machine.id else None
 
-    def of_volumes(
-        self, origin: ComposeOrigin, project: str, mounts: Collection[DataMount]
-    ) -> ServiceData | None:
-        """Return another machine's data, if a service that no move has seen has just its named mounts."""
-        named = {(mount.source, mount.path) for mount in mounts if mount.source}
-        if not (named and self.machine.id) or self._key(origin, [project]):
+    def arrival(self, origin: ComposeOrigin, project: str, mounts: Collection[DataMount]) -> Arrival | None:
+        """Return the verdict on a container with these mounts; None if its application is unknown."""
+        data = self.of(origin, [project])
+        application = data.application if data else self._applications.get((project, origin.project))
+        if application is None or not self.machine.id:
             return None
-        alike = [
-            data
-            for data in self._known.values()
-            if (data.application.project, data.application.name) == (project, origin.project)
-            and named == {(mount.source, mount.path) for mount in data.mounts if mount.source}
-        ]
-        return alike[0] if alike and all(data.needs_move(self.machine) for data in alike) else None
+        return arrival(application, origin.service, self.machine, mounts)
 
     def lacks_any(self, project: str) -> bool:
-        """Whether a service of a project must not start here."""
+        """Whether a service of a project may lack its data here."""
         of_project = (data for data in self._known.values() if data.application.project == project)
-        return any(data.needs_move(self.machine) for data in of_project)
+        applications = (a for a in self._applications.values() if a.project == project)
+        left = (holder for a in applications for volume in a.volumes for holder in volume.left)
+        return any(data.needs_move(self.machine) for data in of_project) or any(
+            not holder.is_on(self.machine) for holder in left
+        )
 
     def _hides(self, endpoint: Endpoint) -> bool:
         if endpoint.host == self.machine.host or not (self._known and endpoint.names):
@@ -130,11 +134,18 @@ class DataKeeper:
             self._queue.add(key, self._record)
 
     def _updated(self, key: str, data: ServiceData) -> ServiceData:
-        """Return a record with this host's facts."""
+        """Return a record with this host's facts. A confined host leaves the volumes to the others."""
+        application = after_inspection(data, self._observed(key, data))
+        if self.machine.host in confined_hosts(self._site.engine.view):
+            application = replace(application, volumes=data.application.volumes)
+        return ServiceData(application, data.name)
+
+    def _observed(self, key: str, data: ServiceData) -> ServiceData:
         if key in self._known and (own := self._known[key].copy_on(self.machine)) and not own.is_outdated:
             data = data.remembering(own)
         containers = sorted(self._containers.get(key, {}).values(), key=lambda c: c.state.started_at_s)
         mounts = [mount.recorded(c.origin.folder) for c in containers for mount in c.data_mounts]
+        mounts = data_among(data.application, data.name, mounts)
         if not self.machine.id or not (mounts or data.copies):
             return data
         paths = {mount.path for mount in mounts}

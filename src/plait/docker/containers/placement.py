@@ -26,13 +26,14 @@ from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
-from plait.model.applications import Application
+from plait.model.applications import Application, DataMount
 from plait.model.causes import application_scope
 from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
 from plait.model.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
 from plait.model.faults import Fault
 from plait.model.service_data import GUIDE, ServiceData
+from plait.model.volumes import data_among
 from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
@@ -118,36 +119,34 @@ class PlacementGuard:
 
     def _start_error(self, container: ListedContainer, project: str) -> Invalid | None:
         origin = ComposeOrigin.of(container.labels)
-        data = self.data.of(origin, [project])
         mounts = [mount.recorded(origin.folder) for mount in container.mounts or () if mount.has_data]
-        if former := self.data.of_volumes(origin, project, mounts):
-            return Invalid(
-                f"the new service {origin.project}/{origin.service} has the volumes of {former.name}, "
-                f"whose data is on {former.whereabouts(self.data.machine)}",
-                f"run 'plait docker move --add {origin.service}', which checks the volumes ({GUIDE})",
-            )
-        if mounts and data and data.is_late_host(self._host) and not self._awaits_take_over(origin):
-            return Invalid(
-                f"the data of service {origin.project}/{origin.service} is on {', '.join(data.hosts)}, "
-                f"and {self._host} would begin a separate copy",
-                f"run 'plait docker move --add {origin.service}', which checks the volumes ({GUIDE})",
-            )
-        return self._error(origin, project)
+        return self._error(origin, project, mounts)
 
-    def _error(self, origin: ComposeOrigin, project: str) -> Invalid | None:
-        workload, machine = f"{origin.project}/{origin.service}", self.data.machine
+    def _error(
+        self, origin: ComposeOrigin, project: str, mounts: Collection[DataMount] = ()
+    ) -> Invalid | None:
+        workload = f"{origin.project}/{origin.service}"
         if refusal := self._refusal(origin, [project]):
             return Invalid(
                 f"service {workload} belongs to {refusal.hosts}, not to {self._host}",
                 "run 'plait docker move' in the project's folder, which starts only this host's services",
             )
-        data = self.data.of(origin, [project])
-        if data and data.needs_handover(machine) and not self._awaits_take_over(origin):
-            return Invalid(
-                f"the data of service {workload} is on {data.whereabouts(machine)}",
-                f"once it is here, run 'plait docker move --add {origin.service}' ({GUIDE})",
+        arrival = self.data.arrival(origin, project, mounts)
+        if arrival is None or not arrival.needs_move or self._awaits_take_over(origin):
+            return None
+        problem = f"the data of service {workload} is on {arrival.whereabouts}"
+        if former := ", ".join(sorted({name for need in arrival.needs for name, _ in need.former_users})):
+            problem = (
+                f"service {workload} has the volumes of {former}, whose data is on {arrival.whereabouts}"
             )
-        return None
+        elif arrival.is_further and not arrival.data.needs_handover(arrival.machine):
+            if not data_among(arrival.data.application, origin.service, mounts):
+                return None  # This host's files give it no volume.
+            problem += f", and {self._host} would begin a separate copy"
+        return Invalid(
+            problem,
+            f"run 'plait docker move --add {origin.service} --only', which checks the volumes ({GUIDE})",
+        )
 
     async def follow(self, id: str, container: Container | None) -> list[Fault | str]:
         """Return an inspected container's problems, and apply rules 2 and 5. Raises as `DockerEngine`."""

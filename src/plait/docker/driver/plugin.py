@@ -21,6 +21,7 @@ from plait.agent.frontend import Site
 from plait.agent.options.config import Config
 from plait.agent.part import Part
 from plait.docker.adoption.keeper import AdoptedNetworks
+from plait.docker.containers.ending import EndedApplications
 from plait.docker.containers.follower import ContainerFollower
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
@@ -134,6 +135,8 @@ class DockerPlugin(Part):
             self._remove_network = Successors(
                 site, self.networks, guard, self._reconciler.queue, adopt
             ).remove
+            delete = adopted.handlers()["delete-adopted"]
+            EndedApplications(site, self.networks, guard, self._reconciler.queue, delete)
         site.own.records.watchers.append(self._records_changed)
         self._calls: Mapping[str, PluginCall] = {
             "/NetworkDriver.AllocateNetwork": (NetworkRequest, self._allocate_network),

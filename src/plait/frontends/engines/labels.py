@@ -8,6 +8,7 @@ plait.publish=8080:80            external port 8080 is forwarded to its service,
 plait.publish=127.0.0.1:8080:80  the same, at this address of the host alone
 plait.routes=10.8.0.0/24         it forwards packets from these addresses, as a VPN does
 plait.traefik=8099               it runs Traefik, which reads all hosts' routes at 127.0.0.1:8099
+plait.no-data=/logs              that path is no data; only `plait docker move` reads it, in the Compose files
 
 A feature may add a label of its own, whose text only that feature reads.
 """
@@ -34,6 +35,7 @@ from plait.model.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
 from plait.model.traefik import VERSION
 from plait.model.typos import misspelt
+from plait.model.volumes import NO_DATA
 
 SERVICE, HEALTH, PUBLISH = "plait.service", "plait.health", "plait.publish"
 ROUTES, TRAEFIK = "plait.routes", "plait.traefik"
@@ -45,7 +47,7 @@ OPTIONS = {
     for feature in features.FEATURES
     for option in feature.label_options
 }
-ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, TRAEFIK, *OF_FEATURES, *OPTIONS)
+ALL = (SERVICE, HEALTH, *GROUPS, *DOMAINS, PUBLISH, ROUTES, TRAEFIK, NO_DATA, *OF_FEATURES, *OPTIONS)
 SWARM_SERVICE = "com.docker.swarm.service.name"
 _COMPOSE = "com.docker.compose."
 _WITH_ADDRESS = re.compile(r"(\[[^]]*\]|[^:.]*\.[^:]*):(.*)")
@@ -135,7 +137,8 @@ def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
 def may_filter(labels: Mapping[str, str]) -> bool:
     """Whether a container may be meant to be filtered: by groups, or by a label that is unknown."""
     return any(
-        is_ours(name) and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, TRAEFIK, *OF_FEATURES, *OPTIONS)
+        is_ours(name)
+        and name not in (SERVICE, HEALTH, PUBLISH, ROUTES, TRAEFIK, NO_DATA, *OF_FEATURES, *OPTIONS)
         for name in labels
     )
 

@@ -5,7 +5,8 @@ has its data. Commands, the API and manifests get the doubts about a placement f
 """
 
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
@@ -24,13 +25,23 @@ from plait.intent.errors import InUse, NotFound
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.objects import NamedObjects
-from plait.model.applications import Application, ApplicationService, Machine, Mode, hosts_of, running_ports
+from plait.model.applications import (
+    Application,
+    ApplicationService,
+    DataMount,
+    Machine,
+    Mode,
+    hosts_of,
+    running_ports,
+)
+from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port
-from plait.model.membership import Recovery
+from plait.model.membership import Admission, Recovery
 from plait.model.service_data import GUIDE, ServiceData
+from plait.model.volumes import taken_over, without_service
 from plait.store import keys
 from plait.store.api import Reader
-from plait.store.reads import readable
+from plait.store.reads import read_below, read_object, readable
 
 
 async def container_ports(store: Reader, project: str) -> list[Port]:
@@ -57,6 +68,21 @@ async def running_hosts(store: Reader, data: ServiceData) -> list[str]:
     """Return the hosts that have ports of a service, alive or not."""
     ports = await container_ports(store, data.application.project)
     return hosts_of(running_ports(data.application, ports).get(data.name, ()))
+
+
+async def hosts_with_parts(store: Reader, application: Application) -> list[str]:
+    """Return the hosts with its containers, or with an adopted network of its own that no other one uses."""
+    ports = [port for port in await container_ports(store, application.project) if not port.is_auxiliary]
+    own = [port for of_service in running_ports(application, ports).values() for port in of_service]
+    used = {(port.host, port.network) for port in ports}
+    hosts = {
+        docker.host
+        for docker in await read_below(store, DockerNetwork, keys.DOCKER)
+        if docker.bridge
+        and (docker.project, docker.bridge.compose_project) == (application.project, application.name)
+        if (docker.host, docker.network) not in used
+    }
+    return sorted(hosts.union(hosts_of(own)))
 
 
 async def read_term(store: Reader) -> int:
@@ -104,7 +130,7 @@ class Applications(NamedObjects[Application]):
                 before, revision = await self.find(ref)
             except NotFound:
                 return plan_creation(edit(self.blank(ref)))
-            return plan_change(before, edit(before), revision)
+            return plan_change(before, edit(replace(before, ended_at=0)), revision)
 
         return await carry_out(self.store, make, f"application {ref!r}")
 
@@ -149,7 +175,7 @@ class Applications(NamedObjects[Application]):
             elif lacks:
                 review.warnings.append(
                     f"service {service!r} gets separate data on {lacks}, and clients reach all copies: "
-                    f"an empty one needs 'plait docker move --accept-data {service}'; to move it, see {GUIDE}"
+                    f"a database needs 'plait docker move --accept-data {service}'; to move it, see {GUIDE}"
                 )
         return review
 
@@ -174,22 +200,35 @@ class Applications(NamedObjects[Application]):
 
         await carry_out(self.store, make, f"application {ref!r}")
 
-    async def hand_over(self, ref: str, service: str, machine: Machine, *, has_data: bool = True) -> None:
+    async def hand_over(
+        self,
+        ref: str,
+        service: str,
+        machine: Machine,
+        *,
+        has_data: bool = True,
+        mounts: Collection[DataMount] | None = None,
+    ) -> None:
         """Record that a machine has a service's data from now on. Raises NotFound, InUse.
 
-        A former host may still run it only if its mounts have no data.
+        A former host may still run it only if its mounts have no data. `mounts`: its new ones.
         """
         ports = running_ports(await self.get(ref), await container_ports(self.store, self.project))
         down = await down_hosts(self.store)
         alive = {name: hosts for name, own in ports.items() if (hosts := {*hosts_of(own)} - down)}
         term = await read_term(self.store)
+        member, _ = await read_object(self.store, Admission, keys.admitted(machine.host))
 
         def edit(data: ServiceData) -> ServiceData:
             if machine.host not in data.service.hosts:
                 raise InUse(f"service {service!r} does not belong to {machine.host}", "place it there first")
             if has_data and not data.is_further_host(machine.host):
                 refuse_running(data, alive.get(service, ()))
-            return data.handed_to(machine, now=time.time(), term=term, apart_from=alive)
+            own = [replace(mount, contents=None) for mount in data.mounts] if mounts is None else mounts
+            taken = taken_over(data, machine, own, now=time.time(), term=term, apart_from=alive)
+            if member is not None and member.is_confined:  # It may write only its services' copies.
+                return ServiceData(replace(taken.application, volumes=data.application.volumes), service)
+            return taken
 
         await self.change_data(ref, service, edit)
 
@@ -200,7 +239,7 @@ class Applications(NamedObjects[Application]):
             if before.service_named(service) is None:
                 remedy = f"see 'plait application show {before.name}{before.project_option}'"
                 raise NotFound(f"application {before.name!r} has no service {service!r}", remedy)
-            return before.with_services(other for other in before.services if other.name != service)
+            return without_service(before, service)
 
         return await self.change((await self.get(ref)).name, edit)
 
@@ -213,6 +252,35 @@ class Applications(NamedObjects[Application]):
             return plan_change(before, after, revision) if after.hosts else plan_deletion(before, revision)
 
         await carry_out(self.store, make, f"application {ref!r}")
+
+    async def end(self, ref: str) -> Application:
+        """Remove its placement, and let its hosts remove its containers and networks. Raises NotFound.
+
+        The record stays until `finish_end` finds that they have.
+        """
+
+        async def make(failed: Failed) -> Plan[Application]:
+            before, revision = await self.find(ref)
+            ended = replace(self.blank(before.name), id=before.id, ended_at=time.time())
+            return plan_change(before, ended, revision)
+
+        return await carry_out(self.store, make, f"application {ref!r}")
+
+    async def finish_end(self, ref: str) -> Sequence[str]:
+        """Delete an ended application, unless hosts still have parts of it. Return those hosts."""
+        hosts: Sequence[str] = ()
+
+        async def make(failed: Failed) -> Plan[Application]:
+            nonlocal hosts
+            before, revision = await self.find(ref)
+            hosts = await hosts_with_parts(self.store, before) if before.ended_at else ()
+            if hosts or not before.ended_at:
+                return plan_change(before, before, revision)
+            return plan_deletion(before, revision)
+
+        with suppress(NotFound):
+            await carry_out(self.store, make, f"application {ref!r}")
+        return hosts
 
     async def delete(self, ref: str) -> Application:
         """Remove an application; its containers run on. Raises NotFound."""

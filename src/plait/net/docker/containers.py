@@ -235,6 +235,11 @@ class Container(EngineObject, frozen=True, kw_only=True):
         return self.labels.get("com.docker.compose.oneoff") == "True"
 
     @property
+    def created_at_s(self) -> float:
+        """Seconds since 1970."""
+        return msgspec.convert(self.created, datetime).timestamp()
+
+    @property
     def has_run(self) -> bool:
         return self.state.started_at != _NEVER
 

@@ -50,6 +50,7 @@ class Installation(EngineObject, frozen=True, kw_only=True):
 
 class _ImageConfig(EngineObject, frozen=True, kw_only=True):
     exposed_ports: dict[str, object] | None = None
+    volumes: dict[str, object] | None = None
 
 
 class Image(EngineObject, frozen=True, kw_only=True):
@@ -60,6 +61,11 @@ class Image(EngineObject, frozen=True, kw_only=True):
     def exposed_ports(self) -> list[str]:
         """Its ports, like `80/tcp`."""
         return list(self.config.exposed_ports or ()) if self.config else []
+
+    @property
+    def volumes(self) -> list[str]:
+        """The paths of its `VOLUME` instructions."""
+        return list(self.config.volumes or ()) if self.config else []
 
 
 class Volume(EngineObject, frozen=True, kw_only=True):

@@ -1,9 +1,13 @@
 """`plait application`: the services of Compose projects, and their hosts."""
 
+import asyncio
+
 import click
 
 from plait.fields.applications import ApplicationRow, application_rows
+from plait.intent.cluster.applications import down_hosts
 from plait.model.applications import Application, Mode
+from plait.model.messages import Message
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection
 from plait.operations.operation import Context, Operations, names_of
@@ -13,6 +17,7 @@ from plait.operations.results import Columns, Result, Row, Table
 _SERVICES = Columns(
     ("service", "mode", "belongs_to", "runs_on", "containers"), spare=("containers",), wide=("data_on",)
 )
+_END_CHECKS, _END_PAUSE_S = 90, 0.5
 
 
 def _in_short(row: ApplicationRow) -> Row:
@@ -81,6 +86,31 @@ async def place(
 async def forget(context: Context, application: str, service: str) -> Result[ApplicationRow]:
     """Remove a service from an application, with the record of where its data is. Its containers run on."""
     return await APPLICATIONS.named(context, await context.intent.applications.forget(application, service))
+
+
+@application.operation("end", "plait application end shop")
+@APPLICATIONS.argument
+async def end(context: Context, application: str) -> Result[ApplicationRow]:
+    """End an application on all hosts: remove its containers, its networks and its placement.
+
+    No volume, image or file is deleted. A network stays while another project's container runs in it. A host
+    that is down removes its part when it returns.
+    """
+    intent, hosts = context.intent, list[str]()
+    ended = await intent.applications.end(application)
+    for _ in range(_END_CHECKS):
+        await asyncio.sleep(_END_PAUSE_S)
+        hosts = [*await intent.applications.finish_end(ended.id)]
+        if {*hosts} <= (down := await down_hosts(intent.store, also=hosts)):
+            break
+    for host in hosts:
+        remedy = (
+            "run 'docker compose down' there, 'plait docker adopt --delete' for its networks, and this again"
+        )
+        if host in down:
+            remedy = "it removes them when it returns"
+        context.warn(Message(f"host {host} still has containers or networks of {ended.name!r}", remedy))
+    return await APPLICATIONS.named(context, ended)
 
 
 APPLICATIONS.plain_delete(

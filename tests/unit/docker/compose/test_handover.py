@@ -12,7 +12,7 @@ from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, World, config_of
 
 from plait.docker.compose.client import Volume
 from plait.docker.compose.contents import read_contents
-from plait.docker.compose.placing import Choice
+from plait.docker.compose.request import Choice
 from plait.model.applications import DataCopy
 from plait.model.checks import Invalid
 from plait.net.docker.engine import DockerEngine
@@ -174,7 +174,7 @@ async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch, obstacl
 def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):
     world.hosts["h1"].move("app")
     world.config = config_of(app={}, db=mounting("./data:/data"))
-    with refused("'./data:/data' may be an older or separate copy.*':ro'"):
+    with refused("'./data:/data' may be an older or separate copy.*'plait.no-data: /data'"):
         plan(world, FILES)
     world.config = config_of(app={}, db={"volumes": [MOUNT]})
     world.stored = replace(world.stored, data_copies=(replace(ON_H1, paths=("/config", "/data")),))
@@ -207,7 +207,7 @@ def test_the_refusal_of_an_outdated_second_copy_names_the_host_that_stays(world)
     world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
     with refused("stays on h1, and would get an outdated copy"):
         plan(world, FILES)
-    with refused(r"h1, which is down.*'plait application place shop db h2'"):
+    with refused(r"h1, which is down.*\n.*'plait application place shop db h2'"):
         plan(world, FILES, down=["h1"])
     place_on_h2(world)
     with refused("older or separate copy"):

@@ -6,8 +6,10 @@ import msgspec
 import pytest
 
 from plait.docker.compose.client import Config
-from plait.docker.compose.placing import Choice, Placement
-from plait.model.applications import Application
+from plait.docker.compose.placing import Placement
+from plait.docker.compose.request import Choice
+from plait.model.applications import Application, Machine
+from plait.model.volume_files import VolumeFacts
 
 BLANK = Application(id="a", name="shop")
 
@@ -17,6 +19,7 @@ def move(host, choice=Choice.AS_BEFORE, named="", *, services="app db", **facts)
     shown = {name: {"networks": {"n": None}, **own} for name, own in fields.items()}
     config = msgspec.convert({"name": "shop", "services": shown, "networks": {"n": {"name": "n"}}}, Config)
     usual = {"networks": {"n": "n"}, "runs_on": {}, "present": frozenset(), "in_folder": None}
+    usual["volumes"] = VolumeFacts(machine=Machine(host, ""), services=set(fields))
     return Placement(config=config, host=host, choice=choice, named=frozenset(named.split()), **usual | facts)
 
 

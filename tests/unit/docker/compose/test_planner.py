@@ -6,8 +6,8 @@ import pytest
 from tests.unit.docker.compose.world import ANONYMOUS, NAMED, NETWORK, Instance, World, config_of
 
 from plait.docker.compose.client import Network
-from plait.docker.compose.placing import Choice
 from plait.docker.compose.planner import network_needs
+from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
 from plait.model.membership import Admission
 from plait.net.docker.objects import Image
@@ -48,7 +48,7 @@ def test_a_second_database_leaves_after_the_pulls_and_before_its_network_joins()
     h1.move("db")
     h2.up("db")
     assert h2.move("web")[:4] == [
-        "pull the image of web",
+        "get the images of web",
         "stop db",
         "remove shop-db-1",
         "join network shop_default",
@@ -93,9 +93,9 @@ def test_a_first_move_starts_a_project_of_which_nothing_runs(starts, running):
         {"hashes": {}},
         {"hashes": {"db": "other"}},
         {"images": {"db": Image(id="newer")}},
-        {"config": config_of(db={"scale": 2}, web={})},
-        {"config": config_of(db={"pull_policy": "always"}, web={})},
-        {"config": config_of(db={"environment": {"KEY": "new"}}, web={})},
+        {"config": config_of(db=NAMED | {"scale": 2}, web={})},
+        {"config": config_of(db=NAMED | {"pull_policy": "always"}, web={})},
+        {"config": config_of(db=NAMED | {"environment": {"KEY": "new"}}, web={})},
     ],
 )
 def test_a_later_move_deploys_unless_nothing_has_changed(change):
@@ -201,7 +201,7 @@ def test_an_external_bridge_stays_if_the_project_has_a_network_of_its_own():
     [
         ({"images": {"db": Image(id="newer")}}, "another image"),
         ({"config": config_of(db={"ports": [{"target": 80}]}, web={})}, "publish 80/tcp at 0.0.0.0"),
-        ({"config": config_of(db={"environment": {"KEY": "new"}}, web={})}, "another value of KEY"),
+        ({"config": config_of(db=NAMED | {"environment": {"KEY": "new"}}, web={})}, "another value of KEY"),
         ({"config": config_of(db={})}, "shop-web-1 is in network shop_default, but is no service"),
     ],
 )

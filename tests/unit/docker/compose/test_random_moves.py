@@ -8,7 +8,7 @@ import pytest
 from tests.support.tiers import sized
 from tests.unit.docker.compose.world import ANONYMOUS, NAMED, Host, Instance, World, config_of
 
-from plait.docker.compose.placing import Choice
+from plait.docker.compose.request import Choice
 from plait.docker.compose.steps import Plan
 from plait.model.checks import Invalid
 

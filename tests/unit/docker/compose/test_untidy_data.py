@@ -2,39 +2,30 @@
 
 import dataclasses
 import re
-import shlex
 from contextlib import suppress
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 from tests.support.tiers import sized
-from tests.unit.docker.compose.world import EMPTY, FILES, TEXT, Host, World, config_of, mounting, refused
+from tests.unit.docker.compose.world import (
+    EMPTY,
+    FILES,
+    TEXT,
+    Host,
+    config_of,
+    hosts,
+    mounting,
+    pasted,
+    refused,
+)
 
-from plait.cli.cluster.docker import move
 from plait.docker.compose import steps
-from plait.docker.compose.placing import Choice
+from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
 from plait.model.service_data import ServiceData
 
 DB = mounting("orders:/data")
-
-
-def hosts(disk: dict, **services: dict) -> tuple[Host, Host]:
-    """h1 runs all services, with these contents."""
-    h1, h2, _ = World(config_of(**services), has_data=True).hosts.values()
-    h1.move(*h1.project().active)
-    h1.disk |= disk
-    return h1, h2
-
-
-def pasted(host: Host, message: object) -> steps.Plan:
-    line = re.search(r"'plait docker move([^']*)'", str(message))[1]
-    given = move.make_context("move", shlex.split(line)).params
-    choice = Choice.ADD if given["add"] else Choice.REMOVE if given["remove"] else None
-    more = {"accepted": given["accepted_data"], "removes_orphans": given["remove_orphans"]}
-    host.take((plan := host.plan(*given["services"], choice=choice, **more)).steps)
-    return plan
 
 
 def leave(host: Host, *services: str) -> list[str]:
@@ -45,7 +36,7 @@ def leave(host: Host, *services: str) -> list[str]:
 
 def test_empty_mounts_and_text_files_need_neither_a_copy_nor_a_word():
     h1, h2 = hosts({"/shop/a.conf": TEXT}, db=DB, app=mounting("./logs:/logs", "./a.conf:/a.conf"))
-    assert leave(h1, "app") == ["some services have no host: run 'plait docker move --add app' on one"]
+    assert leave(h1, "app") == ["some services have no host: run 'plait docker move --add app --only' on one"]
     with refused("'./a.conf:/a.conf' is empty here"):
         h2.plan("app")
     h2.disk["/shop/a.conf"] = TEXT
@@ -134,9 +125,22 @@ def test_the_command_of_a_refusal_accepts_no_empty_volume():
     h1, h2 = hosts({"orders": None}, db=DB)
     leave(h1, "db")
     h2.up("db")
-    with refused("only then add") as raised:
+    with refused("is empty here") as raised:
         h2.plan("db")
-    assert "--accept-data" not in str(raised.value)
+    with refused("is empty here"):
+        pasted(h2, raised.value)
+    h2.disk["orders"] = FILES
+    with refused("make sure that it is current"):
+        h2.plan("db")
+    assert pasted(h2, raised.value).here == ["db"]
+
+
+def test_no_word_for_a_copy_overrules_the_former_hosts_record():
+    h1, h2 = hosts({"/shop/data": FILES}, db=mounting("./data:/data"))
+    leave(h1, "db")
+    h2.disk["/shop/data"] = replace(FILES, digest="older")
+    with refused("DIFFER"):
+        h2.plan("db", has_copied=True)
 
 
 def test_the_word_for_a_path_begins_no_second_copy():

@@ -3,7 +3,9 @@
 It fails where Docker would refuse a step, or where a step would lose an anonymous volume.
 """
 
+import dataclasses
 import re
+import shlex
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -13,6 +15,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from plait.cli.cluster.docker import move
 from plait.docker.adoption.facts import Kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
@@ -23,11 +26,11 @@ from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.folder import FolderState, ProjectFolder, Texts
 from plait.docker.compose.handover import DataRefusal
 from plait.docker.compose.override import Resolver
-from plait.docker.compose.placing import Choice
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Application, DataContents, Machine
 from plait.model.docker import COMPOSE_HASH
 from plait.model.service_data import ServiceData
+from plait.model.volumes import after_inspection, data_among, taken_over, with_holders
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
@@ -46,10 +49,10 @@ _NUMBERS = count()
 
 @contextmanager
 def refused(pattern: str):
-    """Expect a refusal because of data, with this pattern in one of its lines."""
+    """Expect a refusal because of data, with this pattern in one of its lines, or in the last one."""
     with pytest.raises(DataRefusal) as raised:
         yield raised
-    assert re.search(pattern, "\n".join(raised.value.lines))
+    assert re.search(pattern, "\n".join((*raised.value.lines, str(raised.value))))
 
 
 def mounting(*mounts: str) -> dict:
@@ -82,6 +85,7 @@ class Instance:
     network: str = ""
     project: str = "shop"
     mounts: tuple = ()
+    starts: int = 0
 
     @property
     def name(self) -> str:
@@ -122,6 +126,8 @@ class World:
         """`has_data`: containers show their mounts, and agents record them."""
         self.has_data = has_data
         self.config, self.stored = config, BLANK
+        self.image_volumes: dict[str, list[str]] = {}
+        """By service."""
         self.hosts = {name: Host(self, name, name not in without_agent) for name in ("h1", "h2", "h3")}
 
 
@@ -138,6 +144,8 @@ class Host:
     network: str = ""
     disk: dict[str, DataContents] = field(default_factory=dict)
     """By a volume's name or a folder's path."""
+    checkout: dict[str, DataContents] = field(default_factory=dict)
+    """The contents that are older than all containers."""
 
     def running(self) -> list[str]:
         return sorted(
@@ -161,18 +169,23 @@ class Host:
             active=frozenset(name for name, service in config.services.items() if not service.profiles),
             containers=[each.inspected() for each in self.instances],
             networks={NETWORK: PresentNetwork(self.network, definition)} if self.driver else {},
-            images=dict.fromkeys(self.images, Image(id="image")),
+            images={name: self._image(name) for name in self.images},
             hashes=dict.fromkeys(config.services, "hash"),
             agent=HostState(self.name, "", adoptions, moved=self.moved) if self.has_agent else None,
             contents=self.disk.get,
+            is_older=lambda folder, _: self.disk.get(folder) == self.checkout.get(folder),
         )
+
+    def _image(self, service: str) -> Image:
+        volumes = dict.fromkeys(self.world.image_volumes.get(service, ()))
+        return msgspec.convert({"Id": "image", "Config": {"Volumes": volumes}}, Image)
 
     def cluster(self) -> ClusterFacts:
         runs_on = {}
         for host in self._others_on_plait():
             for service in set(host.running()):
                 runs_on.setdefault(service, []).append(host.name)
-        return ClusterFacts(host=self.name, stored=self.world.stored, runs_on=runs_on)
+        return ClusterFacts(host=self.name, stored=with_holders(self.world.stored), runs_on=runs_on)
 
     def plan(
         self,
@@ -185,6 +198,8 @@ class Host:
         kernel=None,
         accepted=(),
         removes_orphans=False,
+        is_only=False,
+        has_copied=False,
     ) -> steps.Plan:
         request = Request(
             choice or (Choice.EXACTLY if named else Choice.AS_BEFORE),
@@ -192,8 +207,21 @@ class Host:
             starts,
             frozenset(accepted),
             removes_orphans,
+            flags=("--remove-orphans",) * removes_orphans,
+            is_only=is_only,
+            has_copied=has_copied,
         )
         project, cluster = project or self.project(), cluster or self.cluster()
+        plan = self._plan(project, cluster, request, obstacles, kernel)
+        if plan.steps and isinstance(fetch := plan.steps[0], steps.FetchImages):  # The command plans again.
+            images = {**project.images, **{name: self._image(name) for name in fetch.services}}
+            plan = self._plan(
+                dataclasses.replace(project, images=images), cluster, request, obstacles, kernel
+            )
+            return dataclasses.replace(plan, steps=[fetch, *plan.steps])
+        return plan
+
+    def _plan(self, project, cluster, request, obstacles, kernel) -> steps.Plan:
         if not self.has_agent:
             return agentless.plan_move(
                 project, cluster, Resolver("plait.internal"), request, kernel or Kernel()
@@ -239,17 +267,18 @@ class Host:
     def _record_as_agent(self) -> None:
         machine = Machine(self.name, "")
         for instance in self.instances:
-            if instance.mounts and instance.status == "running" and self.driver == "plait":
+            if self.world.has_data and instance.status == "running" and self.driver == "plait":
                 mounts = [mount.recorded("/shop") for mount in instance.inspected().data_mounts]
-                data = ServiceData(self.world.stored, instance.service)
-                data = data.observed(machine, [mount.path for mount in mounts], runs=True)
-                self.world.stored = data.mounted(machine, mounts, started_at=1).application
+                mounts = data_among(self.world.stored, instance.service, mounts)
+                before = ServiceData(self.world.stored, instance.service)
+                data = before.observed(machine, [mount.path for mount in mounts], runs=True)
+                self.world.stored = after_inspection(before, data.mounted(machine, mounts, started_at=1))
 
     def _take(self, step: steps.Step) -> None:
         world = self.world
         match step:
-            case steps.FetchImage(_, service):
-                self.images.add(service)
+            case steps.FetchImages(services):
+                self.images.update(services)
             case steps.SwapNetwork(swap):
                 self._create_network("bridge" if swap.action == "undo" else "plait")
                 for instance in self.of(world.config.services):
@@ -261,7 +290,8 @@ class Host:
                 world.stored = placement(world.stored)
             case steps.TakeData(handover):
                 data, running = ServiceData(world.stored, handover.service), self.cluster().runs_on
-                world.stored = data.handed_to(handover.machine, now=1, term=0, apart_from=running).application
+                data = taken_over(data, handover.machine, handover.mounts, now=1, term=0, apart_from=running)
+                world.stored = data.application
             case steps.RecordData(departures):
                 for left in departures:
                     data = ServiceData(world.stored, left.service)
@@ -296,11 +326,24 @@ class Host:
                     instance.status, instance.network = "created", ""
                     instance.policy = self.world.config.services[instance.service].restart
             case steps.Start():
+                if step.with_dependencies:
+                    step = dataclasses.replace(step, services=self._with_dependencies(step.services))
                 for instance in self._scaled(step):
                     assert instance.network in ("", self.network), f"the network of {instance.name} is gone"
+                    instance.starts += instance.status != "running"
                     instance.status, instance.network = "running", self.network
+                    if step.deploys and self.world.has_data and not instance.volume:
+                        instance.mounts = self.world.config.services[instance.service].volumes
+                    for mount in instance.mounts:
+                        self.disk.setdefault(mount.source or instance.volume, EMPTY)
             case _:
                 raise NotImplementedError(step)
+
+    def _with_dependencies(self, services) -> list[str]:
+        """The override file hides those of other hosts."""
+        needed = {other for name in services for other in self.world.config.services[name].depends_on}
+        needed &= self.world.stored.services_of(self.name) & self.images - {*services}
+        return self._with_dependencies([*services, *sorted(needed)]) if needed else services
 
     def _scaled(self, step: steps.Start | steps.Recreate) -> list[Instance]:
         if not self.driver:
@@ -326,3 +369,29 @@ class Host:
 
     def _create_network(self, driver: str) -> None:
         self.driver, self.network = driver, f"n{next(_NUMBERS)}"
+
+
+def hosts(disk: dict, *, image_volumes=(), **services: dict) -> tuple[Host, Host]:
+    """h1 runs all services, with these contents."""
+    h1, h2, _ = World(config_of(**services), has_data=True).hosts.values()
+    h1.world.image_volumes.update(image_volumes)
+    h1.move(*h1.project().active)
+    h1.disk |= disk
+    return h1, h2
+
+
+def pasted(host: Host, message: object) -> steps.Plan:
+    """Run the first move that a message has printed."""
+    line = re.search(r"'plait docker move([^']*)'", str(message))[1]
+    given = move.make_context("move", shlex.split(line)).params
+    choices = {Choice.ADD: given["add"], Choice.REMOVE: given["remove"], Choice.ALL: given["runs_all"]}
+    plan = host.plan(
+        *given["services"],
+        choice=next(filter(choices.get, choices), None),
+        accepted=given["accepted_data"],
+        removes_orphans=given["remove_orphans"],
+        is_only=given["is_only"],
+        has_copied=given["has_copied"],
+    )
+    host.take(plan.steps)
+    return plan

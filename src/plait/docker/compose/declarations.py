@@ -1,0 +1,95 @@
+"""The label `plait.no-data`, and the other facts about volumes that a move stores. Pure."""
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from json import dumps
+from posixpath import normpath
+
+from plait.docker.compose.facts import ClusterFacts, Project, services_of
+from plait.docker.compose.request import Request
+from plait.model.applications import Application, DataMount
+from plait.model.messages import Message
+from plait.model.volume_files import MountInFiles, VolumeFacts
+from plait.model.volumes import NO_DATA
+
+_SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
+
+
+def entries(text: str) -> list[str]:
+    """Return the paths and volumes in the label's value. SOURCE:PATH, as in `volumes`, means its path."""
+    items = filter(None, (item.strip() for item in _SEPARATOR.split(text)))
+    return [normpath(re.sub(r"^[^:]*:(/[^:]*)(:\w+)?$", r"\1", item)) for item in items]
+
+
+def label_line(project: Project, service: str, paths: Iterable[str]) -> str:
+    """Return the line for a service's `labels` that declares these paths, too."""
+    before = entries(project.config.services[service].labels.get(NO_DATA, ""))
+    value = ",".join(dict.fromkeys((*before, *(path.replace("$", "$$") for path in paths))))
+    return f"{NO_DATA}: {value if re.fullmatch(r'[A-Za-z0-9/,._-]+', value) else dumps(value)}"
+
+
+def _declared(project: Project, service: str) -> list[str]:
+    """Return the label's paths. A volume's name or a folder stands for the path at which it is mounted."""
+    config, paths = project.config, dict[str, str]()
+    keys = {volume.name: key for key, volume in config.volumes.items()}
+    for mount in project.mounts(service):
+        for name in (normpath(mount.source), mount.location, keys.get(mount.location, "")):
+            paths.setdefault(name, mount.path)
+        paths[mount.path] = mount.path
+    text = config.services[service].labels.get(NO_DATA, "").replace("$$", "$")
+    return [paths.get(entry, entry) for entry in entries(text)]
+
+
+def warnings(project: Project) -> Iterator[str]:
+    """Yield the entries that name no mount. Only an image that this host has shows all its volumes."""
+    for name, service in project.config.services.items():
+        known = {*(normpath(mount.target) for mount in service.volumes), *project.image_volumes(name)}
+        for entry in _declared(project, name) or [""] * (NO_DATA in service.labels):
+            if entry not in known and (name in project.images or not entry.startswith("/")):
+                choice = f"choose from {', '.join(sorted(known))}" if known else "remove it"
+                yield Message(f"service {name!r} has no mount {entry!r} for its label {NO_DATA}", choice)
+
+
+def _mounts(project: Project, service: str) -> Iterator[MountInFiles]:
+    declared, of_image = _declared(project, service), project.image_volumes(service)
+    mounts = [mount.recorded for mount in project.mounts(service) if mount.is_writable]
+    in_files = {normpath(mount.target) for mount in project.config.services[service].volumes}
+    mounts += (DataMount(path=p) for p in sorted({*of_image, *declared} - in_files) if p.startswith("/"))
+    for mount in mounts:
+        is_of_image = mount.path in of_image if service in project.images else None
+        yield MountInFiles(service, mount, mount.path in declared, is_of_image)
+
+
+def volume_facts(project: Project, cluster: ClusterFacts, request: Request) -> VolumeFacts:
+    """Return the facts that need no measuring."""
+    services = project.config.services
+    mounts = [mount for name in sorted(services) for mount in _mounts(project, name)]
+    elsewhere = {name for name, hosts in cluster.runs_on.items() if hosts}
+    return VolumeFacts(
+        machine=project.machine(cluster.host),
+        services=frozenset(services),
+        mounts=mounts,
+        have_run=elsewhere.union(services_of(container for container in project.own if container.has_run)),
+        settled=project.running & cluster.stored.services_of(cluster.host),
+        running=elsewhere,
+        accepted={mount.volume for mount in mounts if request.accepts(mount.service, mount.mount.path)},
+    )
+
+
+def measured(project: Project, placed: Application, facts: VolumeFacts) -> VolumeFacts:
+    """Add the contents of the few volumes whose records depend on them."""
+    names, unwritten, here = set[str](), {}, placed.services_of(facts.machine.host)
+    for volume in (volume for volume in placed.volumes if not (volume.is_anonymous or volume.is_no_data)):
+        users, location = volume.services or (), project.location_of(volume.name)
+        is_shared = any(holder.host != facts.machine.host for holder in volume.current)
+        if any(holder.is_on(facts.machine) and not holder.services for holder in volume.holders) or (
+            is_shared and here.intersection(users) and not volume.accepted_hosts
+        ):
+            names.add(volume.name)
+        containers = [container for container in project.containers_of(users) if container.has_run]
+        if volume.of_images and volume.name.startswith("./") and volume.checkout != "" and containers:
+            names.add(volume.name)
+            unwritten[volume.name] = project.is_older(location, min(c.created_at_s for c in containers))
+    contents = {name: project.contents(project.location_of(name)) for name in names}
+    return replace(facts, contents=contents, unwritten=unwritten)

@@ -1,0 +1,342 @@
+"""Data belongs to a volume or folder, and its owners declare what it is."""
+
+import dataclasses
+import string
+from random import Random
+
+import pytest
+import yaml
+from msgspec.structs import replace
+from tests.unit.docker.compose.world import (
+    EMPTY,
+    FILES,
+    TEXT,
+    World,
+    config_of,
+    hosts,
+    mounting,
+    pasted,
+    refused,
+)
+
+from plait.docker.compose import declarations, grants, steps
+from plait.docker.compose.client import Volume
+from plait.docker.compose.request import Choice
+from plait.model.checks import Invalid
+from plait.model.membership import Admission
+from plait.model.volumes import separate_copies, without_service
+
+ADD, REMOVE = {"choice": Choice.ADD}, {"choice": Choice.REMOVE}
+DB, POSTGRES = mounting("./data:/data"), {"db": ["/data"]}
+LOGS, OLDER = mounting("./logs:/logs"), replace(FILES, digest="older")
+
+
+def no_data(text: str) -> dict:
+    return {"labels": {"plait.no-data": text}}
+
+
+def in_status(world: World) -> list[tuple]:
+    runs_on = {
+        name: [h.name for h in world.hosts.values() if name in h.running()] for name in world.config.services
+    }
+    return [tuple(copies) for copies in separate_copies(world.stored, runs_on)]
+
+
+# -- further copies
+
+
+@pytest.mark.parametrize("copy", [None, OLDER, FILES])
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_further_copy_of_an_images_volume_is_refused_and_the_printed_commands_move_it(copy, is_running):
+    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES, db=DB, web={})
+    h1.move()
+    h2.disk["/shop/data"] = copy
+    if is_running:
+        h2.up("db")
+    with refused("stays on h1, and would get .* copy here.*'plait.no-data: /data'") as raised:
+        h2.plan("db", **ADD)
+    assert str(raised.value).endswith("first run 'plait docker move --remove db --only' on h1")
+    printed = pasted(h1, raised.value).warnings[-1]
+    h2.disk |= h1.disk
+    pasted(h2, printed)
+    assert (h1.running(), h2.running()) == (["web"], ["db"])
+
+
+def test_a_record_of_the_last_release_is_judged_by_the_image_that_the_move_fetches():
+    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES, db=DB)
+    h1.world.stored = replace(h1.world.stored, volumes=())
+    with refused("first run 'plait docker move --remove db --only' on h1"):
+        h2.plan("db")
+    h2.disk |= h1.disk
+    for starts in (True, False):
+        with refused("would get a second copy"):
+            h2.plan("db", starts=starts)
+
+
+def test_an_exact_copy_of_the_checkout_starts_until_the_service_has_written_there():
+    h1, h2 = hosts({"/shop/conf": FILES}, image_volumes={"web": ["/conf"]}, web=mounting("./conf:/conf"))
+    h1.checkout = dict(h1.disk)
+    h2.disk["/shop/conf"] = FILES
+    with refused("a second copy"):  # h1 has not measured its own yet.
+        h2.plan("web")
+    h1.move()
+    assert h2.plan("web").here == ["web"]
+    h2.disk["/shop/conf"] = OLDER
+    with refused("a second copy"):
+        h2.plan("web")
+    h1.disk["/shop/conf"] = OLDER
+    for older in ({}, dict(h1.disk)):  # A recreated container is newer than the files that it has written.
+        h1.checkout = older
+        h1.move()
+        for h2.disk["/shop/conf"] in (FILES, OLDER):
+            with refused("a second copy"):
+                h2.plan("web")
+
+
+def test_another_service_gets_no_further_copy_of_its_images_volume():
+    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES | {"twin": ["/data"]}, db=DB)
+    h1.world.config = config_of(db=DB, twin=DB, backup=DB)
+    assert h2.plan("backup").here == ["backup"]
+    with refused("'twin' would get an empty copy of a volume that stays on h1") as raised:
+        h2.plan("twin")
+    pasted(h2, raised.value)
+    assert (h2.running(), in_status(h1.world), h2.plan().here) == (["twin"], [], ["twin"])
+
+
+def test_a_placement_before_the_first_deployment_is_the_users_word():
+    h1, h2, _ = World(config_of(db=DB), has_data=True).hosts.values()
+    h1.world.image_volumes = POSTGRES
+    for starts in (False, True):
+        for host in (h1, h2):
+            host.move("db", starts=starts)
+    assert (h1.running(), h2.running(), in_status(h1.world)) == (["db"], ["db"], [])
+
+
+def test_another_further_copy_starts_and_is_in_the_status_until_it_is_accepted():
+    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS)
+    h2.disk["/shop/logs"] = OLDER
+    assert "clients reach BOTH" in str(h2.plan("app").warnings)
+    assert "clients reach BOTH" not in str(h2.plan("app", accepted=["app"]).warnings)
+    h2.move("app")
+    assert in_status(h1.world) == [(("app",), ("h1", "h2"), ["./logs"])]
+    assert h1.move(accepted=["app"], is_only=True) == ["place app on h1"]
+    assert in_status(h1.world) == []
+    (h3 := h1.world.hosts["h3"]).disk["/shop/logs"] = OLDER
+    h3.move("app")
+    assert in_status(h1.world) == [(("app",), ("h1", "h2", "h3"), ["./logs"])]
+
+
+def test_the_word_for_a_handover_accepts_no_later_second_copy():
+    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS)
+    h1.move("app", **REMOVE)
+    h2.move("app", accepted=["app"])
+    (h3 := h1.world.hosts["h3"]).disk["/shop/logs"] = OLDER
+    h3.move("app")
+    assert in_status(h1.world) == [(("app",), ("h2", "h3"), ["./logs"])]
+
+
+@pytest.mark.parametrize("contents", [TEXT, replace(EMPTY, is_remote=True)])
+def test_a_text_file_and_remote_storage_are_no_separate_data(contents):
+    h1, h2 = hosts({"/shop/logs": contents}, app=LOGS)
+    h2.disk |= h1.disk
+    h2.move("app")
+    assert (h2.running(), in_status(h1.world)) == (["app"], [])
+
+
+def test_the_refusal_of_a_replica_has_one_line_and_its_command_is_accepted():
+    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS)
+    with refused("would get an empty copy") as raised:
+        h2.plan("app", **ADD, accepted=["app:/logs"])
+    assert len(raised.value.lines) == 1
+    pasted(h2, raised.value)
+    assert (h1.running(), h2.running(), in_status(h1.world)) == (["app"], ["app"], [])
+
+
+# -- the label
+
+
+@pytest.mark.parametrize(
+    "text", ["/logs", " /logs/ ,", "./logs", "logs", "./logs:/logs", "/tmp /logs", "/tmp\n/logs\n"]
+)
+def test_a_declared_folder_needs_no_copy_and_no_word_for_any_of_its_services(text):
+    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS, worker=LOGS, web={})
+    world, h3 = h1.world, h1.world.hosts["h3"]
+    world.config = config_of(app=LOGS | no_data(text), worker=LOGS, web={})
+    h3.disk["/shop/logs"] = OLDER
+    for host, named in (
+        (h2, ["app"]),
+        (h1, ["app", "web"]),
+        (h2, ["app", "worker"]),
+        (h2, ["app"]),
+        (h3, ["worker"]),
+    ):
+        host.take((plan := host.plan(*named)).steps)
+        assert [line for line in plan.warnings if "no host" not in line and "'/tmp'" not in line] == []
+    assert (world.stored.data_copies, in_status(world)) == ((), [])
+    assert h1.plan_undo().here == ["app", "web", "worker"]
+
+
+def test_the_guard_returns_when_the_label_goes():
+    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS | no_data("/logs"))
+    h1.world.config = config_of(app=LOGS)
+    h1.move()
+    with refused("would get an empty copy"):
+        h2.plan("app")
+
+
+def test_only_its_own_label_declares_an_images_volume():
+    services = {"db": DB, "backup": DB | no_data("/data"), "cache": no_data("/dump")}
+    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES | {"cache": ["/dump"]}, **services)
+    with refused("would get an empty copy"):
+        h2.plan("db")
+    assert h1.world.stored.volume_named("cache:/dump").is_no_data
+    h1.world.config = config_of(**services | {"db": DB | no_data("/data")})
+    assert h2.plan("db").here == ["db"]
+
+
+def test_a_volume_is_declared_by_its_key_and_a_wrong_entry_is_named():
+    h1, _ = hosts({}, app=mounting("logs:/logs", "./a:/a:ro") | no_data("logs,/a,/lgos,true"))
+    h1.world.config = replace(h1.world.config, volumes={"logs": Volume("shop_logs")})
+    plan = h1.plan()
+    assert plan.placed.volume_named("shop_logs").is_no_data
+    assert [line for line in plan.warnings if "label" in line] == [
+        f"service 'app' has no mount {entry!r} for its label plait.no-data: choose from /a, /logs"
+        for entry in ("/lgos", "true")
+    ]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_offered_line_keeps_the_declared_paths_and_is_read_back(seed):
+    random = Random(seed)
+    old, new = ("/" + "".join(random.choices(string.ascii_letters + "#'\"$ ü*{-", k=6)) + "x" for _ in "ab")
+    project = hosts({}, app=no_data(old.replace("$", "$$")))[0].project()
+    written = yaml.safe_load(declarations.label_line(project, "app", [new]))["plait.no-data"]
+    assert declarations.entries(written.replace("$$", "$")) == [old, new]
+    assert "" not in declarations.entries("".join(random.choices(" ,:/.\na", k=12)))
+
+
+def test_a_confined_host_declares_nothing():
+    h1, _ = hosts({}, app=LOGS)
+    h1.world.config = config_of(app=LOGS | no_data("/logs"))
+    member = Admission(
+        host="h1", address="192.0.2.1", expires_at=1, public_key="0" * 64, permit="0" * 64, signed_by="0" * 64
+    )
+    with pytest.raises(Invalid, match=r"can't declare that '\./logs' is no data"):
+        grants.check_move(member, h1.world.stored, h1.plan().placed)
+
+
+# -- a folder that passes to another service
+
+
+@pytest.mark.parametrize("has_own_data", [False, True])
+def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data):
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    world = h1.world
+    if has_own_data:
+        world.config = config_of(db=DB, store=LOGS)
+        h2.move("store")
+    world.config = config_of(db={}, store=mounting("./data:/rows", "./logs:/logs"), other=LOGS)
+    with refused("'store' has the volumes of 'db', which still runs on h1") as raised:
+        h2.plan("store", **ADD)
+    pasted(h1, raised.value)
+    h1.move()
+    for h2.disk["/shop/data"] in (None, OLDER):
+        with refused("the data of service 'store' is on h1, and './data:/rows'"):
+            h2.plan("store", **ADD)
+    assert h2.plan("other").here == ["other"]
+    h2.disk["/shop/data"] = FILES
+    assert "take over the data of store from h1" in h2.move("store", **ADD)
+    h2.disk["/shop/data"] = OLDER
+    h2.move("store", **REMOVE)
+    world.config = config_of(db=DB)
+    with refused("the data of service 'db' is on h2, and './data:/data' may be an older"):
+        h1.plan()
+
+
+def test_the_record_of_an_unused_folder_ends_with_its_files():
+    h1, _ = hosts({"/shop/data": FILES}, db=DB)
+    h1.world.config = config_of(db={})
+    h1.move()
+    h1.move()
+    assert (h1.world.stored.volume_named("./data").holders[0].contents, h1.move()) == (FILES, [])
+    del h1.disk["/shop/data"]
+    h1.move()
+    assert h1.world.stored.volumes == ()
+
+
+def test_a_forgotten_service_takes_only_its_own_copies_along():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    h1.world.config = config_of(db=DB, backup=DB)
+    h2.move("backup")
+    rest = without_service(h1.world.stored, "db")
+    assert [holder.host for holder in rest.volume_named("./data").holders] == ["h2"]
+
+
+# -- a handover does only what it names
+
+
+def tickets():
+    waits = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    jobs = {"migrate": {"depends_on": {"db": {}}}, "seed": waits | {"restart": ""}, "stamp": {"restart": ""}}
+    h1, h2 = hosts({}, db={}, cache={}, app=waits, **jobs)
+    for job in h1.of(jobs):
+        job.status = "exited"
+    return h1, h2
+
+
+def test_a_move_skips_only_the_jobs_whose_dependency_it_takes_away():
+    h1, h2 = tickets()
+    assert "migrate" in h1.plan("cache", **REMOVE).steps[-1].services
+    plan = h1.plan("db", **REMOVE)
+    assert "migrate, seed is not run again" in str(plan.warnings)
+    h1.take(plan.steps)
+    assert h1.running() == ["app", "cache", "stamp"]
+    h1, h2 = tickets()
+    h2.move("db")
+    assert "migrate" in h1.plan("db", **REMOVE).steps[-1].services
+
+
+def test_with_only_a_move_touches_no_other_service():
+    h1, _ = tickets()
+    h1.world.stored = h1.world.stored.with_host("h1", {*h1.world.config.services} - {"cache"})
+    changed = dataclasses.replace(h1.project(), hashes={})
+    assert h1.move("db", **REMOVE, is_only=True, project=changed)[2:] == ["stop db", "remove shop-db-1"]
+    assert h1.move("db", **ADD, is_only=True)[2:] == ["start db"]
+    assert h1.move("app", **ADD, is_only=True, project=changed)[-1] == "start app"
+    assert h1.running() == ["app", "cache", "db"]
+
+
+def test_with_only_another_services_missing_data_refuses_nothing():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB, web={})
+    h2.move("web")
+    h1.world.stored = h1.world.stored.with_host("h1", ()).with_host("h2", ["db", "web"])
+    with refused("still runs on h1"):
+        h2.plan("web", **REMOVE)
+    assert "stop web" in h2.move("web", **REMOVE, is_only=True)
+
+
+def test_with_only_a_first_move_judges_the_containers_that_it_places():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB, web={})
+    h1.move("db", **REMOVE)
+    h2.up("db")
+    with refused("the data of service 'db' is on h1"):
+        h2.plan("web", **ADD, is_only=True)
+
+
+def test_compose_gets_the_service_that_builds_a_shared_image_and_keeps_all_containers():
+    app, worker = {"image": "tickets:1", "build": {"context": "app"}}, {"image": "tickets:1"}
+    h1, _, _ = World(config_of(app=app, worker=worker, db={"scale": 2})).hosts.values()
+    h1.up("db", db=3)
+    fetch = h1.plan("worker", "db").steps[0]
+    assert isinstance(fetch, steps.FetchImages)
+    assert fetch.services == ["app", "worker"]
+    assert [line.split()[-1] for line in fetch.override.splitlines() if "scale:" in line] == ["0", "0", "3"]
+
+
+def test_with_only_no_service_starts_on_a_folder_that_another_has_until_its_deployment():
+    h1, _ = hosts({"/shop/data": FILES}, db=DB)
+    h1.world.config = config_of(db={}, store=DB)
+    with pytest.raises(Invalid, match="which shop-db-1 still uses") as raised:
+        h1.plan("store", **ADD, is_only=True)
+    pasted(h1, raised.value)
+    assert h1.move("store", **ADD, is_only=True)[-1] == "start store"
