@@ -128,7 +128,7 @@ build_with_docker() { # $1: release
 
 pack_light_shop() {
     pack_shop
-    sed -i '/labels:/d; /plait.http:/d' "$place/shop/compose.yaml" # No host has a proxy.
+    sed -i '/plait.http:/d' "$place/shop/compose.yaml" # No host has a proxy.
     # Five hosts share this machine's processors.
     sed -i 's/interval: 2s/interval: 15s/; s/timeout: 5s/timeout: 30s/' "$place"/shop/{compose,storage}.yaml
 }

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 import pytest
+from tests.lab.reference.folders import Folder
 from tests.lab.reference.shop import Servers, Shop, rented_servers
 
 from plait.intent import audit
@@ -33,3 +34,16 @@ def shop(lab: Lab, servers: Servers) -> Iterator[Shop]:
     wait_until(lambda: not lab.differences(), "all flows equal a fresh compile")
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
     servers.wait_until_well()
+
+
+@pytest.fixture
+def folders(servers, tmp_path):
+    yield [Folder(engine, tmp_path / name / "notes") for name, engine in servers.engines.items()]
+    for engine in servers.engines.values():
+        if ids := engine.docker("ps", "-aq").split():
+            engine.docker("rm", "-fv", *ids)
+        servers.plait("docker", "adopt", "--undo", "--all", host=engine.host.name)
+        engine.docker("network", "prune", "-f")
+        engine.docker("volume", "rm", "-f", "shop_orders", "shop_logs")
+    for name in servers.plait("application", "list", "-q").split():
+        servers.plait("application", "delete", name)

@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -87,3 +89,8 @@ class Folder:
     def note(self) -> str:
         """Return the note in the database's anonymous volume, as the application reads it."""
         return self.engine.docker("exec", "notes-app-1", "wget", "-qO-", "http://db/data/note")
+
+
+def paste(folder, output: str, **more) -> str:
+    """Run the last command that a move has printed."""
+    return folder.move(*shlex.split(re.findall(r"run 'plait docker move([^']*)'", output)[-1]), **more)

@@ -2,7 +2,6 @@
 
 import json
 import re
-import shlex
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -10,7 +9,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 from tests.lab.host_uplink.edge import rules
-from tests.lab.reference.folders import NOTES, SERVER, Folder
+from tests.lab.reference.folders import NOTES, SERVER, Folder, paste
 from tests.lab.reference.images import EXAMPLE
 from tests.lab.reference.judge import observe
 from tests.lab.reference.shop import PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
@@ -31,19 +30,6 @@ def servers():
 @pytest.fixture(scope="module", autouse=True)
 def lab(servers):
     return servers.lab
-
-
-@pytest.fixture
-def folders(servers, tmp_path):
-    yield [Folder(engine, tmp_path / name / "notes") for name, engine in servers.engines.items()]
-    for engine in servers.engines.values():
-        if ids := engine.docker("ps", "-aq").split():
-            engine.docker("rm", "-fv", *ids)
-        servers.plait("docker", "adopt", "--undo", "--all", host=engine.host.name)
-        engine.docker("network", "prune", "-f")
-        engine.docker("volume", "rm", "-f", "shop_orders", "shop_logs")
-    for name in servers.plait("application", "list", "-q").split():
-        servers.plait("application", "delete", name)
 
 
 @pytest.fixture
@@ -217,7 +203,7 @@ def test_the_second_host_starts_no_second_database(notes, folders):
     h2.write(notes.files())
     assert "service 'db' runs on h1" in h2.move(code=1)
     assert "would get an empty copy" in h2.move("--all", code=1)
-    assert "has data of its own" in h2.move("--all", "--accept-data=db", "--dry-run")
+    assert "begin a separate copy of db" in h2.move("--all", "--accept-data=db", "--dry-run")
     h2.move("app")
     h2.compose("down")
     h2.compose("up", "-d", "app", "db")
@@ -275,7 +261,7 @@ def test_two_hosts_deploy_a_new_project_at_once_and_add_and_move_a_service(serve
     assert h2.engine.docker("exec", "notes-app-1", "wget", "-qO-", "http://db/") == "it works"
     for folder in folders:
         folder.write({"compose.override.yaml": f"services: {{mailer: {{{SERVER}, volumes: [/spool]}}}}"})
-    assert "'plait docker move --add mailer'" in h2.move()
+    assert "'plait docker move --add mailer --only'" in h2.move()
     assert any("'mailer' has no host, and runs nowhere" in problem for problem in servers.problems())
     h2.move("--add", "mailer")
     assert set(before := h2.running()) == {"app", "sidecar", "mailer"}
@@ -464,9 +450,7 @@ def test_a_project_keeps_its_subnet_and_its_fixed_address(folders):
 def test_the_guide_restores_a_dump_on_another_host_and_retires_the_shop(servers, folders, tmp_path):
     h1, h2 = folders
     page = (EXAMPLE.parents[1] / "docs/how-to/replace-server.md").read_text().replace("h4", "h2")
-    dump, restore, down, delete = (
-        text for kind, text in re.findall(r"```(.*)\n((?s:.*?))```", page) if not kind
-    )
+    dump, restore, end = (text for kind, text in re.findall(r"```(.*)\n((?s:.*?))```", page) if not kind)
     psql = "exec", "-T", "db", "psql", "-U", "shop", "-c"
     for folder in folders:
         shutil.copytree(EXAMPLE, folder.path, dirs_exist_ok=True)
@@ -478,15 +462,9 @@ def test_the_guide_restores_a_dump_on_another_host_and_retires_the_shop(servers,
     print(h2.run("timeout", "600", "sh", "-ec", restore, HOME=str(tmp_path)))
     h2.compose("up", "--wait")
     assert "tea" in h2.compose(*psql, "TABLE kept")
-    for folder, commands in ((h1, down), (h2, down), (h1, delete)):
-        folder.run("sh", "-ec", commands)
+    h1.run("sh", "-ec", end)
     assert (h1.drivers(), h2.drivers(), h1.placement()) == (set(), set(), {})
     servers.wait_until_well()
-
-
-def paste(folder, output: str, **more) -> str:
-    """Run the last command that a move has printed."""
-    return folder.move(*shlex.split(re.findall(r"run 'plait docker move([^']*)'", output)[-1]), **more)
 
 
 def test_a_renamed_service_and_a_renamed_folder_keep_their_volume_by_the_printed_commands(servers, folders):

@@ -114,7 +114,7 @@ def test_the_remedy_fits_the_containers_and_the_machine(plait) -> None:
     report(plait, "h2", db="stopped")
     assert verdict(plait)[DOWN].remedy == "run 'docker start blog-db-1' on h2"
     report(plait, "h2")
-    assert verdict(plait)[DOWN].remedy.endswith("run 'plait application delete blog'")
+    assert verdict(plait)[DOWN].remedy.endswith("run 'plait application end blog'")
     report(plait, "h2", failed("db", "h2"), machine_id="second", db="ended")
     assert verdict(plait)[DOWN].remedy.startswith("deploy it on h2; a new machine needs the data")
     place(plait, db="h1")

@@ -12,7 +12,7 @@ from tests.support.tiers import sized
 
 from plait.docker.compose.client import Compose, Config, Network, Service, find_compose
 from plait.docker.compose.folder import ProjectFolder, Texts, find_folder
-from plait.docker.compose.obstacles import check_labels, check_split, split_addresses, split_volumes
+from plait.docker.compose.obstacles import check_labels, check_split, split_addresses
 from plait.docker.compose.override import host_lines
 from plait.lab.engine import COMPOSE
 from plait.model.checks import Invalid
@@ -206,14 +206,6 @@ def test_an_interface_name_that_docker_may_change_is_named(interface, count) -> 
     config = Config("shop", {"a": service}, {"lan": Network("shop_lan")})
     warnings = check_labels(config, ["shop_lan"], images={}, missing_groups={})
     assert [interface in warning for warning in warnings] == [True] * count
-
-
-def test_a_volume_that_two_hosts_would_use_is_named() -> None:
-    services = "{a: {image: lab, volumes: ['up:/a', './c:/c:ro']}, "
-    services += "b: {image: lab, volumes: ['up:/b:ro', './c:/c:ro']}}"
-    write({"compose.yaml": f"services: {services}\nvolumes: {{up: }}"})
-    config = Compose((PROGRAM,), Path()).config()
-    assert list(split_volumes(config, ["a"])) == ["'a' and 'b' no longer share up: each host has its own"]
 
 
 def test_a_host_without_compose_is_told_the_version(monkeypatch) -> None:

@@ -12,6 +12,8 @@ from plait.model.applications import DataMount
 from plait.model.entities import LiveHost
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
+from plait.model.volume_files import MountInFiles, VolumeFacts
+from plait.model.volumes import separate_copies
 from plait.store import keys
 from plait.store.api import Put
 
@@ -254,3 +256,55 @@ async def test_the_agent_adds_the_volumes_to_a_record_of_the_last_release(cluste
     await cluster.intent.applications.change("shop", lambda stored: replace(stored, data_copies=copies))
     await settle()
     assert (await cluster.data()).mounts == [DataMount(path="/data", source="shop_orders")]
+
+
+async def with_files(cluster, server, **mounts) -> None:
+    """Store the facts of a move whose files give each service these mounts."""
+    listed = [mount for of_service in mounts.values() for mount in of_service]
+    await cluster.intent.applications.change(
+        "shop", VolumeFacts(machine=server.machine, services=set(mounts), mounts=listed).apply
+    )
+    await settle()
+
+
+@on_servers
+async def test_a_volume_that_its_service_has_lost_starts_no_other_service_elsewhere(cluster, h1, h2):
+    orders, store = VOLUME | {"Name": "shop_orders"}, LABELS | {"com.docker.compose.service": "store"}
+    await cluster.place("h1")
+    await h1.deploy(mounts=(orders,))
+    await h1.deploy(mounts=())
+    (volume,) = (await cluster.intent.applications.get("shop")).volumes
+    assert (volume.name, [holder.machine for holder in volume.left]) == ("shop_orders", [h1.machine])
+    await cluster.place("h1", "h2")
+    moved = orders | {"Destination": "/rows"}
+    assert "the data of service shop/store is on h1" in await h2.deploy(labels=store, mounts=(moved,))
+    assert await h1.deploy(labels=store, mounts=(moved,)) == ""
+
+
+@on_servers
+async def test_a_declared_volume_is_neither_recorded_nor_guarded(cluster, h1, h2):
+    logs = VOLUME | {"Name": "shop_logs"}
+    await cluster.place("h1")
+    await h1.deploy(mounts=(logs,))
+    await h1.remove()
+    await cluster.place("h2")
+    await h2.take_data()  # h2 remembers this.
+    await h2.deploy(mounts=(logs,))
+    await with_files(cluster, h2, db=[MountInFiles("db", DataMount(path="/data", source="shop_logs"), True)])
+    await cluster.place("h1")
+    assert (await h1.deploy(mounts=(logs,)), h2.reaches()) == ("", {"h1", "h2"})
+    assert (await cluster.data()).copies == []
+
+
+@pytest.mark.parametrize("is_placed_first", [True, False])
+@on_servers
+async def test_copies_that_ran_before_their_placement_are_a_notice(cluster, h1, h2, is_placed_first):
+    if is_placed_first:
+        await cluster.place("h1", "h2")
+    for server in (h1, h2):
+        await server.deploy(mounts=(VOLUME | {"Name": "shop_orders"},))
+    await cluster.place("h1", "h2")
+    stored = await cluster.intent.applications.get("shop")
+    found = separate_copies(replace(stored, volumes=()), {"db": ["h1", "h2"]})
+    assert [copies.volumes for copies in found] == ([] if is_placed_first else [["shop_orders"]])
+    assert separate_copies(stored, {"db": ["h1"]}) == []

@@ -6,13 +6,15 @@ Rule 3: volumes and images stay, and so does a network in which another project'
 """
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 import structlog
 
 from plait.agent.api.calls import Handler, NotNow
 from plait.agent.frontend import Site
+from plait.docker.adoption.records import Adoption
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.driver.networks import DockerNetworks
 from plait.frontends.engines import options
@@ -20,11 +22,50 @@ from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.model.applications import Application
 from plait.model.docker import DRIVER, MOVED_NOTES, MovedProject
+from plait.model.view.screening import confined_hosts
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
+from plait.net.docker.networks import PresentNetwork
 from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
+
+
+class Parts(NamedTuple):
+    """An application's containers on this host, its `adopted` networks, and the `networks` of Compose."""
+
+    containers: list[Container]
+    adopted: list[str]
+    networks: list[str]
+
+
+def parts_of(
+    ended: Application,
+    moved: MovedProject | None,
+    adoptions: Mapping[str, Adoption],
+    containers: Collection[Container],
+    networks: Mapping[str, PresentNetwork],
+) -> Parts | None:
+    """Apply rules 1 to 3. `moved`: this host's note of that project. None: nothing ends here. Pure."""
+    adopted = {
+        name
+        for name, adoption in adoptions.items()
+        if adoption.bridge.compose_project == ended.name
+        and options.read(adoption.wanted.options).project == ended.project
+    }
+    own = [c for c in containers if c.labels.get("com.docker.compose.project") == ended.name]
+    own = [container for container in own if container.origin.project or container.is_one_off]
+    if not (adopted or (moved and moved.placed_in == ended.project)):
+        return None
+    if any(container.created_at_s > ended.ended_at for container in own):
+        return None
+    used = {name for c in containers if c.state.running and c not in own for name in c.networks}
+    composed = {
+        name
+        for name, network in networks.items()
+        if (network.definition.compose_project, network.definition.driver) == (ended.name, DRIVER)
+    }
+    return Parts(own, sorted(adopted - used), sorted(composed - adoptions.keys() - used))
 
 
 class EndedApplications:
@@ -53,59 +94,39 @@ class EndedApplications:
             for id, ended in list(self._ended.items()):
                 if (ended.project, ended.name) == (application.project, application.name):
                     del self._ended[id]
-            if application.ended_at and (self._networks_of(application) or self._was_moved(application)):
+            if application.ended_at:
                 self._ended[application.id] = application
                 self._queue.add(application.id, self._end)
 
-    def _was_moved(self, application: Application) -> bool:
-        moved = self._records.notes(MOVED_NOTES, MovedProject).get(application.name)
-        return moved is not None and moved.placed_in == application.project
-
-    def _networks_of(self, application: Application) -> list[str]:
-        own = application.name, application.project
-        return [
-            name
-            for name, adoption in self._adoptions.by_name.items()
-            if (adoption.bridge.compose_project, options.read(adoption.wanted.options).project) == own
-        ]
-
     async def _end(self, id: str) -> bool:
         await self._site.own.refresh()
-        containers = await self._engine.inspect()
-        if (application := self._ended.get(id)) is None:
+        containers, networks = await self._engine.inspect(), await self._engine.networks_by_name()
+        if (ended := self._ended.get(id)) is None:
             return True
-        own = [c for c in containers if c.labels.get("com.docker.compose.project") == application.name]
-        own = [container for container in own if container.origin.project or container.is_one_off]
-        if all(container.created_at_s < application.ended_at for container in own):
-            for failure in await asyncio.gather(*map(self._remove, own), return_exceptions=True):
-                if failure is not None:
-                    raise failure
+        moved = self._records.notes(MOVED_NOTES, MovedProject).get(ended.name)
+        if parts := parts_of(ended, moved, self._adoptions.by_name, containers, networks):
             try:
-                await self._remove_networks(application, [c for c in containers if c not in own])
-                self._guard.put(MovedProject(application.name, "", (), ""))
-                await self._site.own.stored()
+                await self._remove(parts)
             except NotNow:
                 return False
-            log.info("application ended", application=application.name, containers=len(own))
-            with suppress(IntentError):  # A confined host may not delete the record.
-                await Intent(self._site.store, project=application.project).applications.finish_end(id)
-        if self._ended.get(id) is application:
+            self._guard.put(MovedProject(ended.name, "", (), ""))
+            log.info("application ended", application=ended.name, containers=len(parts.containers))
+            await self._site.own.stored()
+            if self._site.config.host not in confined_hosts(self._site.engine.view):
+                with suppress(IntentError):  # The next 'plait application end' deletes the record.
+                    await Intent(self._site.store, project=ended.project).applications.finish_end(id)
+        if self._ended.get(id) is ended:
             del self._ended[id]
         return True
 
-    async def _remove(self, container: Container) -> None:
-        await self._engine.stop(container.id)
-        await self._engine.remove_container(container.id)
-
-    async def _remove_networks(self, application: Application, others: Collection[Container]) -> None:
+    async def _remove(self, parts: Parts) -> None:
         """Raises NotNow."""
-        used = {name for container in others if container.state.running for name in container.networks}
-        for name in set(self._networks_of(application)) - used:
+        stops = (self._engine.stop(container.id) for container in parts.containers)
+        for failure in filter(None, await asyncio.gather(*stops, return_exceptions=True)):
+            raise failure
+        for container in parts.containers:
+            await self._engine.remove_container(container.id)
+        for name in parts.adopted:
             await self._delete_adopted({"network": name})
-        for name, network in (await self._engine.networks_by_name()).items():
-            is_own = (network.definition.compose_project, network.definition.driver) == (
-                application.name,
-                DRIVER,
-            )
-            if is_own and name not in used:
-                await self._engine.remove_network(network.id)
+        for name in parts.networks:
+            await self._engine.remove_network(name)

@@ -152,6 +152,12 @@ def test_the_refusal_of_a_replica_has_one_line_and_its_command_is_accepted():
     assert (h1.running(), h2.running(), in_status(h1.world)) == (["app"], ["app"], [])
 
 
+def test_a_volume_that_two_hosts_would_use_is_named():
+    h1, _ = hosts({}, a=mounting("up:/a", "./c:/c:ro"), b=mounting("up:/b:ro", "./c:/c:ro"))
+    shared = [line for line in h1.plan("a").warnings if "share" in line]
+    assert shared == ["'a' and 'b' no longer share up: each host has its own"]
+
+
 # -- the label
 
 

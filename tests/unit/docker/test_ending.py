@@ -1,0 +1,68 @@
+"""`plait application end`: the parts that a host removes, and the end of the record."""
+
+import pytest
+from msgspec.structs import replace
+from tests.histories.servers import on_servers, settle
+from tests.unit.docker.compose.world import NETWORK, Instance, hosts
+
+from plait.diagnose.status import overview
+from plait.docker.containers.ending import parts_of
+from plait.model.applications import Application
+
+ENDED = Application(id="a", name="shop", ended_at=1_800_000_000)
+
+
+def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), **agent):
+    h1, _ = hosts({}, web={})
+    h1.instances += more
+    project = h1.project()
+    state = replace(project.agent, **agent)
+    containers = [replace(container, created=created) for container in project.containers]
+    found = parts_of(ended, state.moved.get("shop"), state.adoptions, containers, project.networks)
+    return found and ([container.name for container in found.containers], found.adopted, found.networks)
+
+
+def test_a_host_removes_the_projects_containers_and_networks():
+    assert parts() == parts(moved={}) == (["shop-web-1"], [NETWORK], [])
+    assert parts(adoptions={}) == (["shop-web-1"], [], [NETWORK])
+
+
+@pytest.mark.parametrize(("status", "networks"), [("running", []), ("exited", [NETWORK])])
+def test_another_projects_container_stays_with_the_network_that_it_runs_in(status, networks):
+    assert parts(more=[Instance("a", 1, "", "", status, project="blog")]) == (["shop-web-1"], networks, [])
+
+
+def test_no_record_removes_a_project_that_the_host_has_not_brought_into_its_project():
+    assert parts(replace(ENDED, project="other")) is None
+    assert parts(moved={}, adoptions={}) is None
+
+
+def test_an_old_record_removes_no_later_deployment():
+    assert parts(created="2027-02-01T00:00:00Z") is None
+
+
+@pytest.mark.ci
+@on_servers
+async def test_the_record_stays_as_a_notice_until_no_host_has_a_part(cluster, h1, h2):
+    applications = cluster.intent.applications
+    await cluster.place("h1")
+    await h1.deploy()
+    assert await applications.finish_end("shop") == ()
+    assert (await applications.get("shop")).hosts == {"h1"}
+    await applications.end("shop")
+    await settle()
+    assert await applications.finish_end("shop") == ["h1"]
+    seen = await overview(cluster.intent.store)
+    assert "application" not in {problem.kind for problem in seen.verdict}
+    await h1.remove()
+    assert (await applications.finish_end("shop"), await applications.list()) == ([], [])
+
+
+@pytest.mark.ci
+@on_servers
+async def test_a_new_placement_cancels_the_end(cluster, h1, h2):
+    await cluster.place("h1")
+    await cluster.intent.applications.end("shop")
+    await cluster.place("h2")
+    await cluster.intent.applications.finish_end("shop")
+    assert (await cluster.intent.applications.get("shop")).hosts == {"h2"}
