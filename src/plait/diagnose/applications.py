@@ -95,7 +95,7 @@ class _Deployment:
         return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
 
     def problems(self) -> Iterator[Problem]:
-        if self._application.ended_at:
+        if self._application.is_ended:
             yield self.problem(fault_kinds.APPLICATION_ENDING(**self.named))
             return
         yield from self._of_separate_copies()

@@ -161,6 +161,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
 class VolumeHolder(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """A machine that has a copy of a volume, and the `services` whose containers have it there.
 
+    `former_services`: those that have lost it there, until another one takes it.
     `replaced_at`: when another service has taken the volume over elsewhere, as `DataCopy.taken_at`.
     `contents`: as they were when its last container had stopped; None: unknown.
     """
@@ -168,6 +169,7 @@ class VolumeHolder(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     host: str
     machine_id: str = ""
     services: tuple[str, ...] = ()
+    former_services: tuple[str, ...] = ()
     is_outdated: bool = False
     replaced_at: int = 0
     contents: DataContents | None = None
@@ -186,20 +188,22 @@ class VolumeHolder(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
 class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """A volume or a folder (`volumes.py`). `name`: its `DataMount.source`, or SERVICE:PATH if it has none.
 
-    Moves write all fields but the `holders` (`volume_files.py`). None: no move has seen that yet.
-    `services`: those that mount it in the Compose files. `of_images`: all whose image had a `VOLUME` there.
+    Moves write all fields but the `holders` (`volume_files.py`).
+    `services`: those that mount it in the Compose files; None until a move has seen these.
+    `of_images`: all whose image had a `VOLUME` there. `plain`: those whose image is known to have none.
     `is_no_data`: a label declares that. `needs_no_copy`: it is a single text file, or remote storage.
-    `accepted_hosts`: those that have separate copies on purpose.
+    `accepted`: each SERVICE@HOST that has a separate copy on purpose.
     `checkout`: the `DataContents.digest` of a folder that has only the project's files; "" if it has others.
     """
 
     name: str
     services: tuple[str, ...] | None = None
     holders: tuple[VolumeHolder, ...] = ()
-    of_images: tuple[str, ...] | None = None
+    of_images: tuple[str, ...] = ()
+    plain: tuple[str, ...] = ()
     is_no_data: bool = False
     needs_no_copy: bool = False
-    accepted_hosts: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
     checkout: str | None = None
 
     @property
@@ -212,8 +216,8 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
 
     @property
     def left(self) -> list[VolumeHolder]:
-        """The current copies that no service of the files uses."""
-        return [holder for holder in self.current if not any(map(self.is_used_by, holder.services))]
+        """The current copies that have lost a service, or that one uses only by earlier files."""
+        return [h for h in self.current if h.former_services or not all(map(self.is_used_by, h.services))]
 
     def is_used_by(self, service: str) -> bool:
         return self.services is None or service in self.services
@@ -248,6 +252,11 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     @property
     def hosts(self) -> set[str]:
         return {host for service in self.services for host in service.hosts}
+
+    @property
+    def is_ended(self) -> bool:
+        """A move of an earlier version keeps `ended_at` when it places services again."""
+        return bool(self.ended_at) and not (self.services or self.default_hosts)
 
     @property
     def hosts_with_data(self) -> set[str]:

@@ -720,8 +720,8 @@ DATA_LEFT_BEHIND = FaultKind(
 )
 SEPARATE_DATA = _notice(
     "application-separate-data",
-    "{hosts} each have their own {volumes} for {services}, so clients may get different data",
-    "for a database, take it from all hosts but one; else declare the path by the label plait.no-data, or "
+    "{hosts} each have their own {volumes}, so the containers of {services} may see different data",
+    "if they need the same, keep them on one host; else declare the path by the label plait.no-data, or "
     "run 'plait docker move --only --accept-data {service}' on {host}",
     subject="{service}",
 )

@@ -1,8 +1,8 @@
 """The facts about an application's volumes that only a move has: its files, and its host's disk. Pure.
 
-Rule 1: one service's label declares a volume for all, except for one whose image has a `VOLUME` there.
+Rule 1: one service's label declares a volume for all, except for one whose image may have a `VOLUME` there.
 Rule 2: the user accepts separate copies by `--accept-data`, or by placing their services before any has run.
-That holds for the hosts of that moment, while they keep one of these services.
+That holds for the services and hosts of that moment, while they stay placed.
 Rule 3: a folder has the checkout's files while they are as a move has first found them, unwritten.
 Rule 4: a service that takes the volumes of one that has left the files gets its copies, so that a handover
 also cuts off the former name.
@@ -83,22 +83,28 @@ class VolumeFacts:
         services = {mount.service for mount in mounts}
         if volume.is_anonymous and (owner := volume.name.partition(":")[0]) in self.services:
             services.add(owner)  # This host may lack the image that declares it.
-        of_images = volume.of_images
-        if seen := {mount.service for mount in mounts if mount.is_of_image is not None}:
-            found = {mount.service for mount in mounts if mount.is_of_image}
-            of_images = tuple(sorted(found | {*(of_images or ())} - seen))
+        seen = {mount.service: mount.is_of_image for mount in mounts if mount.is_of_image is not None}
+        known = dict.fromkeys(services.intersection(volume.plain), False) | dict.fromkeys(
+            volume.of_images, True
+        )
+        of_images, plain = (
+            {name for name, has in (known | seen).items() if has is it} for it in (True, False)
+        )
+        unseen = {name for holder in volume.holders for name in holder.services} - plain
         declaring = {mount.service for mount in mounts if mount.is_declared}
-        hosts = {host for name in services for host in ServiceData(placed, name).service.hosts}
+        users = {f"{name}@{host}" for name in services for host in ServiceData(placed, name).service.hosts}
         is_new = not volume.holders and services.isdisjoint(self.have_run)
-        accepted = hosts if is_new or volume.name in self.accepted else hosts & {*volume.accepted_hosts}
+        accepted = users if is_new or volume.name in self.accepted else users.intersection(volume.accepted)
+        is_spread = len({user.partition("@")[2] for user in accepted}) > 1
         contents = self.contents.get(volume.name)
         return replace(
             volume,
             services=tuple(sorted(services)),
             holders=tuple(filter(None, (self._measured(volume, holder) for holder in volume.holders))),
-            is_no_data=bool(declaring) and declaring >= services.intersection(of_images or ()),
-            of_images=of_images,
-            accepted_hosts=tuple(sorted(accepted)) if len(accepted) > 1 else (),
+            is_no_data=bool(declaring) and declaring >= services & (of_images | unseen),
+            of_images=tuple(sorted(of_images)),
+            plain=tuple(sorted(plain)),
+            accepted=tuple(sorted(accepted)) if is_spread else (),
             needs_no_copy=(contents.is_text or contents.is_remote) if contents else volume.needs_no_copy,
             checkout=self._checkout(volume),
         )

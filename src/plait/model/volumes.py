@@ -4,8 +4,8 @@ Rule 1: a volume has one record, whichever services mount it. It outlasts them w
 Rule 2: the holders follow from the services' copies (`service_data.py`), which agents of all versions write.
 So `with_holders` is also the migration, and a reader needs no stored record to be current.
 Rule 3: `arrival` decides for every start: by a move, by a move back, and by plain Docker.
-Rule 4: a service needs the copy that it has used last, or else the one that no service of the files uses any
-more. It does not need the copy of a service with which it shares the volume, unless its image has a `VOLUME`
+Rule 4: a service needs the copy that it has used last, or else one that another service has lost. It does
+not need the copy of a service with which it shares the volume, unless its image has a `VOLUME`
 there.
 Rule 5: a volume that its label declares as no data has no holders.
 
@@ -64,7 +64,11 @@ def with_holders(application: Application) -> Application:
         holders = [_holder(known.get(machine), used) for machine, used in uses[name].items()]
         if not volume.is_anonymous:
             hosts = {holder.host for holder in holders}
-            holders += (replace(holder, services=()) for holder in volume.holders if holder.host not in hosts)
+            holders += (
+                replace(h, services=(), former_services=tuple(sorted({*h.services, *h.former_services})))
+                for h in volume.holders
+                if h.host not in hosts
+            )
         holders = [] if volume.is_no_data else sorted(holders, key=lambda holder: holder.machine)
         if holders or volume.services:
             volumes.append(replace(volume, holders=tuple(holders)))
@@ -79,10 +83,15 @@ def _holder(known: VolumeHolder | None, used: Sequence[tuple[DataCopy, DataMount
     replaced_at = known.replaced_at if known else 0
     if any(copy.taken_at > replaced_at for copy in copies):
         replaced_at = 0
+    former = (
+        {*known.former_services, *known.services} if known and {*services} <= {*known.services} else set()
+    )
+    former.difference_update(*((copy.service, *copy.former_names) for copy, _ in used))
     return VolumeHolder(
         host=copies[0].host,
         machine_id=copies[0].machine_id,
         services=services,
+        former_services=tuple(sorted(former)),
         is_outdated=bool(replaced_at or not current),
         replaced_at=replaced_at,
         contents=max(filter(None, contents), key=lambda c: c.read_at) if current and all(contents) else None,
@@ -102,12 +111,20 @@ def after_inspection(before: ServiceData, after: ServiceData) -> Application:
 
 def without_service(application: Application, service: str) -> Application:
     """Remove a service, and forget the copies that only it has used."""
+
+    def without(names: Iterable[str]) -> tuple[str, ...]:
+        return tuple(name for name in names if name != service)
+
     application = with_holders(application)
     volumes = tuple(
         replace(
             volume,
-            services=volume.services and tuple(name for name in volume.services if name != service),
-            holders=tuple(holder for holder in volume.holders if holder.services != (service,)),
+            services=volume.services and without(volume.services),
+            holders=tuple(
+                replace(h, services=without(h.services), former_services=without(h.former_services))
+                for h in volume.holders
+                if {*h.services, *h.former_services} != {service}
+            ),
         )
         for volume in application.volumes
     )
@@ -212,9 +229,10 @@ def _need(data: ServiceData, machine: Machine, mount: DataMount, volume: DataVol
         if not used:  # Only the service's own record is in `mount`.
             mount = replace(mount, contents=holders[0].contents if len(holders) == 1 else None)
         return Need(mount, volume, holders, is_further)
-    is_database = data.name in (volume.of_images or ()) and machine.host not in volume.accepted_hosts
-    if is_database and volume.current and not is_here(volume.current):
-        return Need(mount, volume, volume.current, is_further=True)
+    holders = [h for h in volume.current if not {*h.services}.isdisjoint(volume.of_images)] or volume.current
+    is_database = data.name in volume.of_images and f"{data.name}@{machine.host}" not in volume.accepted
+    if is_database and holders and not is_here(holders):
+        return Need(mount, volume, holders, is_further=True)
     return None
 
 
@@ -235,31 +253,39 @@ def taken_over(
     now: float,
     term: int,
     apart_from: Collection[str] = (),
+    is_confined: bool = False,
 ) -> ServiceData:
     """Give a machine a service's data, in these `mounts` of its files.
 
-    The copies that no service of the files uses become outdated, unless one of `apart_from` runs on them.
+    The copies that another service has lost become outdated, unless it is among the running `apart_from`.
+    A confined host may change neither the volumes' records nor the mounts of another host's copy.
     """
     sources = {mount.source for mount in mounts} - {""}
 
     def still_mounted(copy: DataCopy) -> list[DataMount]:
         return [mount for mount in map(copy.mount_at, copy.paths) if mount.source in (*sources, "")]
 
-    application = with_holders(data.application)
+    stored, application = data.application, with_holders(data.application)
     # The former host keeps the volumes that the service leaves behind.
     leaving = [copy for copy in data.current if copy.mounts and copy.host not in data.service.hosts]
-    copies = (c.with_mounts(still_mounted(c)) if c in leaving else c for c in application.data_copies)
+    copies = (
+        c.with_mounts(still_mounted(c)) if c in leaving and not is_confined else c
+        for c in application.data_copies
+    )
     data = ServiceData(replace(application, data_copies=tuple(copies)), data.name)
     data = data.handed_to(machine, now=now, term=term, apart_from=apart_from)
     if own := data.copy_on(machine):
         data = data.left_on(machine, (*still_mounted(own), *mounts))
+    if is_confined:
+        return ServiceData(replace(data.application, volumes=stored.volumes), data.name)
     application = with_holders(data.application)
     replaced_at = max(1, int(now), *(copy.taken_at for copy in application.data_copies))
 
     def updated(volume: DataVolume, holder: VolumeHolder) -> VolumeHolder:
         if holder.is_on(machine):
-            return replace(holder, is_outdated=False, replaced_at=0)
-        stays = holder.host in data.service.hosts or not {*holder.services}.isdisjoint(apart_from)
+            return replace(holder, is_outdated=False, replaced_at=0, former_services=())
+        former = (name for name in holder.services if not volume.is_used_by(name))
+        stays = holder.host in data.service.hosts or any(name in apart_from for name in former)
         if holder in volume.left and not stays:
             return replace(holder, is_outdated=True, replaced_at=replaced_at)
         return holder
@@ -289,10 +315,11 @@ def separate_copies(application: Application, runs_on: Mapping[str, Collection[s
         users = {(name, h.host) for h in volume.holders for name in h.services if not h.is_outdated}
         users = {(name, host) for name, host in users if host in runs_on.get(name, ())}
         services, hosts = {name for name, _ in users}, {host for _, host in users}
-        accepted = {*volume.accepted_hosts}
+        accepted = {*volume.accepted}
         for copy in application.data_copies:
             if copy.service in services and copy.first_hosts:
-                accepted.update((copy.host, *copy.first_hosts))
-        if len(hosts) > 1 and not (hosts <= accepted or volume.needs_no_copy):
+                accepted.update(f"{copy.service}@{host}" for host in (copy.host, *copy.first_hosts))
+        is_accepted = accepted.issuperset(map("@".join, users))
+        if len(hosts) > 1 and not (is_accepted or volume.needs_no_copy):
             volumes[tuple(sorted(services)), tuple(sorted(hosts))].append(volume.name)
     return [SeparateCopies(*users, names) for users, names in sorted(volumes.items())]

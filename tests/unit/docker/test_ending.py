@@ -63,6 +63,9 @@ async def test_the_record_stays_as_a_notice_until_no_host_has_a_part(cluster, h1
 async def test_a_new_placement_cancels_the_end(cluster, h1, h2):
     await cluster.place("h1")
     await cluster.intent.applications.end("shop")
+    ended = await cluster.intent.applications.get("shop")
     await cluster.place("h2")
+    by_the_last_release = replace(await cluster.intent.applications.get("shop"), ended_at=ended.ended_at)
+    await cluster.intent.applications.change("shop", lambda _: by_the_last_release)
     await cluster.intent.applications.finish_end("shop")
     assert (await cluster.intent.applications.get("shop")).hosts == {"h2"}

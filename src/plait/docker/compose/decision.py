@@ -112,8 +112,11 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     elsewhere = config.services.keys() - here
     chosen, leaving = wanted, elsewhere
     if request.is_only:
-        chosen = wanted - former if request.choice in (Choice.EXACTLY, Choice.ALL) else wanted & request.named
-        leaving = elsewhere if is_first else elsewhere & (former | request.named)
+        chosen = wanted & request.named
+        if request.choice in (Choice.EXACTLY, Choice.ALL):
+            chosen = wanted - former.intersection(services_of(c for c in project.own if not is_retired(c)))
+        elif not is_first:
+            leaving = elsewhere & request.named
     arriving = chosen | (wanted - former) | request.accepted_services
     orphans.check(project, chosen, request)
     orphans.check_undeployed(project, chosen, here - chosen if request.is_only else (), request)
@@ -128,10 +131,9 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         started -= set(spared).difference(unfinished or ())
     warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here, request)]
     warnings += declarations.warnings(project)
-    if skipped and request.starts:
-        warnings.append(
-            f"{', '.join(sorted(skipped))} is not run again, because a service that it needs leaves"
-        )
+    warnings += (
+        f"job {name!r} is not run again, because a service that it needs leaves" for name in sorted(skipped)
+    )
     warnings += (*orphans.warnings(project, request), *handover.warnings(project, placed, arriving, request))
     if behind := " ".join(services_of(project.in_renamed_networks(chosen - started))):
         command = f"docker compose up -d --force-recreate {behind}"

@@ -84,7 +84,7 @@ def measured(project: Project, placed: Application, facts: VolumeFacts) -> Volum
         users, location = volume.services or (), project.location_of(volume.name)
         is_shared = any(holder.host != facts.machine.host for holder in volume.current)
         if any(holder.is_on(facts.machine) and not holder.services for holder in volume.holders) or (
-            is_shared and here.intersection(users) and not volume.accepted_hosts
+            is_shared and here.intersection(users) and not volume.accepted
         ):
             names.add(volume.name)
         containers = [container for container in project.containers_of(users) if container.has_run]

@@ -45,13 +45,15 @@ class Handover(NamedTuple):
 class Finding(NamedTuple):
     """A reason for a refusal. `word`: the value of `--accept-data` in the repeated command.
 
-    `first`: the command that has to run before that, with its host. `is_unmeasured`: it needs `--copied`.
+    `is_unmeasured`: that command needs `--copied`. `instead`: the remedy with another command, which comes
+    first. `leaves`: the hosts from which the service has to be removed first.
     """
 
     service: str
     message: Message
     word: str = ""
-    first: str = ""
+    instead: str = ""
+    leaves: str = ""
     is_unmeasured: bool = False
 
 
@@ -63,8 +65,13 @@ class DataRefusal(Invalid):
         words = [finding.word for finding in findings if finding.word]
         retry = request.accepting(words, has_copied=any(f.is_unmeasured for f in findings)).command()
         services = ", ".join(dict.fromkeys(finding.service for finding in findings))
-        if first := next((finding.first for finding in findings if finding.first), ""):
-            remedy = f"to move it ({GUIDE}), first run {first}"
+        if hosts := next((finding.leaves for finding in findings if finding.leaves), ""):
+            removal = request.other(
+                Choice.REMOVE, {f.service for f in findings if f.leaves == hosts}
+            ).command()
+            remedy = f"to move that data ({GUIDE}), first run '{removal}' on {hosts}"
+        elif instead := next((finding.instead for finding in findings if finding.instead), ""):
+            remedy = instead
         elif len(words) == len(findings):
             remedy = f"to use this host's files as they are, run '{retry}'"
         else:
@@ -216,18 +223,15 @@ class _Check:
             paths = (data_path(project, self.name, mount) for mount in held)
             yield from self._of_paths(path for path in paths if path.is_empty)
 
-    def _removal(self, hosts: Iterable[str]) -> str:
-        return f"'{self.request.other(Choice.REMOVE, [self.name]).command()}' on {', '.join(sorted(hosts))}"
-
     def _while_running(self) -> Iterator[Finding]:
         """Apply rule 1. Hosts may have different files, so the user can deny that a volume has passed on."""
         data, name, paths = self.arrival.data, self.name, [p.path for _, p in self.paths if p.has_data]
         if not self.has_data:
             return
         label = offer(self.project, name, paths) if paths else ""
-        if hosts := self.cluster.live_hosts(name) - {*data.service.hosts}:
-            problem = f"service {name!r} still runs on {', '.join(sorted(hosts))}, with its data"
-            yield Finding(name, Message(problem, label), first=self._removal(hosts))
+        if hosts := ", ".join(sorted(self.cluster.live_hosts(name) - {*data.service.hosts})):
+            problem = f"service {name!r} still runs on {hosts}, with its data"
+            yield Finding(name, Message(problem, label), leaves=hosts)
         users = {user for need in self.arrival.needs for user in need.former_users}
         users.update((other, host) for other in data.other_names for host in self.cluster.live_hosts(other))
         for other, host in sorted(users) if paths and name not in self.request.accepted_data else ():
@@ -238,7 +242,9 @@ class _Check:
                 problem = f"service {name!r} has the volumes of {other!r}, which still runs on {host}"
                 remedy = f"for separate data, add '--accept-data {name}'; {label}"
                 yield Finding(
-                    name, Message(problem, remedy), first=f"'{redeploy}' on {host} with these files"
+                    name,
+                    Message(problem, remedy),
+                    instead=f"first run '{redeploy}' on {host} with these files",
                 )
 
     def _of_paths(self, paths: Iterable[DataPath]) -> Iterator[Finding]:
@@ -295,11 +301,12 @@ class _Check:
             "a second": [path for need, path in lacking if self._is_database(need, path)],
         }
         paths = [path.path for _, path in further if any(path in found for found in states.values())]
-        first, where = "", ", ".join(hosts)
+        instead, leaves, where = "", "", ", ".join(hosts)
         if {*hosts} <= {*self.cluster.down} and {*hosts} & {*self.arrival.data.service.hosts}:
             place = f"{application.name} {name} {self.cluster.host}{application.project_option}"
             problem = f"service {name!r} also belongs to {where}, which is down and has its data"
-            paths, first = [path.path for _, path in further], f"'plait application place {place}'"
+            paths = [path.path for _, path in further]
+            instead = f"to replace that host ({GUIDE}), first run 'plait application place {place}'"
         elif paths:
             state, listed = next(filter(states.get, states)), ", ".join(map(repr, paths))
             problem = f"service {name!r} stays on {where}, and would get {state} copy here ({listed})"
@@ -307,12 +314,14 @@ class _Check:
                 problem = (
                     f"service {name!r} would get {state} copy of a volume that stays on {where} ({listed})"
                 )
-            elif states["a second"] or any(need.volume.of_images != () for need, _ in lacking):
-                first = self._removal(hosts)
+                command = self.request.other(Choice.ADD, [name]).command()
+                instead = f"to start it beside its data instead, run '{command}' on {hosts[0]}"
+            elif states["a second"] or not all(name in need.volume.plain for need, _ in lacking):
+                leaves = where
         else:
             return
         remedy = f"for separate copies, add '--accept-data {name}'; {offer(self.project, name, paths)}"
-        yield Finding(name, Message(problem, remedy), name, first)
+        yield Finding(name, Message(problem, remedy), name, instead, leaves)
 
     def _is_database(self, need: Need, path: DataPath) -> bool:
         """Whether its image has a `VOLUME` there, with other files than the checkout's.
@@ -322,6 +331,6 @@ class _Check:
         volume, name = need.volume, self.name
         if volume.checkout and path.here and path.here.digest == volume.checkout:
             return False
-        formers = (other for other in volume.of_images or () if not volume.is_used_by(other))
-        is_of_image = name in (volume.of_images or ()) or path.path in self.project.image_volumes(name)
+        formers = (other for other in volume.of_images if not volume.is_used_by(other))
+        is_of_image = name in volume.of_images or path.path in self.project.image_volumes(name)
         return is_of_image or (name not in self.project.images and any(formers))

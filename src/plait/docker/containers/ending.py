@@ -94,7 +94,7 @@ class EndedApplications:
             for id, ended in list(self._ended.items()):
                 if (ended.project, ended.name) == (application.project, application.name):
                     del self._ended[id]
-            if application.ended_at:
+            if application.is_ended:
                 self._ended[application.id] = application
                 self._queue.add(application.id, self._end)
 

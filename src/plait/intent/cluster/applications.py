@@ -175,7 +175,7 @@ class Applications(NamedObjects[Application]):
             elif lacks:
                 review.warnings.append(
                     f"service {service!r} gets separate data on {lacks}, and clients reach all copies: "
-                    f"a database needs 'plait docker move --accept-data {service}'; to move it, see {GUIDE}"
+                    f"a database needs the move's option '--accept-data {service}'; to move it, see {GUIDE}"
                 )
         return review
 
@@ -218,6 +218,7 @@ class Applications(NamedObjects[Application]):
         alive = {name: hosts for name, own in ports.items() if (hosts := {*hosts_of(own)} - down)}
         term = await read_term(self.store)
         member, _ = await read_object(self.store, Admission, keys.admitted(machine.host))
+        is_confined = member is not None and member.is_confined
 
         def edit(data: ServiceData) -> ServiceData:
             if machine.host not in data.service.hosts:
@@ -225,10 +226,9 @@ class Applications(NamedObjects[Application]):
             if has_data and not data.is_further_host(machine.host):
                 refuse_running(data, alive.get(service, ()))
             own = [replace(mount, contents=None) for mount in data.mounts] if mounts is None else mounts
-            taken = taken_over(data, machine, own, now=time.time(), term=term, apart_from=alive)
-            if member is not None and member.is_confined:  # It may write only its services' copies.
-                return ServiceData(replace(taken.application, volumes=data.application.volumes), service)
-            return taken
+            return taken_over(
+                data, machine, own, now=time.time(), term=term, apart_from=alive, is_confined=is_confined
+            )
 
         await self.change_data(ref, service, edit)
 
@@ -273,8 +273,8 @@ class Applications(NamedObjects[Application]):
         async def make(failed: Failed) -> Plan[Application]:
             nonlocal hosts
             before, revision = await self.find(ref)
-            hosts = await hosts_with_parts(self.store, before) if before.ended_at else ()
-            if hosts or not before.ended_at:
+            hosts = await hosts_with_parts(self.store, before) if before.is_ended else ()
+            if hosts or not before.is_ended:
                 return plan_change(before, before, revision)
             return plan_deletion(before, revision)
 

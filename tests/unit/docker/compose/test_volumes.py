@@ -22,9 +22,11 @@ from tests.unit.docker.compose.world import (
 from plait.docker.compose import declarations, grants, steps
 from plait.docker.compose.client import Volume
 from plait.docker.compose.request import Choice
+from plait.model.applications import Machine
 from plait.model.checks import Invalid
 from plait.model.membership import Admission
-from plait.model.volumes import separate_copies, without_service
+from plait.model.service_data import ServiceData
+from plait.model.volumes import separate_copies, taken_over, without_service
 
 ADD, REMOVE = {"choice": Choice.ADD}, {"choice": Choice.REMOVE}
 DB, POSTGRES = mounting("./data:/data"), {"db": ["/data"]}
@@ -99,8 +101,12 @@ def test_another_service_gets_no_further_copy_of_its_images_volume():
     assert h2.plan("backup").here == ["backup"]
     with refused("'twin' would get an empty copy of a volume that stays on h1") as raised:
         h2.plan("twin")
-    pasted(h2, raised.value)
-    assert (h2.running(), in_status(h1.world), h2.plan().here) == (["twin"], [], ["twin"])
+    assert str(raised.value).endswith("run 'plait docker move --add twin --only' on h1")
+    h2.move("backup", accepted=["backup"])  # Its empty folder is no copy of the database.
+    with refused("'twin' would get an empty copy"):
+        h2.plan("twin", **ADD)
+    h2.move("twin", **ADD, accepted=["twin"])
+    assert (h2.running(), in_status(h1.world), h2.plan().here) == (["backup", "twin"], [], ["backup", "twin"])
 
 
 def test_a_placement_before_the_first_deployment_is_the_users_word():
@@ -200,6 +206,24 @@ def test_only_its_own_label_declares_an_images_volume():
     assert h2.plan("db").here == ["db"]
 
 
+def test_no_label_of_another_service_declares_the_data_of_an_image_that_no_move_has_seen():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    h1.move("db", **REMOVE)
+    h1.world.stored, h1.world.config = (
+        replace(h1.world.stored, volumes=()),
+        config_of(db=DB, backup=DB | no_data("/data")),
+    )
+    h2.move("backup")
+    with refused("is empty here"):
+        h2.plan("db", **ADD)
+
+
+def test_one_command_takes_all_refused_services_from_their_host():
+    _, h2 = hosts({}, image_volumes=POSTGRES | {"cache": ["/logs"]}, db=DB, cache=LOGS)
+    with refused("first run 'plait docker move --remove cache db --only' on h1"):
+        h2.plan("db", "cache")
+
+
 def test_a_volume_is_declared_by_its_key_and_a_wrong_entry_is_named():
     h1, _ = hosts({}, app=mounting("logs:/logs", "./a:/a:ro") | no_data("logs,/a,/lgos,true"))
     h1.world.config = replace(h1.world.config, volumes={"logs": Volume("shop_logs")})
@@ -259,6 +283,33 @@ def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data
         h1.plan()
 
 
+@pytest.mark.parametrize("backup_on", ["h1", "h2"])
+def test_a_folder_that_passes_on_is_guarded_although_another_service_shares_it(backup_on):
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    h1.world.config = config_of(db=DB, backup=DB)
+    h1.world.hosts[backup_on].move("backup", **ADD)
+    h1.world.config = config_of(db={}, store=DB, backup=DB)
+    h1.move()
+    with refused("the data of service 'store' is on h1, and './data:/data' is empty"):
+        h2.plan("store", **ADD)
+    forgotten = dataclasses.replace(h2.cluster(), stored=without_service(h1.world.stored, "db"))
+    assert "store" in h2.plan("store", **ADD, cluster=forgotten).here
+    h2.disk |= h1.disk
+    h2.move("store", **ADD, accepted=["store:/data"])
+    assert ("db" in h1.plan().here, "store" in h2.plan().here) == (True, True)
+
+
+def test_a_confined_host_changes_only_the_copies_that_it_may():
+    h1, _ = hosts({}, db=mounting("./data:/data", "./logs:/logs"))
+    stored = h1.world.stored.with_host("h1", ()).with_host("h2", ["db"])
+    data = ServiceData(stored, "db")
+    taken = taken_over(data, Machine("h2", ""), data.mounts[:1], now=1, term=0, is_confined=True)
+    assert (taken.application.volumes, taken.copies[0]) == (
+        stored.volumes,
+        replace(data.copies[0], is_outdated=True),
+    )
+
+
 def test_the_record_of_an_unused_folder_ends_with_its_files():
     h1, _ = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db={})
@@ -294,7 +345,7 @@ def test_a_move_skips_only_the_jobs_whose_dependency_it_takes_away():
     h1, h2 = tickets()
     assert "migrate" in h1.plan("cache", **REMOVE).steps[-1].services
     plan = h1.plan("db", **REMOVE)
-    assert "migrate, seed is not run again" in str(plan.warnings)
+    assert [line.split()[1] for line in plan.warnings if "not run again" in line] == ["'migrate'", "'seed'"]
     h1.take(plan.steps)
     assert h1.running() == ["app", "cache", "stamp"]
     h1, h2 = tickets()
@@ -310,6 +361,16 @@ def test_with_only_a_move_touches_no_other_service():
     assert h1.move("db", **ADD, is_only=True)[2:] == ["start db"]
     assert h1.move("app", **ADD, is_only=True, project=changed)[-1] == "start app"
     assert h1.running() == ["app", "cache", "db"]
+
+
+def test_with_only_a_list_of_services_is_put_in_force_also_after_their_placement():
+    h1, h2 = hosts({}, web={}, app={})
+    h2.move("web")
+    h1.world.stored = h1.world.stored.with_host("h1", ["web"]).with_host("h2", ["web", "app"])
+    assert (h2.move("web", "app", is_only=True)[-1], h1.move("web", is_only=True)[-2]) == (
+        "start app",
+        "stop app",
+    )
 
 
 def test_with_only_another_services_missing_data_refuses_nothing():
