@@ -133,11 +133,14 @@ def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the
     os.mkdir(h2.path)
     assert "warning" not in h2.run(plait_command(), "application", "end", "notes")
     for folder in folders:
-        assert (folder.engine.docker("ps", "-aq"), folder.drivers()) == ("", set())
+        assert (
+            folder.engine.docker("ps", "-aq") + folder.engine.docker("network", "ls", "-qf=name=notes") == ""
+        )
         assert "notes_kept" in folder.engine.docker("volume", "ls", "-q")
     wait_until(
         lambda: not servers.lab.frontend.run(lambda intent: intent.networks.list()), "no network is left"
     )
+    wait_until(lambda: not (h1.drivers() or h2.drivers()), "the reservation of the subnets has gone, too")
     assert servers.plait("application", "list", "-q").strip() == ""
     servers.wait_until_well()
     h1.move()

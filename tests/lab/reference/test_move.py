@@ -463,7 +463,8 @@ def test_the_guide_restores_a_dump_on_another_host_and_retires_the_shop(servers,
     h2.compose("up", "--wait")
     assert "tea" in h2.compose(*psql, "TABLE kept")
     h1.run("sh", "-ec", end)
-    assert (h1.drivers(), h2.drivers(), h1.placement()) == (set(), set(), {})
+    assert (h1.running(), h2.running(), h1.placement()) == ({}, {}, {})
+    wait_until(lambda: not (h1.drivers() or h2.drivers()), "the reservation of the subnets has gone, too")
     servers.wait_until_well()
 
 
