@@ -153,6 +153,7 @@ def test_getting_an_image_changes_no_container_network_or_volume(folders, monkey
     h1, docker = folders[0], folders[0].engine.docker
     h1.write({"compose.yaml": TIED, "Dockerfile": "FROM lab", ".env": "IMAGE=lab\nNAME=old"})
     h1.compose("up", "-d", "--scale=db=2")
+    docker("rm", "-f", "notes-tied")
     labels = (f"--label=com.docker.compose.{label}" for label in ORPHAN)
     orphan = docker("run", "-d", *labels, "--name=notes-gone-1", "lab", "httpd", "-f")
     monkeypatch.setenv("COMPOSE_REMOVE_ORPHANS", "1")
@@ -169,3 +170,4 @@ def test_getting_an_image_changes_no_container_network_or_volume(folders, monkey
     assert "get the images of app, tied" in h1.move()  # A first move keeps all containers but the orphan.
     assert docker("images", "-q", "notes:2")
     assert before[0] - state()[0] == {orphan[:12]}
+    assert set(h1.running()) == {"app", "db", "tied"}
