@@ -308,3 +308,11 @@ async def test_copies_that_ran_before_their_placement_are_a_notice(cluster, h1, 
     found = separate_copies(replace(stored, volumes=()), {"db": ["h1", "h2"]})
     assert [copies.volumes for copies in found] == ([] if is_placed_first else [["shop_orders"]])
     assert separate_copies(stored, {"db": ["h1"]}) == []
+
+
+@on_servers
+async def test_the_label_for_the_move_is_no_problem_on_a_bridge(cluster, h1, h2):
+    await h1.docker.add_network("plain", "172.20.0.0/27")
+    for label, is_problem in (("plait.no-data", False), ("plait.routes", True)):
+        await h1.deploy(labels=LABELS | {label: "10.0.0.0/8"}, networks=("plain",))
+        assert ("has no effect" in h1.status()) == is_problem

@@ -122,7 +122,9 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     orphans.check_undeployed(project, chosen, here - chosen if request.is_only else (), request)
     taken = handovers(project, cluster, placed, arriving, request)
     left = list(departures(project, cluster, placed, leaving, request))
-    taken_away = {name for name in leaving & (former | request.named) if not cluster.live_hosts(name)}
+    taken_away = {
+        name for name in leaving & (former | request.named | project.running) if not cluster.live_hosts(name)
+    }
     skipped = set() if is_first else _jobs_without(project, chosen, taken_away)
     started = chosen - skipped if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
@@ -250,7 +252,8 @@ def _warnings(
         has_other_copy = cluster.runs_on.get(name) or {*data.hosts} - {cluster.host}
         retiring = project.mounts_in(container for container in own if not is_retired(container))
         if name not in here and has_other_copy and project.has_data(retiring):
-            yield f"the data of service {name!r} stays on this host, and no other host uses it"
+            where = ", ".join(str(mount.recorded) for mount in retiring)
+            yield f"the data of service {name!r} stays on this host, and no other host uses it ({where})"
     leaving = project.running - here
     for name in sorted(project.running & here):
         if left := ", ".join(sorted(config.services[name].depends_on.keys() & leaving)):

@@ -42,13 +42,20 @@ def _declared(project: Project, service: str) -> list[str]:
 
 
 def warnings(project: Project) -> Iterator[str]:
-    """Yield the entries that name no mount. Only an image that this host has shows all its volumes."""
-    for name, service in project.config.services.items():
-        known = {*(normpath(mount.target) for mount in service.volumes), *project.image_volumes(name)}
-        for entry in _declared(project, name) or [""] * (NO_DATA in service.labels):
-            if entry not in known and (name in project.images or not entry.startswith("/")):
+    """Yield the entries that name no mount. Services may share the label by a YAML anchor."""
+    services = project.config.services
+    texts = {name: service.labels[NO_DATA] for name, service in services.items() if NO_DATA in service.labels}
+    for text in sorted({*texts.values()}):
+        names = sorted(name for name in texts if texts[name] == text)
+        known = {normpath(mount.target) for name in names for mount in services[name].volumes}
+        known.update(*map(project.image_volumes, names))
+        for entry, *others in list(zip(*(_declared(project, name) for name in names), strict=True)) or [
+            ("",)
+        ]:
+            may_be_of_image = entry.startswith("/") and not project.images.keys() >= {*names}
+            if known.isdisjoint((entry, *others)) and not may_be_of_image:
                 choice = f"choose from {', '.join(sorted(known))}" if known else "remove it"
-                yield Message(f"service {name!r} has no mount {entry!r} for its label {NO_DATA}", choice)
+                yield Message(f"service {names[0]!r} has no mount {entry!r} for its label {NO_DATA}", choice)
 
 
 def _mounts(project: Project, service: str) -> Iterator[MountInFiles]:

@@ -103,6 +103,8 @@ def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, s
         contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
         path, shown = (mount or used).path, str(contents or "size unknown")
         remedy = advice(project, name, path, mount)
+        if used.location and not used.source:
+            shown += f", in the volume {used.location}"
         if contents is not None and contents.is_text and mount is not None:
             if used.is_in_project:
                 continue

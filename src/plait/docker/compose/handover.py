@@ -73,7 +73,7 @@ class DataRefusal(Invalid):
         elif instead := next((finding.instead for finding in findings if finding.instead), ""):
             remedy = instead
         elif len(words) == len(findings):
-            remedy = f"to use this host's files as they are, run '{retry}'"
+            remedy = f"to start without the other host's data, run '{retry}'"
         else:
             remedy = f"do what each line says ({GUIDE}), and then run '{retry}'"
         super().__init__(f"nothing has changed, because of the data of {services}", remedy)
@@ -179,10 +179,16 @@ def warnings(
         known |= project.image_volumes(name)
         for path in sorted(request.accepted_paths(name) - known):
             yield f"--accept-data has no effect on {path!r}, because {name!r} has no data at that path"
+        anonymous = {m.path: m for m in project.mounts_in(project.containers_of([name])) if not m.source}
         for former in recorded:
             mount = project.counterpart(name, former)
             if former.source and mount and mount.source != former.source:
                 yield f"the files give {name!r} {mount.recorded}, but its data there was in {former.source}"
+            elif mount and mount.source and (used := anonymous.get(former.path)) and project.has_data([used]):
+                yield Message(
+                    f"the files give {name!r} {mount.recorded}, but its data is in volume {used.location}",
+                    "copy that, because it may start empty",
+                )
             elif mount and mount.path != former.path:
                 yield Message(
                     f"the files give {name!r} {mount.recorded}, but its data was at {former.path!r}",
@@ -264,6 +270,7 @@ class _Check:
             remedy = advice(self.project, name, path.path, mount)
             may_be_own = has_been_here or (mount and mount.is_in_project)
             is_unmeasured = bool(may_be_own) and not (former and (former.digest or former.is_text))
+            instead = self._measuring(path) if is_unmeasured else ""
             if mount is None or not mount.source:
                 state, is_unmeasured = f"the files name no volume for {path.path!r}", False
             elif path.is_empty:
@@ -273,13 +280,25 @@ class _Check:
                 remedy = f"copy it exactly, or add {option} to use this host's files; {label}"
                 if self._is_in_use:
                     remedy = f"copy it after the service has stopped; {label}"
+                elif instead:
+                    remedy = f"copy it exactly, or add '--copied' if you know that it is current; {label}"
                 elif is_unmeasured:
                     remedy = f"make sure that it is current, because the command below uses it; {label}"
             else:
                 continue
             problem = f"the data of service {name!r} is on {self.former}, and {state}"
             message = Message(f"{problem} ({path.evidence(self.former)})", remedy)
-            yield Finding(name, message, word, is_unmeasured=is_unmeasured)
+            yield Finding(name, message, word, instead, is_unmeasured=is_unmeasured)
+
+    def _measuring(self, path: DataPath) -> str:
+        """Return the remedy by which a live host measures a copy that it no longer uses."""
+        holders = [holder for need, other in self.paths if other is path for holder in need.holders]
+        if len(holders) != 1 or holders[0].services or holders[0].contents:
+            return ""
+        if holders[0].host in (*self.cluster.down, self.cluster.host):
+            return ""
+        command = self.request.other().command("--only")
+        return f"to let {self.former} measure its copy, first run '{command}' there"
 
     @property
     def _is_in_use(self) -> bool:

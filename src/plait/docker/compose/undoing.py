@@ -125,7 +125,11 @@ def _lacking(project: Project, arrival: Arrival) -> list[str]:
     data, needed = arrival.data, [need.mount for need in arrival.needs]
     if not (needed or data.service.hosts) and data.current == [data.copy_on(arrival.machine)]:
         return []
-    recorded = needed or data.mounts or [mount.recorded for mount in project.data_mounts(data.name)]
+    in_files = [mount.recorded for mount in project.data_mounts(data.name)]
+    if not data.service.hosts:  # A new service may take a volume that this host has.
+        left = {v.name for v in data.application.volumes if any(h.is_on(arrival.machine) for h in v.left)}
+        in_files = [mount for mount in in_files if mount.source not in left]
+    recorded = needed or data.mounts or in_files
     return [path.path for mount in recorded if (path := data_path(project, data.name, mount)).has_data]
 
 

@@ -48,6 +48,7 @@ from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
+from plait.model.volumes import NO_DATA
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.objects import DockerEvent
@@ -467,7 +468,7 @@ class ContainerFollower:
         return [
             problem_of(guest.member, f"is in no network of Plait's, so label {ours[0]} has no effect")
             for guest in sharing
-            if (ours := [name for name in guest.labels if name in labels.ALL])
+            if (ours := [name for name in guest.labels if name in labels.ALL and name != NO_DATA])
         ]
 
     async def _roster_entry(self, container: Container) -> RosterEntry | None:

@@ -8,6 +8,7 @@ from plait.fields.applications import ApplicationRow, application_rows
 from plait.intent.cluster.applications import down_hosts
 from plait.model.applications import Application, Mode
 from plait.model.messages import Message
+from plait.model.volumes import with_holders
 from plait.operations.lists import ListOf
 from plait.operations.objects import Collection
 from plait.operations.operation import Context, Operations, names_of
@@ -97,7 +98,14 @@ async def end(context: Context, application: str) -> Result[ApplicationRow]:
     that is down removes its part when it returns.
     """
     intent, hosts = context.intent, list[str]()
+    volumes = with_holders(await intent.applications.get(application)).volumes
     ended = await intent.applications.end(application)
+    for volume in volumes:
+        if volume.current and (old := ", ".join(h.host for h in volume.holders if h.is_outdated)):
+            current = ", ".join(holder.host for holder in volume.current)
+            context.warn(
+                f"{volume.name!r} is current on {current}, and nothing guards its old copy on {old} now"
+            )
     for _ in range(_END_CHECKS):
         await asyncio.sleep(_END_PAUSE_S)
         hosts = [*await intent.applications.finish_end(ended.id)]

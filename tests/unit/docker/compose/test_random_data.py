@@ -108,6 +108,9 @@ class Servers:
         assert all("'plait.no-data: /" in line for line in refusal.lines if "db' still runs" not in line)
         if self.random.random() < 0.4:
             return
+        if other := re.search(r"to let (h\d) measure", str(refusal)):
+            pasted(self.on(other[1]), refusal)
+            return
         if other := re.search(r"' on (h\d)", str(refusal)):
             if str(refusal).endswith("with these files"):
                 self.files[other[1]] = self.files[name]

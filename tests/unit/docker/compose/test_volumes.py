@@ -269,7 +269,10 @@ def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data
     with refused("'store' has the volumes of 'db', which still runs on h1") as raised:
         h2.plan("store", **ADD)
     pasted(h1, raised.value)
-    h1.move()
+    h2.disk["/shop/data"] = OLDER
+    with refused("to let h1 measure its copy") as raised:
+        h2.plan("store", **ADD)
+    pasted(h1, raised.value)
     for h2.disk["/shop/data"] in (None, OLDER):
         with refused("the data of service 'store' is on h1, and './data:/rows'"):
             h2.plan("store", **ADD)
@@ -321,6 +324,26 @@ def test_the_record_of_an_unused_folder_ends_with_its_files():
     assert h1.world.stored.volumes == ()
 
 
+def test_a_move_back_finds_the_folder_that_a_new_service_takes():
+    h1, _ = hosts({"/shop/data": FILES, "/shop/logs": FILES}, db=DB, app=LOGS)
+    h1.world.config = config_of(db={}, app=LOGS, store=DB)
+    h1.move()
+    assert h1.plan_undo().here == ["app", "db", "store"]
+
+
+def test_an_anonymous_volume_that_the_files_replace_is_named():
+    h1, _ = hosts({}, db=mounting("/data"))
+    h1.disk[volume := h1.instances[0].volume] = FILES
+    assert f"in the volume {volume}" in str(h1.plan("db", **REMOVE).warnings)
+    h1.world.config = config_of(db=DB)
+    assert f"its data is in volume {volume}" in str(h1.plan().warnings)
+
+
+def test_a_label_that_services_share_needs_the_mount_in_one_of_them():
+    h1, _ = hosts({}, app=LOGS | no_data("./logs"), cron=no_data("./logs"))
+    assert h1.plan().warnings == []
+
+
 def test_a_forgotten_service_takes_only_its_own_copies_along():
     h1, h2 = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db=DB, backup=DB)
@@ -348,6 +371,9 @@ def test_a_move_skips_only_the_jobs_whose_dependency_it_takes_away():
     assert [line.split()[1] for line in plan.warnings if "not run again" in line] == ["'migrate'", "'seed'"]
     h1.take(plan.steps)
     assert h1.running() == ["app", "cache", "stamp"]
+    h1, _ = tickets()
+    h1.world.stored = h1.world.stored.with_host("h1", {*h1.world.config.services} - {"db"})
+    assert "migrate" not in h1.plan().steps[-1].services
     h1, h2 = tickets()
     h2.move("db")
     assert "migrate" in h1.plan("db", **REMOVE).steps[-1].services
