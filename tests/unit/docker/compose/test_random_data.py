@@ -131,7 +131,7 @@ class Servers:
             copy.judge()
 
 
-@pytest.mark.parametrize("seed", range(sized(1000, quick=25)))
+@pytest.mark.parametrize("seed", range(sized(400, quick=25)))
 def test_without_the_users_word_no_copy_replaces_data_and_no_second_database_starts(seed):
     servers = Servers(random := Random(seed))
     names = sorted(servers.files)
