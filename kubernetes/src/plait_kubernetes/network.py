@@ -9,7 +9,7 @@ from plait.intent import Intent, IntentError, InUse, NotFound, Taken, egress
 from plait.intent.errors import some
 from plait.intent.lookup.listing import routers_on
 from plait.model import checks
-from plait.model.addresses import PODS_NETWORK
+from plait.model.addresses import CLUSTER_IPS, PODS_NETWORK
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Ipv6Mode, Network, Problem, ProblemReport
@@ -19,7 +19,7 @@ from plait.store.api import Delete, Put
 from plait_kubernetes import names
 
 NETWORK, ROUTER = PODS_NETWORK, "kubernetes"
-IPAM = "Kubernetes"
+IPAM = CLUSTER_IPS
 """Marks the subnets of ClusterIPs, from which Plait chooses no address itself."""
 DEFAULT_PODS, DEFAULT_SERVICES = ("10.244.0.0/16",), "10.96.0.0/12"
 _GATEWAYS = {4: "198.19.80.2", 6: "fd70:6c61:6974:1::2"}

@@ -10,6 +10,8 @@ from plait.model.numbers import Space
 
 _GROUPS_OF_LINK = bytes((224, 0, 0))
 _LINK_SCOPE = 2
+CLUSTER_IPS = "Kubernetes"
+"""The `ipam` of the subnets that hold the addresses of Kubernetes' Services."""
 
 
 def space(subnet: Subnet) -> Space:
@@ -26,15 +28,16 @@ def usable(subnet: Subnet) -> Space:
 
     Reserved in IPv4: the network and broadcast address (RFC 919), except in /31 (RFC 3021) and /32. In IPv6:
     the subnet-router anycast address (RFC 4291 section 2.6.1), except in /127 (RFC 6164) and /128.
+    A subnet of ClusterIPs has neither, because it is no link, and may be only a part of Kubernetes' range.
     """
-    return _usable(subnet.prefix, subnet.gateway, subnet.resolver)
+    return _usable(subnet.prefix, subnet.gateway, subnet.resolver, is_link=subnet.ipam != CLUSTER_IPS)
 
 
 @lru_cache(maxsize=4096)
-def _usable(within: str, gateway: str | None, resolver: str | None) -> Space:
+def _usable(within: str, gateway: str | None, resolver: str | None, *, is_link: bool = True) -> Space:
     prefix = checks.prefix(within)
     first, last = int(prefix.network_address), int(prefix.broadcast_address)
-    if prefix.num_addresses > 2:
+    if is_link and prefix.num_addresses > 2:
         first += 1
         last -= prefix.version == 4
     reserved = {number(each) for each in (gateway, resolver) if each is not None}
@@ -42,7 +45,7 @@ def _usable(within: str, gateway: str | None, resolver: str | None) -> Space:
 
 
 def is_reserved(address: IPAddress, prefix: IPNetwork) -> bool:
-    """Whether an address of `prefix` is one of those that `usable` leaves out of every subnet."""
+    """Whether an address of `prefix` is one of those that `usable` leaves out of a link's subnet."""
     return address in prefix and int(address) not in _usable(str(prefix), None, None)
 
 

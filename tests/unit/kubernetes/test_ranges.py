@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import closing, suppress
+from ipaddress import ip_network
 
 import pytest
 from tests.lab.kubernetes.objects import namespace, service
@@ -60,6 +61,20 @@ async def test_further_ranges_come_and_go_without_touching_a_service():
     world.delete("Service", "shop/more")
     await world.sync()
     assert (await routed(world), await world.intent.services.list()) == ({K3S}, [before])
+
+
+@pytest.mark.parametrize(
+    ("first", "wider"), [("10.96.0.0/30", "10.96.0.0/27"), ("fd00:96::/126", "fd00:96::/123")]
+)
+async def test_each_address_of_a_widened_range_is_served(first, wider):
+    world = await set_up(cidr("kubernetes", first))
+    await world.sync()
+    addresses = [str(address) for address in ip_network(wider).hosts()]
+    world.apply(
+        cidr("wider", wider), *(at(address, f"s{number}") for number, address in enumerate(addresses))
+    )
+    assert await world.sync() == {}
+    assert {service.ips[0] for service in await world.intent.services.list()} == {*addresses}
 
 
 async def test_an_old_server_gets_kubeadms_range_or_the_one_that_the_report_asks_for():
