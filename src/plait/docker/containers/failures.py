@@ -9,6 +9,8 @@ sends none (moby, daemon/stop.go). If the agent has missed the events, a stop si
 Rule 4: a container that had ended before the agent saw it in Plait's networks counts as stopped.
 Rule 5: Compose replaces all containers before it starts the first, so a new one has `DEPLOY_S` for its start.
 Rule 6: a container may fail its health check within its grace period after a stop signal, while it drains.
+Rule 7: a container has run out of memory only if SIGKILL has ended it. Docker's `OOMKilled` also stays set
+for the whole run after the kernel has killed any other of its processes (moby, daemon/monitor.go).
 """
 
 from collections.abc import Sequence
@@ -30,6 +32,7 @@ DEPLOY_S = 45.0
 _USUAL_GRACE_S, _UNLIMITED_GRACE_S = 10, 600
 _SIGNALLED = 128
 """A process that a signal ends has this exit code, plus the signal's number."""
+_KILLED = _SIGNALLED + 9
 _ERROR_SHOWN = 200
 
 
@@ -159,7 +162,7 @@ def _was_stopped(container: Container, events: Events) -> bool:
         return False
     if not container.has_run or not state.has_started_after(events.stopped_at):
         return True
-    if state.oom_killed or not state.has_started_after(events.died_at):
+    if _is_out_of_memory(container) or not state.has_started_after(events.died_at):
         return False
     return container.always_restarts or state.exit_code - _SIGNALLED in container.stop_signals
 
@@ -173,9 +176,14 @@ def _failure(replica: Observed, now: float) -> str:
         return f"it can't start: {' '.join(state.error.split())[-_ERROR_SHOWN:]}"
     if replica.events.is_interrupted:
         return "it ended with Docker or its host, and was not restarted"
-    if state.oom_killed:
+    if _is_out_of_memory(replica.container):
         return "out of memory"
-    return f"exit code {state.exit_code}" if state.exit_code else ""
+    earlier = "; earlier, the kernel killed one of its processes for memory" if state.oom_killed else ""
+    return f"exit code {state.exit_code}{earlier}" if state.exit_code else ""
+
+
+def _is_out_of_memory(container: Container) -> bool:
+    return container.state.oom_killed and container.state.exit_code == _KILLED
 
 
 def _has_successor(failed: Container, replicas: Sequence[Observed]) -> bool:
