@@ -141,4 +141,4 @@ def _read(descriptor: int) -> bytes:
         content += portion
         if len(content) > MAX_CONFIGURATION_BYTES:
             most = f"{MAX_CONFIGURATION_BYTES:,} bytes"
-            raise OSError(errno.EFBIG, f"it has more than {most}: name the file with the options")
+            raise OSError(errno.EFBIG, f"it has more than {most}: shorten it, or name another file")

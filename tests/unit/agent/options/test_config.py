@@ -256,9 +256,7 @@ def test_a_file_that_is_no_configuration_is_refused_without_reading_all_of_it(fi
     with file.open("wb") as log:
         log.truncate(100 << 20)
     for wrong in (file, Path("/dev/zero")):
-        with pytest.raises(
-            ConfigError, match=r"can't be read: it has more than 1,048,576 bytes: name the file"
-        ):
+        with pytest.raises(ConfigError, match=r"can't be read: it has more than 1,048,576 bytes: shorten it"):
             load(file=wrong, environment={})
     file.write_text("a = " + "[" * 100_000)
     with pytest.raises(ConfigError, match="is not TOML"):
