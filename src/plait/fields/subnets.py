@@ -15,7 +15,7 @@ NO_GATEWAY = "none"
 
 _POOL = Notation(parse_pool, "-".join)
 _LEASE = Notation(
-    lambda text: round(spelling.seconds(text)), lambda time_s: table.duration_text(time_s * 1000)
+    lambda text: round(spelling.seconds(text)), lambda time_s: spelling.duration_text(time_s * 1000)
 )
 _ROUTE = Notation(parse_route, lambda route: f"{route.destination}={route.next_hop}")
 _NO_GATEWAY = ("--no-gateway", "Reserve no address for a gateway.")

@@ -230,13 +230,7 @@ def milliseconds(text: str) -> int:
     return round(spelling.seconds(text) * 1000)
 
 
-def duration_text(time_ms: int) -> str:
-    """Return a time in the largest unit that gives a whole number."""
-    units = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1))
-    return next(f"{time_ms // size}{unit}" for unit, size in units if time_ms % size == 0)
-
-
-DURATION = Notation(milliseconds, duration_text)
+DURATION = Notation(milliseconds, spelling.duration_text)
 
 
 def title() -> Any:

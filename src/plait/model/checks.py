@@ -60,19 +60,21 @@ def title(value: str) -> str:
     """A title for people: one line of text, which need not be unique; "" means no title."""
     if len(value) > MAX_TITLE:
         raise Invalid(f"title {value[:40]!r} is not one line of at most {MAX_TITLE} characters", "shorten it")
-    if control := _no_text(value):
-        raise Invalid(f"title {value[:40]!r} is not one line of text", f"remove the character {control[0]!r}")
+    if control := control_character(value):
+        raise Invalid(f"title {value[:40]!r} is not one line of text", f"remove the character {control!r}")
     return value
 
 
 def is_title(value: str) -> bool:
     """Whether a text can be a title."""
-    return len(value) <= MAX_TITLE and not _no_text(value)
+    return len(value) <= MAX_TITLE and not control_character(value)
 
 
-def _no_text(value: str) -> re.Match[str] | None:
+def control_character(value: str) -> str:
+    """Return the first character that one line of text can't have; "" if there is none."""
     # Compiling the pattern would delay each command by 2 ms.
-    return None if value.isprintable() else re.search(_NO_TEXT, value)
+    found = None if value.isprintable() else re.search(_NO_TEXT, value)
+    return "" if found is None else found[0]
 
 
 def rule_name(value: str) -> str:

@@ -294,6 +294,18 @@ def seconds(text: str) -> float:
     return float(sum(Decimal(amount) * _MILLISECONDS[unit] for amount, unit in parts) / 1000)
 
 
+def time_text(time_s: float) -> str:
+    """Return a time for a message, like "31d"."""
+    time_ms = round(time_s * 1000)
+    return duration_text(time_ms) if time_ms else f"{time_s:g} s"
+
+
+def duration_text(time_ms: int) -> str:
+    """Return a time in the largest unit that gives a whole number."""
+    unit = next(unit for unit in ("d", "h", "m", "s", "ms") if time_ms % _MILLISECONDS[unit] == 0)
+    return f"{time_ms // _MILLISECONDS[unit]}{unit}"
+
+
 def _is_number(text: str) -> bool:
     return text.isascii() and text.isdigit()
 

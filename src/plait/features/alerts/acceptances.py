@@ -7,6 +7,7 @@ from plait.features.alerts.journal import MAX_AGE_S
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import IntentError
 from plait.model.accepted_problems import Acceptance, AcceptedProblems
+from plait.model.checks import control_character
 from plait.model.codec import encode
 from plait.operations.operation import UsageError
 from plait.store import keys
@@ -14,6 +15,7 @@ from plait.store.api import Delete, Put, Store
 from plait.store.reads import read_object
 
 MAX_ACCEPTED, MAX_TEXT = 200, 300
+LONGEST_MAINTENANCE_S = 30 * 86400
 
 InForce = dict[tuple[str, str], Acceptance]
 """Acceptances by code and object."""
@@ -22,10 +24,12 @@ InForce = dict[tuple[str, str], Acceptance]
 def check_texts(*texts: str) -> None:
     """Raise UsageError for a text that an acceptance can't have."""
     for text in texts:
-        if not (0 < len(text) <= MAX_TEXT and text.isprintable()):
+        if not 0 < len(text) <= MAX_TEXT:
             raise UsageError(
                 f"{text[:40]!r} can't be stored", f"write one line of 1 to {MAX_TEXT} characters"
             )
+        if control := control_character(text):
+            raise UsageError(f"{text[:40]!r} is not one line of text", f"remove the character {control!r}")
 
 
 async def change(store: Store, edit: Callable[[InForce], Acceptance]) -> Acceptance:

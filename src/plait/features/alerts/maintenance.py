@@ -7,13 +7,14 @@ from typing import Literal, TypedDict
 import click
 from msgspec.structs import replace
 
-from plait.features.alerts.acceptances import InForce, change, check_texts
+from plait.features.alerts.acceptances import LONGEST_MAINTENANCE_S, InForce, change, check_texts
 from plait.intent.cluster.host_states import host_states
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import NotFound
 from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
 from plait.model.applications import Application
 from plait.model.causes import APPLICATION, application_scope, host_scope
+from plait.model.spelling import time_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
@@ -21,7 +22,7 @@ from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_object, readable
 
-_USUAL_S, _LONGEST_S = 3600, 30 * 86400
+_USUAL_S = 3600
 _NAMES_SHOWN = 10
 
 
@@ -51,13 +52,13 @@ async def start(context: Context, name: str, *, for_s: float | None, reason: str
     application have the same NAME, write host:NAME or application:NAME.
     """
     lasts_s = _USUAL_S if for_s is None else for_s
-    if not 1 <= lasts_s <= _LONGEST_S:
-        raise UsageError(f"maintenance can't last {lasts_s:g} s", "choose 1s to 30d")
+    if not 1 <= lasts_s <= LONGEST_MAINTENANCE_S:
+        raise UsageError(f"maintenance can't last {time_text(lasts_s)}", "choose 1s to 30d")
     check_texts(name, reason or "none")
     known = await _scopes(context.store)
     if (scope := _find(name, context.project, known)) is None:
         kind, _, application = name.partition(":")
-        if kind != APPLICATION or not application:
+        if kind != APPLICATION or not application.rpartition("/")[2]:
             names = ", ".join(sorted(known, reverse=True)[:_NAMES_SHOWN]) or "none"
             raise NotFound(
                 f"{name!r} is neither a host nor an application (known: {names})",

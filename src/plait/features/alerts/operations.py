@@ -11,7 +11,7 @@ from plait.api.resource import ApiExtension, Resource
 from plait.diagnose.problems import line_of
 from plait.diagnose.status import overview, settled_overview
 from plait.features.alerts import commands
-from plait.features.alerts.acceptances import InForce, change, check_texts
+from plait.features.alerts.acceptances import LONGEST_MAINTENANCE_S, InForce, change, check_texts
 from plait.features.alerts.journal import MAX_AGE_S
 from plait.features.alerts.maintenance import maintenance
 from plait.features.alerts.messages import IncidentRow, incident_row
@@ -19,8 +19,9 @@ from plait.features.alerts.model import JournalRecord
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import NotFound
-from plait.model.accepted_problems import Acceptance, acceptance_of, object_of
+from plait.model.accepted_problems import MAINTENANCE, Acceptance, acceptance_of, object_of
 from plait.model.entities import Problem
+from plait.model.spelling import time_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
@@ -76,7 +77,12 @@ async def accept(
     An OBJECT without its part after the colon, like h1, stands for all its parts, including future ones.
     """
     if for_s is not None and not 0 < for_s <= _LONGEST_S:
-        raise UsageError(f"an acceptance can't last {for_s:g} s", "choose 1s to 3650d, or leave --for out")
+        raise UsageError(
+            f"an acceptance can't last {time_text(for_s)}", "choose 1s to 3650d, or leave --for out"
+        )
+    if code == MAINTENANCE and for_s is not None and for_s > LONGEST_MAINTENANCE_S:
+        for_s = LONGEST_MAINTENANCE_S
+        context.warn(f"this is maintenance, so it ends after {time_text(for_s)}: see 'plait maintenance'")
     check_texts(code, object, reason or "none")
     new = Acceptance(code=code, object=object, until=for_s and time.time() + for_s, reason=reason)
     seen = await overview(context.store)

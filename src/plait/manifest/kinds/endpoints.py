@@ -29,6 +29,7 @@ from plait.manifest.kinds.objects import (
     qos_change,
 )
 from plait.manifest.kinds.topology import SubnetObject, canonical_options, find_subnets
+from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import Group
@@ -246,8 +247,8 @@ def _check_fields(check: HealthCheck | None) -> dict[str, Any]:
     return {
         "health": check_text(check),
         "health_port": check.port,
-        "interval": table.duration_text(check.interval_ms),
-        "timeout": None if check.timeout_ms == usual_ms else table.duration_text(check.timeout_ms),
+        "interval": spelling.duration_text(check.interval_ms),
+        "timeout": None if check.timeout_ms == usual_ms else spelling.duration_text(check.timeout_ms),
         "rise": check.rise,
         "fall": check.fall,
     }

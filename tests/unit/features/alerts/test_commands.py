@@ -115,7 +115,29 @@ def test_an_acceptance_expires(plait, monkeypatch) -> None:
     assert states(plait) == ["warning"]
 
 
+def test_an_acceptance_with_the_code_of_maintenance_keeps_its_limit(plait, monkeypatch) -> None:
+    done = plait("problem", "accept", "maintenance", "host:h1", "--force", "--for", "3000d")
+    assert "ends after 30d" in done.err
+    now = time.time()
+    for days, state in ((29, "accepted"), (31, "warning")):
+        monkeypatch.setattr(time, "time", lambda days=days: now + days * 86400)
+        assert states(plait) == [state]
+
+
+@pytest.mark.parametrize("reason", ["port\u00a08080", "\U0001f469\u200d\U0001f4bb knows"])
+def test_a_reason_takes_the_text_that_a_title_takes(plait, reason) -> None:
+    plait.ok("problem", "accept", *CLOSED, "--reason", reason)
+    plait.ok("maintenance", "start", "h1", "--reason", reason)
+    for kind in ("problem", "maintenance"):
+        assert [row["reason"] for row in plait.ok(kind, "list", "-o", "json").json] == [reason]
+
+
 def test_bad_input_changes_nothing(refused) -> None:
+    refused("problem", "accept", *CLOSED, "--for", "3651d", code=2, says="can't last 3651d")
+    refused("problem", "accept", *CLOSED, "--reason", "a\u202eb", code=2, says="the character '\\u202e'")
+    refused("maintenance", "start", "h1", "--for", "31d", code=2, says="can't last 31d")
+    for name in ("application:/", "application:default/"):
+        refused("maintenance", "start", name, says="is neither a host nor an application")
     refused("problem", "accept", "host-dead", "h1", says="'h1' has no problem 'host-dead'")
     refused("problem", "accept", *CLOSED, "--for", "0", code=2, says="can't last 0 s")
     refused("problem", "accept", *CLOSED, "--reason", "a\nb", code=2, says="one line")
