@@ -18,6 +18,7 @@ from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import has_kernel_datapath
 from plait.net.stream import Unreachable
 from plait.net.vswitch.connection import Vswitch
+from plait.net.vswitch.stale_taps import plan_stale_taps
 from plait.net.vswitch.types import (
     KERNEL,
     Attachment,
@@ -31,6 +32,7 @@ from plait.net.vswitch.types import (
     UnderlayUnusable,
 )
 from plait.tasks import closed_after
+from plait.wire.ovsdb.operations import OvsdbError
 
 from .conftest import DATAPATH, wait_for
 
@@ -102,6 +104,30 @@ async def test_an_empty_database_becomes_a_bridge_with_tunnels(switch: Any) -> N
         "map", [["key", "flow"], ["local_ip", "192.0.2.1"], ["remote_ip", "flow"]],
     ]  # fmt: skip
     await vswitch.close()
+
+
+def add_as_libvirt(switch: Any, tap: str, mac: str) -> None:
+    ids = f'external_ids:attached-mac="{mac}"', "external_ids:iface-id=vm"
+    row = "--may-exist", "add-port", "br-int", tap, "other_config:transient=true"
+    switch.vsctl(*row, "--", "set", "interface", tap, *ids)
+
+
+async def test_a_stale_row_is_gone_when_the_bridge_is_ensured_unless_libvirt_has_used_it_again(
+    switch: Any, vswitch: Vswitch
+) -> None:
+    for tap in ("vnet0", "vnet1"):
+        add_as_libvirt(switch, tap, "52:54:00:00:00:01")
+    wait_for(lambda: column(switch, "interface", "vnet1", "ofport") == -1, "the switch misses the taps")
+    async with closed_after(await Vswitch.connect(switch.target)) as late:
+        outdated = plan_stale_taps(late._index, "br-int")
+        switch.ip("tuntap", "add", "vnet1", "mode", "tap")
+        switch.ip("link", "set", "vnet1", "address", "fe:54:00:00:00:01", "up")
+        wait_for(lambda: column(switch, "interface", "vnet1", "ofport") != -1, "the switch has the tap")
+        with pytest.raises(OvsdbError, match="timed out"):
+            await late._database.transact(*outdated)
+        await late.ensure_bridge(CONFIG)
+        assert [name for name in switch.vsctl("list-ports", "br-int").split() if "vnet" in name] == ["vnet1"]
+        assert late.device_of("vm") == "vnet1"
 
 
 async def test_the_datapath_that_works_here_is_chosen(switch: Any) -> None:

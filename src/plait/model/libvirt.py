@@ -31,9 +31,17 @@ def port_in(iface_id: str) -> str | None:
     return None if found is None else found[1] + found[2]
 
 
-def tap_mac(port: Port) -> str:
-    """Return the MAC of the tap that libvirt makes for a port's machine (its util/virnetdevtap.c)."""
-    return ("fa" if port.mac.startswith("fe") else "fe") + port.mac[2:]
+def tap_mac(mac: str) -> str:
+    """Return the MAC of the tap that libvirt makes for a NIC with this one (its util/virnetdevtap.c)."""
+    return ("fa" if mac.startswith("fe") else "fe") + mac[2:]
+
+
+def is_tap_of_other(device_mac: str, mac: str) -> bool:
+    """Return whether a device's MAC is one that libvirt gives to the tap of another NIC than `mac`.
+
+    Any other MAC proves nothing, because udev may have replaced libvirt's.
+    """
+    return device_mac.startswith("fe") and device_mac != tap_mac(mac)
 
 
 def admits(port: Port, mac: str | None) -> bool:

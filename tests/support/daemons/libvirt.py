@@ -54,6 +54,14 @@ remember_owner = 0
 cgroup_controllers = []
 namespaces = []
 """
+_LINUX = f"<kernel>{KERNEL}</kernel><initrd>{INITRD}</initrd><cmdline>{COMMAND_LINE}</cmdline>"
+_DOMAIN = """<domain type='qemu'>
+  <name>{name}</name>
+  <memory unit='MiB'>160</memory>
+  <os><type arch='x86_64'>hvm</type>{boot}</os>
+  <features><acpi/></features>
+  <devices>{interface}<controller type='usb' model='none'/><memballoon model='none'/></devices>
+</domain>"""
 
 
 class Libvirt:
@@ -111,6 +119,12 @@ class Libvirt:
     def virsh(self, *words: str) -> str:
         """Return the output of `virsh`. Raises CommandError."""
         return run([*self._inside, "virsh", *words], timeout_s=BOOT_S)
+
+    def define(self, name: str, interface: str = "", *, boot: str = _LINUX) -> None:
+        """Define a guest with these elements of XML."""
+        file = self.directory / "domain.xml"
+        file.write_text(_DOMAIN.format(name=name, interface=interface, boot=boot))
+        self.virsh("define", str(file))
 
     def follow(self, commands: str, *, initrd: Path = INITRD, memory_mib: int = 160) -> str:
         """Run a guide's commands, with a guest without a disk, and NICs for the userspace datapath."""

@@ -8,6 +8,7 @@ from plait.agent.machines.matching import Match, match
 from plait.model.entities import Port
 from plait.model.libvirt import interface_id
 from plait.net.vswitch.index import FOUND_PORT, SwitchIndex
+from plait.net.vswitch.stale_taps import plan_stale_taps
 from plait.net.vswitch.types import Interface
 from plait.wire.ovsdb.replica import RowChange
 from plait.wire.ovsdb.values import Uuid
@@ -98,6 +99,49 @@ def test_a_tap_with_another_mac_or_a_later_one_does_not_displace_a_machine():
     assert taps_of(ONE, clone) == []
     assert taps_of(port(1, security=False), clone, original) == ["vnet10", "vnet9"]
     assert taps_of(ONE, original, original) == ["vnet9", "vnet10"]
+
+
+TRANSIENT = {"transient": "true"}
+RUNNING = {"ofport": 1, "ifindex": 7, "mac_in_use": "fe:54:00:00:00:01"}
+
+
+@pytest.mark.parametrize(
+    ("columns", "other_config", "is_stale"),
+    [
+        (RUNNING, TRANSIENT, False),
+        ({}, TRANSIENT, False),  # The switch has not opened the tap yet.
+        (RUNNING | {"mac_in_use": "3a:11:22:33:44:55"}, TRANSIENT, False),
+        (
+            {"ofport": -1, "error": "could not add network device vnet0 to ofproto (No memory)"},
+            TRANSIENT,
+            False,
+        ),
+        (RUNNING | {"mac_in_use": "fe:54:00:00:00:02"}, TRANSIENT, True),
+        (RUNNING | {"ifindex": 0}, TRANSIENT, True),
+        ({"ofport": -1, "error": "could not open network device vnet0 (No such device)"}, TRANSIENT, True),
+        (
+            {"ofport": -1, "error": "could not add vnet0 to ofproto (Device or resource busy)"},
+            TRANSIENT,
+            True,
+        ),
+        (RUNNING | {"ifindex": 0}, {}, False),
+        (RUNNING | {"mac_in_use": "fe:ff:ff:ff:ff:ff"}, {}, False),
+    ],
+)
+def test_a_row_of_libvirt_binds_no_port_and_is_removed_if_its_tap_is_gone_or_another_machines(
+    columns, other_config, is_stale
+):
+    index, ids = SwitchIndex(), {"iface-id": ONE.id, "attached-mac": MAC}
+    rows = {
+        "Interface": {"name": "vnet0", "external_ids": ids, **columns},
+        "Port": {"name": "vnet0", "interfaces": Uuid("Interface"), "other_config": other_config},
+        "Bridge": {"name": "br-int", "ports": Uuid("Port")},
+    }
+    index.apply([RowChange(table, Uuid(table), None, row) for table, row in rows.items()])
+    assert len(index.with_port_id(ONE.id, "br-int")) == (not is_stale)
+    assert not (is_stale and index.interfaces["vnet0"].is_attached)
+    assert [step["op"] for step in plan_stale_taps(index, "br-int")] == ["wait", "mutate"] * is_stale
+    assert plan_stale_taps(index, "br-other") == []
 
 
 def test_a_note_counts_only_for_the_tap_that_it_was_written_for():

@@ -95,7 +95,7 @@ def _outside(ports: Iterable[Port], vswitch: Vswitch) -> dict[str, Fault]:
     return {
         port.id: fault_kinds.TAP_OUTSIDE(id=port.id, port=port.name, device=device)
         for port in ports
-        if (device := loose.get(tap_mac(port))) is not None and device not in inside
+        if (device := loose.get(tap_mac(port.mac))) is not None and device not in inside
     }
 
 

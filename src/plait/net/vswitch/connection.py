@@ -33,6 +33,7 @@ from plait.net.vswitch.plan import (
     plan_unplug,
 )
 from plait.net.vswitch.report import Report
+from plait.net.vswitch.stale_taps import plan_stale_taps
 from plait.net.vswitch.tunnels import plan_tunnels, rival_tunnels, tunnel_ofports, tunnel_problems
 from plait.net.vswitch.types import (
     BORDER_PORT,
@@ -65,6 +66,8 @@ SETTLE_TIMEOUT_S = 10.0
 """How long ovs-vswitchd may take for a change of the bridge; with 1,000 ports it takes about 0.1 s."""
 
 _ATTEMPTS = 3
+_RACES = ("constraint violation", "timed out")
+"""The errors of a transaction whose name another program has taken, or whose `require` has failed."""
 
 
 class Vswitch:
@@ -83,6 +86,8 @@ class Vswitch:
         self._host_uplink: str | UnsetType | None = UNSET
         self._writing = asyncio.Lock()
         self._is_woken = asyncio.Event()
+        self.foreign_changed = asyncio.Event()
+        """Set when `foreign_devices` may have changed. Its one reader clears it."""
         self._untended: set[str] = set()
         self._waiters: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
 
@@ -151,6 +156,7 @@ class Vswitch:
                     for plan in (self._plan_uplinks().operations, self._plan_services()):
                         if plan:
                             await self._settle(plan)
+                await self._write(self._plan_stale_taps)  # libvirt starts once the agent is ready.
                 return info
         raise SwitchMisconfigured(
             f"bridge {config.bridge!r} does not come up on datapath {' or '.join(tried)}",
@@ -233,6 +239,17 @@ class Vswitch:
     def taps(self) -> list[Interface]:
         """Return the working interfaces that other programs have added for endpoints, with a port or not."""
         return [tap for tap in self._index.foreign() if tap.bridge == self._report.bridge and tap.is_attached]
+
+    def foreign_devices(self) -> list[Interface]:
+        """Return the bridge's working devices that other programs have added, with an iface-id or not."""
+        bridge = self._report.bridge
+        return [
+            device
+            for device in map(self._index.interfaces.__getitem__, sorted(self._index.unowned - {bridge}))
+            if device.bridge == bridge
+            and device.is_attached
+            and (device.is_device or device.type == "internal")
+        ]
 
     async def note_port(self, tap: Interface, port_id: str | None) -> None:
         """Set a tap's `found_port`. Raises OvsdbError, ConnectionLost."""
@@ -415,6 +432,7 @@ class Vswitch:
         bridge = self.bridge()
         if bridge is None:
             return
+        await self._write(self._plan_stale_taps)
         await self._write(lambda: self._plan_uplinks().operations)
         await self._write(self._plan_services)
         await self._write(self._plan_host_uplink)
@@ -430,6 +448,9 @@ class Vswitch:
 
     def _planned(self, name: str) -> Sequence[Operation]:
         return self._plans[name](self._index, self._report.bridge)
+
+    def _plan_stale_taps(self) -> Sequence[Operation]:
+        return plan_stale_taps(self._index, self._report.bridge)
 
     def _plan_uplinks(self) -> UplinkPlan:
         return plan_uplinks(self._index, self._report.bridge, self._uplinks, self._vlans)
@@ -461,7 +482,7 @@ class Vswitch:
         await self._write(self._plan_host_uplink)
 
     async def _write(self, plan: Callable[[], Sequence[Operation]]) -> None:
-        """Plan and write. If another program takes a name in between, plan again with its changes."""
+        """Plan and write. If another program writes in between, plan again with its changes."""
         async with self._writing:
             for attempt in range(_ATTEMPTS):
                 operations = plan()
@@ -470,7 +491,7 @@ class Vswitch:
                 try:
                     await self._database.transact(*operations)
                 except OvsdbError as error:
-                    if error.error != "constraint violation" or attempt == _ATTEMPTS - 1:
+                    if error.error not in _RACES or attempt == _ATTEMPTS - 1:
                         raise
                 else:
                     return
@@ -518,6 +539,8 @@ class Vswitch:
     def _note(self, differences: Sequence[Difference]) -> None:
         self._report.take(differences)
         for before, after in differences:
+            if any(interface is not None and not interface.is_owned for interface in (before, after)):
+                self.foreign_changed.set()
             if after is not None and after.bridge == self._report.bridge and after.is_owned:
                 self._untended.add(after.name)
             elif before is not None:

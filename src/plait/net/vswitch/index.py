@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 from plait.model.entities import Port
-from plait.model.libvirt import admits, port_in
+from plait.model.libvirt import admits, is_tap_of_other, port_in
 from plait.net.vswitch.types import KERNEL, BridgeInfo, Interface, PortIo
 from plait.wire.ovsdb.replica import Row, RowChange
 from plait.wire.ovsdb.values import Uuid, Value, as_map, as_set, optional
@@ -40,16 +40,19 @@ COLLECTOR = "plait-collector"
 SUBPORT = "plait-subport"
 """The key in an Interface's external_ids that names the subport whose trunk end it is."""
 
+NO_DEVICE, _HAS_MASTER = "No such device", "Device or resource busy"
+"""The kernel's errors in an Interface's `error`. The kernel's datapath can't take a Linux bridge's port."""
+
 MONITORED: Mapping[str, Sequence[str]] = {
     "Open_vSwitch": ("bridges", "cur_cfg", "datapath_types", "iface_types"),
     "Bridge": (
         "name", "ports", "datapath_type", "datapath_id", "fail_mode", "protocols", "controller",
         "other_config", "external_ids",
     ),
-    "Port": ("name", "interfaces", "external_ids", "tag"),
+    "Port": ("name", "interfaces", "external_ids", "other_config", "tag"),
     "Interface": (
         "name", "type", "options", "ofport", "ofport_request", "external_ids", "error",
-        "mtu", "mtu_request", "admin_state", "link_state", "ifindex", "bfd", "bfd_status",
+        "mtu", "mtu_request", "admin_state", "link_state", "ifindex", "mac_in_use", "bfd", "bfd_status",
     ),
 }  # fmt: skip
 
@@ -77,6 +80,7 @@ class SwitchIndex:
         self.peers: set[str] = set()
         self.tunnels: set[str] = set()
         self.collectors: set[str] = set()
+        self.unowned: set[str] = set()
         self.root: tuple[Uuid, Row] | None = None
         self._bridge_names: dict[Uuid, str] = {}
         self._bridge_of: dict[Uuid, Uuid] = {}
@@ -118,6 +122,11 @@ class SwitchIndex:
         """Yield the interfaces to which other programs have given an iface-id or a MAC."""
         rows = (self._rows[uuid] for uuids in self._by_iface_id.values() for uuid in uuids)
         return (self.interfaces[str(row.get("name", ""))] for row in rows)
+
+    def stale_rows(self) -> Iterator[tuple[Uuid, Row]]:
+        """Yield the rows of the interfaces that are stale."""
+        rows = ((uuid, self._rows[uuid]) for uuids in self._by_iface_id.values() for uuid in uuids)
+        return ((uuid, row) for uuid, row in rows if self.interfaces[str(row.get("name", ""))].is_stale)
 
     def on_bridge(self, bridge: str) -> Iterator[Interface]:
         """The bridge's interfaces."""
@@ -230,6 +239,7 @@ class SwitchIndex:
         self.peers.discard(interface.name)
         self.tunnels.discard(interface.name)
         self.collectors.discard(interface.name)
+        self.unowned.discard(interface.name)
         if interface.bridge is not None:
             _discard(self._on_bridge, interface.bridge, interface.name)
         if interface.port_id is not None:
@@ -247,6 +257,8 @@ class SwitchIndex:
             self.tunnels.add(interface.name)
         if interface.collector is not None:
             self.collectors.add(interface.name)
+        if not interface.is_owned:
+            self.unowned.add(interface.name)
         if interface.bridge is not None:
             self._on_bridge.setdefault(interface.bridge, set()).add(interface.name)
         if interface.port_id is not None:
@@ -260,9 +272,12 @@ class SwitchIndex:
         external_ids = as_map(row.get("external_ids"))
         port_id = external_ids.get("iface-id")
         mac = str(external_ids.get("attached-mac", "")).lower() or None
-        found, has_other_mac = None, False
-        if (foreign := _foreign_iface_id(row)) is not None:
-            found = _found_port(None if port is None else self._ports.get(port), mac, foreign)
+        holder = None if port is None else self._ports.get(port)
+        found, has_other_mac, foreign = None, False, _foreign_iface_id(row)
+        if is_stale := foreign is not None and _is_stale(row, holder, mac):
+            port_id = None
+        elif foreign is not None:
+            found = _found_port(holder, mac, foreign)
             port_id, has_other_mac = self._port_of_tap(foreign, mac, found)
         states = optional(row.get("admin_state")), optional(row.get("link_state"))
         return Interface(
@@ -288,13 +303,14 @@ class SwitchIndex:
             is_admin_up=states[0] == "up",
             is_up=states == ("up", "up"),
             ifindex=_int(row.get("ifindex")),
-            recorded_ifindex=_recorded_ifindex(None if port is None else self._ports.get(port)),
+            recorded_ifindex=_recorded_ifindex(holder),
             vlan=_int(None if port is None else self._ports.get(port, {}).get("tag")),
             foreign_id=foreign,
             attached_mac=mac,
             machine=str(external_ids.get("vm-id", "")) or None,
             found_port=found,
             has_other_mac=has_other_mac,
+            is_stale=is_stale,
         )
 
     def _port_of_tap(self, iface_id: str, mac: str | None, found: str | None) -> tuple[str, bool]:
@@ -327,6 +343,16 @@ def _foreign_iface_id(row: Row | None) -> str | None:
     ids = as_map(row.get("external_ids"))
     found = ids.get("iface-id", ids.get("attached-mac"))
     return None if found is None else str(found)
+
+
+def _is_stale(row: Row, port: Row | None, mac: str | None) -> bool:
+    """Whether a row is libvirt's, and its tap is gone or another machine's: see `stale_taps.py`."""
+    if mac is None or as_map((port or {}).get("other_config")).get("transient") != "true":
+        return False
+    error = str(optional(row.get("error")) or "")
+    if _int(row.get("ifindex")) == 0 or NO_DEVICE in error or _HAS_MASTER in error:
+        return True
+    return is_tap_of_other(str(optional(row.get("mac_in_use")) or ""), mac)
 
 
 def _found_port(port: Row | None, mac: str | None, iface_id: str) -> str | None:

@@ -1,6 +1,7 @@
 """Plans the OVSDB operations from the actual to the desired state. Pure; without a difference there is none.
 
-Rule 1: interfaces without `external_ids:plait=owned` are never changed or removed.
+Rule 1: interfaces without `external_ids:plait=owned` are never changed or removed, except by
+`stale_taps.py`.
 Rule 2: a batch is one transaction, for ovs-vswitchd goes through all its ports for every change it sees.
 
 A port is removed and added again when its device has another `ifindex`, because `ovs-vswitchd` 3.1 goes on

@@ -10,7 +10,7 @@ from plait.flows.zones import LAST_PORT
 from plait.model.tunnels import Tunnel
 from plait.net.vswitch.collectors import collector_ports
 from plait.net.vswitch.host_ports import host_uplink_ports, services_ofport
-from plait.net.vswitch.index import SwitchIndex
+from plait.net.vswitch.index import NO_DEVICE, SwitchIndex
 from plait.net.vswitch.peers import peer_ofports, peers_up
 from plait.net.vswitch.subports import is_whole, number_taken
 from plait.net.vswitch.tunnels import tunnel_ofports
@@ -214,7 +214,7 @@ class Report:
             self.attachments.put(port_id, None)
             self.links.put(port_id, None)
         else:
-            self.attachments.put(port_id, Attachment(port_id, first.name, first.ofport))
+            self.attachments.put(port_id, Attachment(port_id, first.name, first.ofport, first.machine))
             self.links.put(port_id, Link(port_id, first.mtu_bytes, first.is_up))
 
     def _problem_of(self, name: str) -> InterfaceProblem | None:
@@ -250,4 +250,4 @@ def _number_too_large(name: str, ofport: int) -> str:
 
 def is_missing_device(reason: str) -> bool:
     """Whether an interface's problem is that its device does not exist. Open vSwitch quotes ENODEV."""
-    return _DELETED in reason or "No such device" in reason
+    return _DELETED in reason or NO_DEVICE in reason

@@ -169,11 +169,12 @@ class PlugFailure:
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """Port `port_id` is at OpenFlow port number `ofport` of the bridge."""
+    """Port `port_id` is at OpenFlow port number `ofport` of the bridge. `machine`: see `Interface`."""
 
     port_id: str
     device: str
     ofport: int
+    machine: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,6 +284,8 @@ class Interface:
     """The id of the port that the agent has found by `attached_mac`."""
     has_other_mac: bool = False
     """Whether its port is known, and has another MAC than `attached_mac`."""
+    is_stale: bool = False
+    """Whether libvirt has left its row behind (`stale_taps.py`). It has no `port_id` then."""
 
     @property
     def followed_port(self) -> str | None:
@@ -292,7 +295,7 @@ class Interface:
     @property
     def is_attached(self) -> bool:
         """Whether ovs-vswitchd gave it a port number (-1: it could not), and the device is still there."""
-        return self.ofport is not None and self.ofport > 0 and not self.is_gone
+        return self.ofport is not None and self.ofport > 0 and not (self.is_gone or self.is_stale)
 
     @property
     def tunnel(self) -> Tunnel | None:

@@ -1,0 +1,28 @@
+"""Removes the rows that libvirt has left behind, as it does at a power cut. Pure.
+
+libvirt marks its rows as transient, but Debian's units of Open vSwitch don't delete those at a boot. The next
+guest gets the same tap name, even in another network, and the switch would attach that tap.
+
+Rule 1: a row of libvirt's is stale if its tap is gone, or is another machine's. libvirt creates a tap and
+sets its MAC before it writes the row, so the row of a running machine never is.
+Rule 2: a stale row binds no port, even before it is removed (`index.py`).
+Rule 3: the removal fails if the row has changed meanwhile, because libvirt uses an existing row again.
+"""
+
+from plait.net.vswitch.index import SwitchIndex
+from plait.net.vswitch.plan import moved_ports
+from plait.wire.ovsdb.operations import Operation, is_row, require
+
+_JUDGED_BY = ("external_ids", "ofport", "ifindex", "mac_in_use", "error")
+
+
+def plan_stale_taps(index: SwitchIndex, bridge: str) -> list[Operation]:
+    """Return the transaction that removes the bridge's stale rows."""
+    unchanged, removed = [], []
+    for uuid, row in index.stale_rows():
+        tap = index.interfaces[str(row["name"])]
+        if tap.bridge == bridge and tap.port_uuid is not None:
+            columns = {column: row.get(column, frozenset()) for column in _JUDGED_BY}
+            unchanged.append(require("Interface", is_row(uuid), [columns]))
+            removed.append(tap.port_uuid)
+    return [*unchanged, *moved_ports(index.bridges[bridge][0], added=[], removed=removed)] if removed else []
