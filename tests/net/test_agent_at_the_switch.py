@@ -318,6 +318,16 @@ async def test_a_port_comes_in_once_its_number_leaves_room_for_its_zones(host: H
         assert host.plugging.problem(asked) is None
 
 
+async def test_an_attachment_has_the_machine_that_libvirt_wrote(host: Host) -> None:
+    async with host.running():
+        host.switch.add_veths("vnet0")
+        host.engine.change([Change(Port, "p", port("p"))])
+        ids = "external_ids:iface-id=p", "external_ids:vm-id=its-uuid"
+        host.switch.vsctl("add-port", BRIDGE, "vnet0", "--", "set", "interface", "vnet0", *ids)
+        await until(lambda: host.attachment("p"))
+        assert host.attachment("p").machine == "its-uuid"
+
+
 async def test_a_hypervisor_names_a_port_by_its_name(host: Host) -> None:
     name = "3f8e0d5c-6a4b-4c2e-9d1f-0a1b2c3d4e5f"
     first, second = (msgspec.structs.replace(port(id), name=name) for id in ("p1", "p2"))

@@ -331,7 +331,7 @@ class SwitchDatabase(Part):
             if not vswitch.has_device_port(id) and self._requested.pop(id, None) is not None:
                 self._dirty.add(id)
                 self._wake.set()
-        held = self._zones.are_held(Attachment(a.port_id, a.ofport) for a in change.attached)
+        held = self._zones.are_held(Attachment(a.port_id, a.ofport, a.machine) for a in change.attached)
         changes += [Change(Attachment, a.port, a) for a, is_own in held.items() if is_own]
         unflushed = {a.port: a for a, is_own in held.items() if not is_own}
         changes += [Change(Attachment, id, None) for id in unflushed if id not in change.detached]

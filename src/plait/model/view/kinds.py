@@ -129,6 +129,12 @@ def _of_port(port: Port) -> Iterator[Key]:
     yield from (Key("annexes", f"{kind}/{port.id}") for kind in port.annexes)
 
 
+def _of_attachment(attachment: Attachment) -> Iterator[Key]:
+    yield Key("ofport", str(attachment.ofport))
+    if attachment.machine is not None:
+        yield Key("ports of machine", attachment.machine)
+
+
 def _of_network(network: Network) -> Iterator[Key]:
     if network.physical is not None:
         yield Key("external networks", "")
@@ -234,7 +240,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     ),
     # Parts of endpoints.
     Port: ViewKind("port", "port", _of_port, is_of_endpoint=True),
-    Attachment: ViewKind("attachment", sets=_by("ofport", "ofport"), is_of_endpoint=True),
+    Attachment: ViewKind("attachment", sets=_of_attachment, is_of_endpoint=True),
     Endpoint: ViewKind(None, "endpoint", _by("endpoints", "network"), is_of_endpoint=True),
     Subscription: ViewKind(None, "subscription", is_of_endpoint=True, is_own=True),
     Claim: ViewKind(None, "claim", is_of_endpoint=True, is_own=True),

@@ -158,16 +158,30 @@ class Lens:
         return self._view.port_at(ofport)
 
     def ports_beside(self, id: str) -> tuple[Port, ...]:
-        """Return the other ports of the container that has a port of this host, sorted by id."""
+        """Return the other ports of the container or machine that has a port of this host, sorted by id.
+
+        Each port of a cloud's guest stands alone, as it does with Neutron's own drivers.
+        """
         port = self.port(id)
-        if port is None or port.stack is None:
+        if port is None or port.tenant is not None:
+            return ()
+        if port.stack is not None:
+            ports = self._sorted(Port, Key("ports of namespace", port.stack))
+        else:
+            ports = self._ports_of_machine(id)
+        return tuple(other for other in ports if other.id != id and other.tenant is None)
+
+    def _ports_of_machine(self, id: str) -> tuple[Port, ...]:
+        self.reads.add(Key("attachment", id))
+        attachment = self._view.get(Attachment, id)
+        if attachment is None or attachment.machine is None:
             return ()
         return tuple(
-            each for each in self._sorted(Port, Key("ports of namespace", port.stack)) if each.id != id
+            filter(None, map(self.port, sorted(self.members("ports of machine", attachment.machine))))
         )
 
     def networks_beside(self, id: str) -> tuple[str, ...]:
-        """Return the other networks of that container, sorted."""
+        """Return the other networks of that container or machine, sorted."""
         port, networks = self.port(id), {each.network for each in self.ports_beside(id)}
         return () if port is None else tuple(sorted(networks - {port.network}))
 

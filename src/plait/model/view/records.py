@@ -87,6 +87,7 @@ _CoreKey = Literal[
     "ports by name",
     "ports of applications",
     "ports of group",
+    "ports of machine",
     "ports of namespace",
     "container",
     "containers of namespace",
@@ -145,10 +146,14 @@ LAST_OFPORT = 0x3FFF
 
 
 class Attachment(msgspec.Struct, frozen=True, gc=False):
-    """The OpenFlow port number of a local port on this host's switch: 1 to LAST_OFPORT."""
+    """The OpenFlow port number of a local port on this host's switch: 1 to LAST_OFPORT.
+
+    `machine`: the id that a hypervisor has written beside all taps of one virtual machine.
+    """
 
     port: str
     ofport: int
+    machine: str | None = None
 
 
 class Arrival(msgspec.Struct, frozen=True, gc=False):

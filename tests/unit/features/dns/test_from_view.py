@@ -175,6 +175,38 @@ def test_a_container_finds_the_names_of_all_its_networks(fed: Feed) -> None:
     assert fed.entries[EntryKey("client", "8")] == Client("n", port="one")
 
 
+def test_a_machine_finds_the_names_of_all_its_networks_and_a_clouds_guest_does_not(fed: Feed) -> None:
+    first = fed.engine.view.get(Port, "p")
+    second, foreign = (replace(first, id=id, name=id, network=f"of-{id}", addresses=()) for id in "qx")
+    for port, ofport, machine in ((first, 7, "one"), (second, 8, "one"), (foreign, 9, "other")):
+        fed.change(Attachment, port.id, Attachment(port.id, ofport, machine))
+        fed.change(Port, port.id, port)
+
+    def beside() -> list[tuple[str, ...]]:
+        return [client.beside for number in "789" if (client := fed.entries.get(EntryKey("client", number)))]
+
+    assert beside() == [("of-q",), ("n",), ()]
+    fed.change(Port, "q", replace(second, tenant="t"))
+    assert beside() == [(), (), ()]
+    fed.change(Port, "q", second)
+    assert beside() == [("of-q",), ("n",), ()]
+    fed.change(Attachment, "q", None)
+    assert beside() == [(), ()]
+
+
+def test_an_internal_nic_does_not_lift_the_restriction_of_a_machines_other_one(fed: Feed) -> None:
+    fed.change(Network, "n", Network(id="n", name="blue", vni=5, is_internal=True))
+    fed.change(Network, "m", Network(id="m", name="front", vni=6))
+    fed.change(Group, "g", Group(id="g", name="g", restrict_dns=True))
+    other = replace(
+        fed.engine.view.get(Port, "p"), id="q", name="q", network="m", addresses=(), groups=("g",)
+    )
+    fed.change(Port, "q", other)
+    for id, ofport in (("p", 7), ("q", 8)):
+        fed.change(Attachment, id, Attachment(id, ofport, "machine"))
+    assert fed.entries[EntryKey("client", "7")].restriction.group == "g"
+
+
 def test_physical_networks_have_names(fed: Feed) -> None:
     fed.change(Network, "out", Network(id="out", name="out", vni=9, physical="public"))
     assert fed.entries[EntryKey("network", "out")] == NamedNetwork("out", "default", is_physical=True)

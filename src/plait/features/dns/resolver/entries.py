@@ -40,7 +40,7 @@ class Restriction(msgspec.Struct, frozen=True, gc=False):
 
 class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     """The network of the port with an OpenFlow port number. A client there sees the names of its network, and
-    of the networks `beside` it, where the same container is.
+    of the networks `beside` it, where the same container or machine is.
 
     `port`, an id, and `restriction` are those of the port by which that container connects to the outside.
     `has_foreign_egress`: see `Port`. `forwards_single_labels`: as Docker does on a bridge, because a stub
