@@ -25,6 +25,7 @@ from plait.agent.health.paths import PathProbes, UnheardHosts
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machines.arrivals import Arrivals
 from plait.agent.machines.finder import PortFinder
+from plait.agent.machines.strays import StrayDevices
 from plait.agent.machines.taps import MachineTaps
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part, Parts, Task, UnderlayPart
@@ -227,7 +228,7 @@ class Driver:
         parts.add(Mappings(engine, conntrack), RemovedBackends(engine, conntrack))
         if access.is_local:
             parts.add(OpenConnections(engine))
-        parts.add(PortFinder(engine, self.store))
+        parts.add(PortFinder(engine, self.store), StrayDevices(engine))
         parts.add(Arrivals(engine, self.store), MachineTaps(engine, is_local=access.is_local))
 
     def _wire_reports(self) -> None:

@@ -472,6 +472,20 @@ TAP_OUTSIDE = FaultKind(
     "shut the machine off and start it again, so that libvirt adds the tap",
     subject="{id}",
 )
+STRAY_DEVICE = _notice(
+    "machine-device-without-port",
+    "device {device} is in bridge {bridge} without a port, because {reason}, so its frames are dropped",
+    "run 'ovs-vsctl del-port {bridge} {device}'; to connect it, then run 'plait port create NAME --network "
+    "NETWORK --host {host} --device {device} --mac MAC' with its endpoint's MAC",
+    subject="{device}",
+)
+STATIC_ADDRESS = _notice(
+    "machine-address",
+    "the machine at port {port!r} uses the address {address} instead of {own}, so these packets are dropped",
+    "let it use DHCP, or give the port that address by 'plait port set {port}' with --address or "
+    "--address-pair",
+    subject="{id}",
+)
 MAC_TWICE = FaultKind(
     "machine-mac-ambiguous",
     "{machine} has the MAC {mac} of several ports ({ports}), so it finds none of them when it starts",

@@ -1,6 +1,7 @@
 """The status beside a QEMU that ends, and takes its tap along. The machine needs no guest for that."""
 
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -85,3 +86,20 @@ def test_a_tap_that_has_left_the_bridge_is_a_problem_until_its_machine_stops(lab
     host.run("ip", "link", "del", "vnet7")
     wait_until(lambda: not codes(), "the report has ended", timeout_s=60, every_s=1)
     lab.frontend.run(lambda intent: intent.ports.delete("lost"))
+
+
+@pytest.mark.slow
+def test_a_device_without_a_port_is_a_notice_until_its_remedy_is_followed(lab: Lab) -> None:
+    def notices() -> list[str]:
+        seen = lab.frontend.run(lambda intent: overview(intent.store))
+        return [notice.remedy for notice in seen.coded_notices if notice.code != "port-down"]
+
+    client = lab.endpoint("client", network="web", host="h1")
+    stray = lab.plain_endpoint("stray", "h1", mac="52:54:00:07:00:11", addresses=("10.0.0.200/24",))
+    stray.host.plug(stray.device)
+    wait_until(notices, "it is reported", timeout_s=60, every_s=1)
+    remove, create = re.findall(r"'(.*?)'", notices()[0])[:2]
+    stray.host.switch.vsctl(*remove.split()[1:])
+    create = create.replace("NAME", "stray --address 10.0.0.200").replace("NETWORK", "web")
+    stray.host.run("sh", "-c", create.replace("MAC", stray.mac).replace("plait", plait_command(), 1))
+    wait_until(lambda: stray.reaches(client.v4) and not notices(), "it is connected", timeout_s=60)

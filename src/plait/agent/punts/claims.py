@@ -1,10 +1,12 @@
 """Addresses that endpoints send from or announce, but that the view does not know as theirs."""
 
 from collections.abc import Iterator
+from time import monotonic
 
 import structlog
 
 from plait.agent.engine import Engine
+from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import Learning
 from plait.model.entities import Endpoint, Port
@@ -154,8 +156,9 @@ class RefusedSenders:
     It logs one line a port for each kind: a MAC, an IPv4 or an IPv6 address.
     """
 
-    def __init__(self, engine: Engine, learning: Learning) -> None:
+    def __init__(self, engine: Engine, learning: Learning, static_addresses: StaticAddresses) -> None:
         self._engine = engine
+        self._static_addresses = static_addresses
         self._learning = learning
         self._logged: dict[str, set[str]] = {}
         engine.on_dirty(self._on_dirty, endpoints=False)
@@ -166,6 +169,8 @@ class RefusedSenders:
         if port is None:
             return
         kind = self._foreign_address_kind(port, origin)
+        if kind in ("IPv4", "IPv6") and origin.address is not None:
+            self._static_addresses.note(port, origin.address, punted.frame, monotonic())
         if kind is None or kind in (logged := self._logged.setdefault(port.id, set())):
             return
         logged.add(kind)

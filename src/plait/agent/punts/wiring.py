@@ -10,6 +10,7 @@ from functools import partial
 
 from plait.agent.engine import Engine
 from plait.agent.health.echoes import answer_probe
+from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.part import Part
 from plait.agent.punts.address_conflicts import AddressConflicts
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
@@ -43,9 +44,11 @@ class PacketServices(Part):
         self._memberships = Memberships(engine, switch, interval_s=query_interval_s)
         self._repeated_requests = RepeatedRequests(engine)
         self._learning = Learning(engine)
+        self._static_addresses = StaticAddresses(engine)
         conflicts = AddressConflicts(engine, switch)
         self.subparts = (
             self._learning,
+            self._static_addresses,
             self._repeated_requests,
             self._advertisements,
             EndpointAnnouncements(engine, switch.put_out, cached_s=CACHED_S),
@@ -98,7 +101,7 @@ class PacketServices(Part):
             Punt.LARGE_ECHO: echoes.answer_large,
             Punt.UNANSWERED: unanswered,
             Punt.MISSED: repeated_requests.hasten,
-            Punt.REFUSED: RefusedSenders(engine, learning).answer,
+            Punt.REFUSED: RefusedSenders(engine, learning, self._static_addresses).answer,
             Punt.NEW_SENDER: partial(note_new_sender, engine.view, claims, learning),
             Punt.BACKEND_REFUSAL: BackendRefusals().forward,
             Punt.FRAGMENT: Fragments().forward,

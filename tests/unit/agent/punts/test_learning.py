@@ -9,6 +9,7 @@ from structlog.testing import capture_logs
 from tests.support.traffic import crafted
 
 from plait.agent.engine import Engine
+from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
@@ -203,7 +204,7 @@ async def test_a_guest_has_its_latest_addresses_and_can_t_change_them_without_en
 
 
 async def test_a_packet_from_an_address_that_was_not_probed_makes_it_the_guest_s(engine: Engine) -> None:
-    refused = RefusedSenders(engine, Learning(engine))
+    refused = RefusedSenders(engine, Learning(engine), StaticAddresses(engine))
     with capture_logs() as logs:
         for source in (MADE, MADE, "::", of_mac(1)):
             refused.answer(packet(1, source))
@@ -215,15 +216,26 @@ async def test_a_link_local_address_is_learned_from_questions_and_not_from_other
     engine: Engine,
 ) -> None:
     learning = Learning(engine)
-    RefusedSenders(engine, learning).answer(packet(1, OF_LINK))
+    RefusedSenders(engine, learning, StaticAddresses(engine)).answer(packet(1, OF_LINK))
     assert made(engine) == {}
     learning.asked(packet(1, MADE))
     learning.asked(packet(1, OF_LINK))
     assert made(engine) == {"p1": (OF_LINK,)}
 
 
+async def test_a_solicitation_from_a_foreign_address_is_a_notice(engine: Engine) -> None:
+    frame = crafted.icmpv6(
+        (mac(1), "fd00:11::1"), ("33:33:ff:00:00:01", "ff02::1:ff00:1"), b"\x87" + bytes(23)
+    )
+    RefusedSenders(engine, Learning(engine), addresses := StaticAddresses(engine)).answer(
+        Punted(1, 5000, frame)
+    )
+    addresses.report(0)
+    assert [(notice.code, notice.subject) for notice in engine.faults.reported] == [("machine-address", "p1")]
+
+
 async def test_a_port_that_sends_as_another_is_logged_once_for_each_kind(engine: Engine) -> None:
-    refused = RefusedSenders(engine, Learning(engine))
+    refused = RefusedSenders(engine, Learning(engine), StaticAddresses(engine))
     with capture_logs() as logs:
         for _ in range(3):
             refused.answer(packet(1, of_mac(2)))
