@@ -12,10 +12,8 @@ import pytest
 from tests.support import power
 from tests.support.daemons.libvirt import (
     BOOT_S,
-    COMMAND_LINE,
     DEBIAN_INITRD,
     INITRD,
-    KERNEL,
     Libvirt,
     Shell,
     accepts,
@@ -27,6 +25,7 @@ from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.pinger import Pinger
+from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not INITRD.exists(), reason="make libvirt runs it")]
@@ -34,16 +33,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(not INITRD.exists(), reason="
 (PREPARE,) = blocks("libvirt.md", "sh h1 h2")
 CREATE, START, MIGRATE, CLONE, PASTE = blocks("libvirt.md", "sh h1")
 ADDRESS = "10.7.0.10"
-DOMAIN = f"""<domain type='qemu'>
-  <name>{{name}}</name>
-  <memory unit='MiB'>160</memory>
-  <os>
-    <type arch='x86_64'>hvm</type>
-    <kernel>{KERNEL}</kernel><initrd>{INITRD}</initrd><cmdline>{COMMAND_LINE}</cmdline>
-  </os>
-  <features><acpi/></features>
-  <devices>{{interface}}<controller type='usb' model='none'/><memballoon model='none'/></devices>
-</domain>"""
 
 
 class Site:
@@ -60,10 +49,6 @@ class Site:
 
     def plait(self, words: str) -> str:
         return self.h1.host.run("sh", "-c", f"{plait_command()} {words}")
-
-    def define(self, at: Libvirt, name: str, interface: str = "") -> None:
-        (file := at.directory / "domain.xml").write_text(DOMAIN.format(name=name, interface=interface))
-        at.virsh("define", str(file))
 
     def shell(self, address: str = ADDRESS) -> Shell:
         return Shell(self.client.namespace, address)
@@ -108,7 +93,7 @@ def test_the_guides_guest_downloads_10_mb_behind_its_security_group(lab, site):
 def test_guests_keep_their_macs_and_rules_over_a_power_failure(lab, site):
     """The second guest has a tap that the agent creates."""
     site.plait("port plug vm-2 --network machines --tap --group servers")
-    site.define(site.h1, "vm-2", site.plait("port libvirt vm-2"))
+    site.h1.define("vm-2", site.plait("port libvirt vm-2"))
     site.h1.virsh("autostart", "vm-2")
     site.h1.virsh("start", "vm-2", "--paused")
     before = site.port("vm-1"), site.port("vm-2")
@@ -125,6 +110,47 @@ def test_guests_keep_their_macs_and_rules_over_a_power_failure(lab, site):
     site.wait_for_faults()
     site.h1.virsh("destroy", "vm-2")
     site.plait("port unplug vm-2")
+
+
+def test_a_guest_keeps_its_connection_over_a_restart_of_open_vswitch(lab, site):
+    host = site.h1.host
+    with site.shell() as guest:
+        host.switch.kill_ovsdb()
+        host.switch.start_ovsdb()
+        host.restart_vswitchd()
+        assert guest.run("echo still") == "still"
+    site.wait_for_faults()
+
+
+def test_a_guest_with_a_static_address_is_a_notice_until_its_port_has_that(lab, site):
+    def is_noticed() -> bool:
+        return "uses the address 10.7.0.99" in site.plait("status")
+
+    with site.shell() as guest:
+        guest.run("ip address add 10.7.0.99/32 dev eth0; arping -c 2 -s 10.7.0.99 10.7.0.1")
+        wait_until(is_noticed, "the status has the notice", timeout_s=60, every_s=1)
+        site.plait("port set vm-1 --address-pair 10.7.0.99")
+        wait_until(lambda: not is_noticed(), "the notice has ended", timeout_s=60, every_s=1)
+        guest.run("ip address del 10.7.0.99/32 dev eth0")
+    site.plait("port set vm-1 --no-address-pairs")
+
+
+def test_a_guest_behind_a_security_group_boots_from_the_network_by_the_guides_rule(lab, site):
+    server, log = lab.endpoint("boot", network="machines", host="h3"), site.h1.directory / "tftp.log"
+    (site.h1.directory / "pxelinux.0").write_text("#!ipxe\nchain second\n" + "# Several blocks.\n" * 500)
+    (site.h1.directory / "second").write_text("#!ipxe\nsleep 999\n")
+    tftp = f"--conf-file= --pid-file= --port=0 --user=root --enable-tftp --tftp-root={site.h1.directory}"
+    dnsmasq = ["dnsmasq", "--keep-in-foreground", "--log-facility=-", *tftp.split()]
+    process = spawn(dnsmasq, name="tftp", journal=lab.journal.path, log=log, namespace=server.namespace)
+    (guide,) = blocks("virtual-machines.md", "sh h1")
+    site.plait("port create pxe --network machines --group servers")
+    site.h1.follow(guide.replace("vm-1", "pxe").replace("10.0.0.9", server.v4))
+    nic = re.sub(r"type='virtio'", "type='e1000'", site.plait("port libvirt pxe"))
+    site.h1.define("pxe", nic, boot="<boot dev='network'/>")
+    site.h1.virsh("start", "pxe")
+    wait_until(lambda: re.search(r"sent \S+/second", log.read_text()), "iPXE runs the file", timeout_s=BOOT_S)
+    process.kill()
+    site.h1.follow("virsh destroy pxe\nplait port delete pxe\nplait rule remove servers tftp")
 
 
 def test_a_cancelled_migration_prepares_the_target_and_leaves_the_port(lab, site):
@@ -170,7 +196,7 @@ def test_a_connection_survives_live_migrations_without_a_command_of_plait(lab, s
 def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
     site.plait("port create vm-3 --network machines")
     printed = site.plait("port libvirt vm-3")
-    site.define(site.h2, "vm-3", re.sub(r"<mac .*?>|<mtu .*?>|<driver>.*</driver>", "", printed, flags=re.S))
+    site.h2.define("vm-3", re.sub(r"<mac .*?>|<mtu .*?>|<driver>.*</driver>", "", printed, flags=re.S))
     site.h2.virsh("start", "vm-3")
     site.wait_for_faults("machine-mac")
     assert site.port("vm-3").host is None
@@ -179,7 +205,7 @@ def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
     site.wait_for_faults("machine-offloads")
     assert "checksum offload" in site.plait("why client vm-3 --port 22 || true")
     site.h2.virsh("destroy", "vm-3")
-    site.define(site.h1, "vm-3", re.sub(r"<mtu .*?>", "", printed))
+    site.h1.define("vm-3", re.sub(r"<mtu .*?>", "", printed))
     site.h1.virsh("start", "vm-3")
     with site.shell(site.port("vm-3").ips[0]) as guest:
         assert guest.downloads(site.client.namespace, site.client.v4)
@@ -193,7 +219,7 @@ def test_a_handwritten_interface_is_corrected_or_reported(lab, site):
 
 
 def test_a_clone_gets_its_own_port_and_never_that_of_a_pasted_original(lab, site):
-    site.define(site.h1, "template")
+    site.h1.define("template")
     site.h1.follow(PASTE.replace("vm-3", "template"))
     clone, create, start = CLONE.replace("vm-1", "template").replace("vm-2", "clone").splitlines()
     site.h1.follow(f"{clone}\n{start}\nvirsh start template")
@@ -222,6 +248,10 @@ def test_a_guest_with_systemd_resolves_short_names_and_has_egress_beside_an_inte
         assert re.findall(r"default via (\S+)", guest.run("ip route")) == ["10.7.0.1"]
         for neighbour in (site.client, disk):
             assert f"from {neighbour.v4}" in guest.run(f"ping -c 3 {neighbour.name}")
+            for server in ("10.7.0.1", "10.8.0.1"):  # Without resolved, a guest asks only one of them.
+                assert (
+                    neighbour.v4 in guest.run(f"busybox nslookup -type=a {neighbour.name} {server}").split()
+                )
         assert guest.downloads(lab.settings.namespace("far"), FAR_V4)
     site.wait_for_faults()
     site.h2.virsh("destroy", "debian")
