@@ -46,7 +46,7 @@ class PublishedListeners(Part):
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._started_at: dict[Attachment, float] = {}
+        self._started_at: dict[tuple[str, int], float] = {}
         self._has_listened: set[tuple[_Container, str]] = set()
         self._closed = UnansweredProbes[tuple[_Container, str]](ROUNDS)
 
@@ -59,7 +59,7 @@ class PublishedListeners(Part):
 
     async def check(self, now: float) -> None:
         """Read the listeners once. `now` is in monotonic seconds."""
-        attachments = list(self._engine.view.all(Attachment))
+        attachments = [(plugged.port, plugged.ofport) for plugged in self._engine.view.all(Attachment)]
         if attachments != list(self._started_at):
             self._started_at = {plugged: self._started_at.get(plugged, now) for plugged in attachments}
         ports = dict(self._containers())
@@ -67,7 +67,7 @@ class PublishedListeners(Part):
         by_container = await asyncio.to_thread(_read_listeners, published) if published else {}
         problems, has_listened = {}, set()
         for container, listeners in by_container.items():
-            started_at = self._started_at[Attachment(container.port, container.ofport)]
+            started_at = self._started_at[container.port, container.ofport]
             for publication, is_served in _match_listeners(published[container], listeners):
                 key = container, publication.id
                 if is_served or key in self._has_listened:
