@@ -130,6 +130,28 @@ async def test_a_stale_row_is_gone_when_the_bridge_is_ensured_unless_libvirt_has
         assert late.device_of("vm") == "vnet1"
 
 
+async def test_a_row_that_libvirt_has_used_again_stays_while_the_switch_lags(
+    switch: Any, vswitch: Vswitch
+) -> None:
+    """The machine has its former tap name, so the row is unchanged, and still has its former error."""
+    add_as_libvirt(switch, "vnet0", "52:54:00:00:00:01")
+    wait_for(lambda: column(switch, "interface", "vnet0", "ofport") == -1, "the switch misses the tap")
+    async with closed_after(await Vswitch.connect(switch.target)) as late:
+        outdated = plan_stale_taps(late._index, "br-int")
+        switch.kill_vswitchd()
+        switch.ip("tuntap", "add", "vnet0", "mode", "tap")
+        switch.ip("link", "set", "vnet0", "address", "fe:54:00:00:00:01", "up")
+        next_cfg = int(switch.vsctl("get", "Open_vSwitch", ".", "next_cfg")) + 1
+        switch.vsctl("set", "Open_vSwitch", ".", f"next_cfg={next_cfg}")  # As libvirt's ovs-vsctl does.
+        with pytest.raises(OvsdbError, match="timed out"):
+            await late._database.transact(*outdated)
+        assert plan_stale_taps(late._index, "br-int") == []
+        switch.start_vswitchd()
+        wait_for(lambda: column(switch, "interface", "vnet0", "ofport") != -1, "the switch has the tap")
+        await late.ensure_bridge(CONFIG)
+        assert "vnet0" in switch.vsctl("list-ports", "br-int").split()
+
+
 async def test_the_datapath_that_works_here_is_chosen(switch: Any) -> None:
     vswitch = await Vswitch.connect(switch.target)
 

@@ -10,6 +10,8 @@ from plait.model.entities import Port
 _PREFIX = "706c6169-7400-8000"
 """The word "plait" in ASCII."""
 _UUID = re.compile(_PREFIX + r"-([0-9a-f]{4})-([0-9a-f]{12})")
+_TAPS_OF_QEMU = "fe:54:00"
+"""The prefix of a tap whose NIC has a MAC that libvirt has generated, 52:54:00:…"""
 _WITHOUT_OFFLOADS = (
     "<driver>",
     "  <host csum='off' gso='off' tso4='off' tso6='off' ecn='off' ufo='off'/>",
@@ -39,9 +41,11 @@ def tap_mac(mac: str) -> str:
 def is_tap_of_other(device_mac: str, mac: str) -> bool:
     """Return whether a device's MAC is one that libvirt gives to the tap of another NIC than `mac`.
 
-    Any other MAC proves nothing, because udev may have replaced libvirt's.
+    That NIC has libvirt's own prefix, or that of `mac`. The first byte alone proves nothing: one random MAC
+    in 64 has it. A MAC is random if udev has replaced libvirt's, or on the veth of libvirt's LXC driver.
     """
-    return device_mac.startswith("fe") and device_mac != tap_mac(mac)
+    own = tap_mac(mac)
+    return device_mac != own and device_mac.startswith((_TAPS_OF_QEMU, own[: len(_TAPS_OF_QEMU)]))
 
 
 def admits(port: Port, mac: str | None) -> bool:

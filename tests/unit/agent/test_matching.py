@@ -6,7 +6,7 @@ import pytest
 
 from plait.agent.machines.matching import Match, match
 from plait.model.entities import Port
-from plait.model.libvirt import interface_id
+from plait.model.libvirt import interface_id, is_tap_of_other
 from plait.net.vswitch.index import FOUND_PORT, SwitchIndex
 from plait.net.vswitch.stale_taps import plan_stale_taps
 from plait.net.vswitch.types import Interface
@@ -111,6 +111,7 @@ RUNNING = {"ofport": 1, "ifindex": 7, "mac_in_use": "fe:54:00:00:00:01"}
         (RUNNING, TRANSIENT, False),
         ({}, TRANSIENT, False),  # The switch has not opened the tap yet.
         (RUNNING | {"mac_in_use": "3a:11:22:33:44:55"}, TRANSIENT, False),
+        (RUNNING | {"mac_in_use": "fe:11:22:33:44:55"}, TRANSIENT, False),  # One random MAC in 64.
         (
             {"ofport": -1, "error": "could not add network device vnet0 to ofproto (No memory)"},
             TRANSIENT,
@@ -140,8 +141,16 @@ def test_a_row_of_libvirt_binds_no_port_and_is_removed_if_its_tap_is_gone_or_ano
     index.apply([RowChange(table, Uuid(table), None, row) for table, row in rows.items()])
     assert len(index.with_port_id(ONE.id, "br-int")) == (not is_stale)
     assert not (is_stale and index.interfaces["vnet0"].is_attached)
-    assert [step["op"] for step in plan_stale_taps(index, "br-int")] == ["wait", "mutate"] * is_stale
+    assert [step["op"] for step in plan_stale_taps(index, "br-int")] == ["wait", "wait", "mutate"] * is_stale
     assert plan_stale_taps(index, "br-other") == []
+
+
+@pytest.mark.parametrize(
+    ("device_mac", "is_of_other"),
+    [("fe:16:3e:00:00:01", False), ("fe:16:3e:00:00:02", True), ("fe:54:00:00:00:01", True)],
+)
+def test_another_machines_tap_has_the_prefix_of_libvirt_or_of_the_rows_mac(device_mac, is_of_other):
+    assert is_tap_of_other(device_mac, "00:16:3e:00:00:01") == is_of_other
 
 
 def test_a_note_counts_only_for_the_tap_that_it_was_written_for():

@@ -44,7 +44,7 @@ NO_DEVICE, _HAS_MASTER = "No such device", "Device or resource busy"
 """The kernel's errors in an Interface's `error`. The kernel's datapath can't take a Linux bridge's port."""
 
 MONITORED: Mapping[str, Sequence[str]] = {
-    "Open_vSwitch": ("bridges", "cur_cfg", "datapath_types", "iface_types"),
+    "Open_vSwitch": ("bridges", "cur_cfg", "next_cfg", "datapath_types", "iface_types"),
     "Bridge": (
         "name", "ports", "datapath_type", "datapath_id", "fail_mode", "protocols", "controller",
         "other_config", "external_ids",
