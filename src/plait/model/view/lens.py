@@ -160,7 +160,8 @@ class Lens:
     def ports_beside(self, id: str) -> tuple[Port, ...]:
         """Return the other ports of the container or machine that has a port of this host, sorted by id.
 
-        Each port of a cloud's guest stands alone, as it does with Neutron's own drivers.
+        Each port of a cloud's guest stands alone, as it does with Neutron's own drivers. A machine's
+        disabled port does not count, or the machine would keep that network's names and outside names.
         """
         port = self.port(id)
         if port is None or port.tenant is not None:
@@ -176,9 +177,8 @@ class Lens:
         attachment = self._view.get(Attachment, id)
         if attachment is None or attachment.machine is None:
             return ()
-        return tuple(
-            filter(None, map(self.port, sorted(self.members("ports of machine", attachment.machine))))
-        )
+        ids = sorted(self.members("ports of machine", attachment.machine))
+        return tuple(port for id in ids if self.endpoint(id) is not None and (port := self.port(id)))
 
     def networks_beside(self, id: str) -> tuple[str, ...]:
         """Return the other networks of that container or machine, sorted."""

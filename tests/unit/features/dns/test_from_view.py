@@ -194,6 +194,21 @@ def test_a_machine_finds_the_names_of_all_its_networks_and_a_clouds_guest_does_n
     assert beside() == [(), ()]
 
 
+@pytest.mark.parametrize("disabled", [Port, Network])
+def test_a_disabled_nic_gives_a_machine_neither_its_names_nor_its_egress(fed: Feed, disabled) -> None:
+    port = replace(fed.engine.view.get(Port, "p"), id="q", name="q", network="m", addresses=())
+    records = {Network: Network(id="m", name="front", vni=6), Port: port}
+    fed.change(Network, "n", Network(id="n", name="blue", vni=5, is_internal=True))
+    for kind, record in records.items():
+        fed.change(kind, record.id, record)
+    for id, ofport in (("p", 7), ("q", 8)):
+        fed.change(Attachment, id, Attachment(id, ofport, "machine"))
+    for enabled, expected in ((False, ((), "p")), (True, (("m",), "q"))):
+        fed.change(disabled, records[disabled].id, replace(records[disabled], enabled=enabled))
+        client = fed.entries[EntryKey("client", "7")]
+        assert (client.beside, client.port) == expected
+
+
 def test_an_internal_nic_does_not_lift_the_restriction_of_a_machines_other_one(fed: Feed) -> None:
     fed.change(Network, "n", Network(id="n", name="blue", vni=5, is_internal=True))
     fed.change(Network, "m", Network(id="m", name="front", vni=6))
