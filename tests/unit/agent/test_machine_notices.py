@@ -18,6 +18,7 @@ from plait.net.vswitch.types import Interface
 MAC, UUID = "52:54:00:00:00:01", "0a1b2c3d-4e5f-4000-8000-000000000000"
 OWN = FixedAddress("s4", "10.0.0.2"), FixedAddress("s6", "fd00::2")
 PORT = Port(id="0" * 16, name="vm", network="n", mac=MAC, host="h1", addresses=OWN)
+NAMESAKES = PORT, replace(PORT, id="1" * 16, project="other", mac="52:54:00:00:00:02", addresses=())
 BARE = Interface("vct", bridge="br-int", ofport=1)
 NAMED = changed(BARE, foreign_id="vm", port_id=PORT.id)
 OF_NOVA = changed(BARE, name=f"tap{UUID[:11]}", foreign_id=UUID, port_id=UUID, attached_mac=MAC)
@@ -45,6 +46,7 @@ def notices(engine: Engine) -> list[str]:
         (NAMED, (Change(Port, PORT.id, PORT),), None),
         (NAMED, (Change(Arrival, PORT.id, Arrival(PORT)),), None),
         (BARE, (Change(Port, PORT.id, replace(PORT, device="vct")),), None),
+        (changed(NAMED, port_id="vm"), tuple(Change(Port, port.id, port) for port in NAMESAKES), None),
         (changed(NAMED, attached_mac=MAC), (), None),
         (changed(NAMED, foreign_id=interface_id(PORT.id)), (), None),
     ],
@@ -76,6 +78,8 @@ def guest(port: Port = PORT) -> tuple[Engine, StaticAddresses]:
         (PORT, "10.0.0.9", ARP, 1),
         (PORT, "fd00::9", SOLICITATION, 1),
         (PORT, "fe80::9", SOLICITATION, 0),
+        (PORT, "169.254.7.9", ARP, 0),
+        (replace(PORT, tenant="t"), "10.0.0.9", ARP, 0),
         (PORT, "fd00::9", crafted.udp((MAC, "fd00::9"), (MAC, "fd00::1"), b""), 0),
         (PORT, "172.17.0.2", crafted.udp((MAC, "172.17.0.2"), (MAC, "10.0.0.1"), b""), 0),
         (replace(PORT, namespace="/run/netns/web"), "10.0.0.9", ARP, 0),

@@ -4,9 +4,12 @@ Rule 1: only ARP and neighbour discovery count, because their source is an addre
 packets may be forwarded ones, such as those that the NAT of a guest's own containers lets slip.
 Rule 2: the report is a notice, and keeps its first address. So no guest degrades the cluster, or keeps the
 store busy.
+Rule 3: a link-local address does not count, because a guest takes one by itself while it waits for DHCP.
+Rule 4: a cloud's guest is not reported. Only its tenant can correct it, and could displace other notices.
 """
 
 import asyncio
+from ipaddress import ip_address
 from time import monotonic
 
 from plait.agent.engine import Engine
@@ -15,7 +18,6 @@ from plait.model import fault_kinds
 from plait.model.addresses import is_host_mac
 from plait.model.entities import Port
 from plait.model.topology import span
-from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Key
 from plait.tasks import wait_until
 from plait.wire.internet import ETH_ARP, ETH_IPV6
@@ -40,9 +42,9 @@ class StaticAddresses(Part):
         """Note the beginning of a frame that port security has dropped for its source address."""
         eth_type = int.from_bytes(frame[12:14], "big")
         is_request = eth_type == ETH_ARP or (eth_type == ETH_IPV6 and frame[20:22] == _OF_DISCOVERY)
-        if not (is_request and _is_of_machine(port) and self._lacks(port.id, address)) or is_link_local(
-            address
-        ):
+        if not (is_request and _is_of_machine(port)) or ip_address(address).is_link_local:
+            return
+        if not self._lacks(port.id, address):
             return
         if (known := self._refused.get(port.id)) is None or known[0] == address:
             self._refused[port.id] = address, now + REPORTED_S
@@ -84,4 +86,5 @@ class StaticAddresses(Part):
 
 def _is_of_machine(port: Port) -> bool:
     """Plait itself configures the addresses of containers, devices and hosts."""
-    return not (port.stack or port.workload or port.pod or port.is_auxiliary or is_host_mac(port.mac))
+    is_configured = port.stack or port.workload or port.pod or port.is_auxiliary or is_host_mac(port.mac)
+    return not is_configured and port.tenant is None

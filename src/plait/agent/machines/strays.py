@@ -3,7 +3,7 @@
 Rule 1: a device is awaiting its port while this host expects that port, and for `GRACE_S` after it has
 appeared: Nova adds a tap before Neutron binds the port, and `ovs-vsctl` may set the id in a second step.
 Rule 2: a device has one report. `finder.py` reports a tap with a MAC, `arrivals.py` one with a port's UUID,
-and a port that names the device reports that it is in the bridge already.
+and ports report a device that they name, or whose iface-id is the name of several of them.
 """
 
 from collections.abc import Iterable, Mapping
@@ -54,6 +54,7 @@ def _without_port(view: View, devices: Iterable[Interface]) -> list[Interface]:
         for device in devices
         if not (view.get(Port, device.port_id or "") or view.get(Arrival, device.port_id or ""))
         and device.followed_port is None
+        and not view.members("ports by name", device.foreign_id or "")
         and (device.attached_mac is None or is_of_nova(device))
     ]
     named = {port.device for port in view.all(Port)} if unbound else set()
