@@ -316,3 +316,12 @@ async def test_the_label_for_the_move_is_no_problem_on_a_bridge(cluster, h1, h2)
     for label, is_problem in (("plait.no-data", False), ("plait.routes", True)):
         await h1.deploy(labels=LABELS | {label: "10.0.0.0/8"}, networks=("plain",))
         assert ("has no effect" in h1.status()) == is_problem
+
+
+@on_servers
+async def test_a_confined_host_records_its_copies_but_no_volumes(cluster, h1, h2, monkeypatch):
+    monkeypatch.setattr("plait.docker.containers.data.confined_hosts", lambda view: {"h1", "h2"})
+    await cluster.place("h1")
+    await h1.deploy(mounts=(VOLUME | {"Name": "shop_orders"},))
+    stored = await cluster.intent.applications.get("shop")
+    assert (len(stored.data_copies), stored.volumes) == (1, ())

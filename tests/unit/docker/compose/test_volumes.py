@@ -344,6 +344,30 @@ def test_a_label_that_services_share_needs_the_mount_in_one_of_them():
     assert h1.plan().warnings == []
 
 
+def test_a_service_that_takes_a_folder_begins_no_copy_on_its_other_hosts():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    world = h1.world
+    world.config = config_of(db={}, store=DB)
+    h1.move()
+    world.stored = world.stored.with_host("h1", ["db", "store"]).with_host("h2", ["store"])
+    h1.move()
+    with refused("would get an empty copy"):
+        h2.plan()
+
+
+def test_recorded_contents_end_when_another_service_takes_the_folder():
+    h1, h2 = hosts({"/shop/data": FILES}, db=DB)
+    h1.move("db", **REMOVE)
+    h2.disk |= h1.disk
+    h1.world.config = config_of(db={}, store=DB)
+    h1.move("store")
+    h1.disk["/shop/data"] = OLDER
+    h1.move("store", **REMOVE)
+    h1.world.config = config_of(db=DB)
+    with refused("may be an older or separate copy"):
+        h2.plan("db")
+
+
 def test_a_forgotten_service_takes_only_its_own_copies_along():
     h1, h2 = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db=DB, backup=DB)
