@@ -24,6 +24,7 @@ class HostUplinkRow(TypedDict):
     `hosts_without`: the live hosts that do not support it, because they have no agent or an older one.
     `reserved_ports`, `reserved_loopback`: what members of projects may not publish.
     `routed`: the networks whose addresses hosts see, except as in `translated` ("NETWORK on HOST").
+    That also lists the networks that no host routes.
     `routed_by_default`: for new networks of Docker and podman. `metadata`: the networks that reach the
     cloud's metadata service.
     """
@@ -217,6 +218,6 @@ async def _row(intent: Intent) -> HostUplinkRow:
         "reserved_loopback": reserved.loopback,
         "routed_by_default": uplink is not None and uplink.is_host_routed,
         "routed": [each.name for each in routed],
-        "translated": sorted(translated),
+        "translated": sorted(translated.union(each.name for each in networks if not each.is_host_routed)),
         "metadata": [each.name for each in networks if each.reaches_metadata],
     }
