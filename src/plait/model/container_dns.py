@@ -40,6 +40,8 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
 
     `upstream` None: that of dockerd. With `has_net_admin` it or a sidecar can change the firewall of its
     namespace. `forwards_inside`: Docker asks the host's DNS servers from that namespace.
+
+    A container of podman has only `servers`: its own, which the resolver asks in place of the host's.
     """
 
     id: str
@@ -48,3 +50,4 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
     upstream: Upstream | None = None
     has_net_admin: bool = False
     forwards_inside: bool = False
+    servers: tuple[str, ...] = ()

@@ -228,6 +228,10 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         )
     # Only the engine knows which of several has the default route, so a restricted one counts.
     client = min(clients, key=lambda each: each.restriction is None)
+    if record is not None and record.namespace and client.restriction is None and not is_of_docker(record):
+        for container in lens.members("containers of namespace", record.namespace).values():
+            if isinstance(container, ContainerDns) and container.servers:
+                client = replace(client, servers=container.servers, forwards_single_labels=True)
     return client if record is None or record.tenant is None else _as_guest(lens, client)
 
 

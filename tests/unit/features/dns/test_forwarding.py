@@ -589,3 +589,15 @@ def test_a_question_for_the_root_is_asked_too() -> None:
     world.run(1)
     assert world.answer_to("t") == ["10.0.0.1"]
     assert labels_of("x") is not None
+
+
+def test_a_client_s_own_servers_share_no_answer_and_no_fault_with_the_host_s() -> None:
+    world = World(host=says("192.0.2.1"))
+    world.servers |= {"dead": silent, "own": says("192.0.2.2")}
+    query = decode_query(dns.message.make_query("a.example", "A").to_wire())
+    for token, servers in (("own", ("dead", "own")), ("host", ())):
+        world.core.ask(query, client=1, token=token, now=world.now, by_tcp=False, servers=servers)
+        world._carry_out()
+        world.run(world.now + 30)
+    assert (world.answer_to("own"), world.answer_to("host")) == (["192.0.2.2"], ["192.0.2.1"])
+    assert not world.core.silent

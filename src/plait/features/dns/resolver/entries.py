@@ -58,6 +58,8 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     """It belongs to a cloud's tenant, who must not learn the names of hosts."""
     own_domains: tuple[str, ...] = ()
     """Further domains, only for the names of its own network, because a tenant chooses them."""
+    servers: tuple[str, ...] = ()
+    """Its own upstream servers; empty: the host's."""
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

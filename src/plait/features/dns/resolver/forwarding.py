@@ -154,12 +154,23 @@ class Forwarding:
     # -- questions
 
     def ask(
-        self, query: Query, *, client: int, token: object, now: float, by_tcp: bool, is_near: bool = False
+        self,
+        query: Query,
+        *,
+        client: int,
+        token: object,
+        now: float,
+        by_tcp: bool,
+        is_near: bool = False,
+        servers: tuple[Server, ...] = (),
     ) -> bytes | None:
-        """Return the answer if it is cached; else a later `Reply` with `token` has it."""
+        """Return the answer if it is cached; else a later `Reply` with `token` has it.
+
+        `servers`: the client's own. No other client gets their answers, and their silence is no fault.
+        """
         if self._loops.came_back(query.labels) or not query.flags & RD:
             return refusal(query, Code.REFUSED)
-        key = QueryKey.of(query)
+        key = QueryKey.of(query, servers)
         most_ttl_s = self._near_ttl_s if is_near else None
         if (found := self.cache.get(key, now)) is not None:
             answer, age_s = found
@@ -167,7 +178,7 @@ class Forwarding:
             return self._admit(client, query, token, data, now)
         number = self._by_question.get(key)
         is_full = number is None and len(self._flights) >= MAX_FLIGHTS
-        usable = [server for server in self.servers if server not in self.looping]
+        usable = list(servers) or [server for server in self.servers if server not in self.looping]
         most = MAX_WAITING_OF_CLIENT if len(self._flights) < MAX_FLIGHTS // 2 else SHARE_OF_CLIENT
         if is_full or self._waiting.get(client, 0) >= most or not usable:
             return refusal(query, Code.SERVFAIL)
@@ -300,7 +311,8 @@ class Forwarding:
                 self._finish(number, flight.spare or failure(), now)
             elif now >= flight.next_at:
                 for server in dict.fromkeys(self._tries[id].server for id in flight.tries):
-                    self._silent_servers.suspect(server, now)
+                    if not flight.key.servers:
+                        self._silent_servers.suspect(server, now)
                 self._ask_next(number, now)
 
     def next_deadline(self) -> float:

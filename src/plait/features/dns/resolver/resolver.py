@@ -271,8 +271,15 @@ class Resolver:
         client, _, token, by_tcp, _ = query
         self.counts.forwarded += 1
         self.note_load(max(self.forwarding.load(client), self.outside.load(client)), now)
+        entry = self.index.client_entry(client)
         cached = self.forwarding.ask(
-            other.query, client=client, token=token, now=now, by_tcp=by_tcp, is_near=other.is_near
+            other.query,
+            client=client,
+            token=token,
+            now=now,
+            by_tcp=by_tcp,
+            is_near=other.is_near,
+            servers=entry.servers if entry else (),
         )
         return LATER if cached is None else cached
 

@@ -170,16 +170,17 @@ def _size_bytes(cached: CachedAnswer) -> int:
 
 
 class QueryKey(msgspec.Struct, frozen=True):
-    """A question without the parts that differ between clients."""
+    """A question without the parts that differ between clients. `servers`: a client's own ones."""
 
     labels: Labels
     type: int
     is_dnssec: bool
     is_unchecked: bool
+    servers: tuple[Server, ...] = ()
 
     @classmethod
-    def of(cls, query: Query) -> "QueryKey":
-        return cls(query.labels, query.type, query.is_dnssec, bool(query.flags & CD))
+    def of(cls, query: Query, servers: tuple[Server, ...] = ()) -> "QueryKey":
+        return cls(query.labels, query.type, query.is_dnssec, bool(query.flags & CD), servers)
 
 
 class Attempt(msgspec.Struct, frozen=True, gc=False):
