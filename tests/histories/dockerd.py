@@ -22,12 +22,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from urllib.parse import parse_qs
+from urllib.parse import parse_qs, unquote
 
 from plait.docker.driver.protocol import GENERIC, MAC, PUBLISHED
 from plait.net.host_links import HostLinks
 from plait.net.links import LinkUnusable
 from plait.net.unix_http import HttpError
+
+PLAIN_IMAGE = "sha256:" + "0" * 64
 
 
 class Refused(Exception):
@@ -91,6 +93,8 @@ class Container:
     config: dict = field(default_factory=dict)
     mounts: tuple = ()
     capabilities: tuple = ()
+    image: str = PLAIN_IMAGE
+    volumes_from: tuple = ()
 
     def fixed_address(self, network):
         return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
@@ -105,6 +109,8 @@ class Dockerd:
         self.containers, self.networks, self.pools = {}, {}, {}
         self.forgotten, self.programmed = set(), set()
         """Ids of endpoints: those of rule 2, and those that the plugin was asked to publish ports at."""
+        self.images = {PLAIN_IMAGE: {}}
+        """The labels of each image, by its id."""
         self.asked = Counter()
         self.shown = set()
         """The ids of the containers that were listed or inspected."""
@@ -151,8 +157,13 @@ class Dockerd:
         self.networks[name], self.pools[name] = id, pool["PoolID"]
         self.emit("network", "create", id)
 
-    def create(self, name, labels, networks, published=0):
-        container = Container(self.new_id(), name, labels, networks, networks[0], published)
+    def build(self, labels):
+        self.images[id := f"sha256:{self.new_id()}"] = labels
+        return id
+
+    def create(self, name, labels, networks, published=0, image=PLAIN_IMAGE):
+        labels = self.images[image] | labels
+        container = Container(self.new_id(), name, labels, networks, networks[0], published, image=image)
         self.containers[container.id] = container
         self.emit("container", "create", container.id, **labels)
         return container
@@ -249,7 +260,19 @@ class Dockerd:
             (folder := Path(self.root, "network/files")).mkdir(parents=True, exist_ok=True)
             with (folder / "local-kv.db").open("a") as database:
                 database.write(f'\0{{"ID":"{id}","Cid":"{container.id}","Eps":null}}')
+            if container.volumes_from or container.image != PLAIN_IMAGE:
+                self._save(container)
         return f"/run/docker/netns/{id[:12]}"
+
+    def _save(self, container):
+        (folder := Path(self.root, "containers", container.id)).mkdir(parents=True, exist_ok=True)
+        saved = {
+            "Name": f"/{container.name}",
+            "Image": container.image,
+            "Config": {"Labels": container.labels},
+        }
+        (folder / "config.v2.json").write_text(json.dumps(self._shown(container) | saved))
+        (folder / "hostconfig.json").write_text(json.dumps({"VolumesFrom": container.volumes_from}))
 
     async def _boot(self, containers):
         await asyncio.gather(*map(self.start, containers))
@@ -351,6 +374,9 @@ class Dockerd:
                 return {"Containers": {f"ep-{id}": {"EndpointID": id, "Name": name} for id, name in named}}
             case ["info"]:
                 return {"DockerRootDir": self.root or ""}
+            case ["images", id, "json"] if unquote(id) in self.images:
+                self.asked["image"] += 1
+                return {"Id": unquote(id), "Config": {"Labels": self.images[unquote(id)]}}
             case ["networks"]:
                 return [{"Id": id, "Name": name} for name, id in self.networks.items()]
             case ["containers", "json"]:
@@ -358,7 +384,7 @@ class Dockerd:
                 return [
                     self._shown(each)
                     | {"State": each.state, "Names": [f"/{each.name}"], "Labels": each.labels}
-                    | {"Mounts": each.mounts}
+                    | {"Mounts": each.mounts, "Image": each.image[7:19], "ImageID": each.image}
                     for each in self.containers.values()
                 ]
             case ["containers", id, "json"] if container := self.containers.get(id):
@@ -374,10 +400,13 @@ class Dockerd:
                         "Mounts": container.mounts,
                         "State": {"Running": container.state in ("running", "restarting"), **state},
                         "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}}
+                        | {"Image": container.image[7:19]}
                         | container.config,
+                        "Image": container.image,
                         "Created": container.created,
                         "HostConfig": {
                             "RestartPolicy": {"Name": "always"},
+                            "VolumesFrom": container.volumes_from,
                             "CapAdd": container.capabilities,
                             "NetworkMode": container.network_mode,
                             "PortBindings": _port_bindings(container),

@@ -63,7 +63,7 @@ class Agent:
         feed = IntentFeed(self.link, self.engine, Interest(), lambda reason: None, replica=self.own.replica)
         self.engine.gate.open()
         site = Site(
-            Config(host=host.name),
+            Config(host=host.name, **getattr(host, "options", {})),
             self.own,
             self.engine,
             host.switch,

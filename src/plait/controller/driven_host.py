@@ -98,6 +98,7 @@ class DrivenHost:
             socket=options.sockets / f"{self._host.name}.sock",
             dns_zone=options.dns_zone,
             dns_upstreams=options.dns_upstreams,
+            image_labels=options.image_labels,
         )
         driver = Driver(
             config,

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+from plait.agent.options.services import ImageLabels
 from plait.model.pool import OPENFLOW_PORT, OVSDB_PORT
 
 AUTHORITY_FOLDER = Path("/etc/plait/pool")
@@ -28,3 +29,4 @@ class ControllerOptions:
     grace_s: float = GRACE_S
     dns_zone: str = "plait.internal"
     dns_upstreams: tuple[str, ...] = ()
+    image_labels: ImageLabels = ImageLabels.NOTICE

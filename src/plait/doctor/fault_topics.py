@@ -46,7 +46,7 @@ TOPICS = (
     Topic(
         "Containers",
         "reference/docker-options.md",
-        "container containers docker internal-network service-unsettled",
+        "container containers docker image internal-network service-unsettled",
     ),
     Topic(
         "Name resolution",

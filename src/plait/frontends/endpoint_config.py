@@ -1,11 +1,13 @@
 """Configuration of an endpoint's interface: the same as DHCP and router advertisements would give it."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from plait.intent import IntentError
 from plait.model import checks
 from plait.model.entities import LiveHost, Network, Port, Subnet
-from plait.model.host_address import any_resolver
+from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
 from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
@@ -40,6 +42,13 @@ def refuse_small_mtu(view: View, network: Network) -> None:
     """Raises IntentError if a network can't carry IPv6."""
     if (problem := too_small_for_ipv6(network, view.all(LiveHost))) is not None:
         raise IntentError(*problem)
+
+
+def resolvers_in(lens: Lens, ids: Iterable[str]) -> set[str]:
+    """Return the addresses at which these networks reach Plait's resolver."""
+    networks = filter(None, map(lens.network, ids))
+    of_subnets = (resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id))
+    return {*RESOLVERS, *filter(None, of_subnets)}
 
 
 def interface_config(lens: Lens, port: Port) -> InterfaceConfig | None:

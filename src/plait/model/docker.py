@@ -23,6 +23,7 @@ MOVED_NOTES = "moved project"
 """The replica's notes of the type `MovedProject`."""
 INTERFACE_NAME = "com.docker.network.endpoint.ifname"
 _LONGEST_STEM = 54
+_OF_PODMAN = "podman"
 
 
 def plait_name(docker_name: str) -> str:
@@ -112,17 +113,30 @@ class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
     `services`: those that need that version's override file, without which they return to a bridge.
+    `labels`: by service, the labels for Plait that its files set. An image may have the same ones.
     """
 
     project: str
     folder: str
     services: tuple[str, ...]
     placed_in: str = ""
+    labels: dict[str, dict[str, str]] = {}
 
 
 def is_swarm_id(network: str) -> bool:
     """Whether a swarm's managers have created a network. Their ids have 25 characters, and an engine's 64."""
     return len(network) == 25
+
+
+def podman_id(name: str) -> str:
+    """Return the id of the record of a podman network. A new network of the same name replaces it."""
+    import hashlib  # As in `plait_name`.
+
+    return _OF_PODMAN + hashlib.sha256(name.encode(errors="backslashreplace")).hexdigest()[:26]
+
+
+def is_podman_id(network: str) -> bool:
+    return network.startswith(_OF_PODMAN) and not is_swarm_id(network)
 
 
 class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
@@ -135,6 +149,9 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
     `allows_host_gateway`: its host has no agent, and gives that bridge to containers without rules.
     `bridge`: the bridge that it replaces, if it is adopted.
+
+    A podman network has this record, too, with a `podman_id` and without pools. `given`: its arguments, like
+    `--internal` and `plait.mtu=1400`.
     """
 
     kind: ClassVar[str] = "Docker network"
@@ -153,6 +170,11 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     has_docker_gateway: bool = False
     bridge: NetworkDefinition | None = None
     allows_host_gateway: bool = False
+    given: tuple[str, ...] = ()
+
+    @property
+    def is_of_podman(self) -> bool:
+        return is_podman_id(self.id)
 
     @property
     def is_of_swarm(self) -> bool:

@@ -327,6 +327,18 @@ POD_LABEL_IGNORED = FaultKind(
     "create that pod or container again with these labels",
     subject="{container}",
 )
+IMAGE_LABEL = _notice(
+    "image-label",
+    "image {image!r} gives its containers the label {label!r}",
+    "if that is intended, set the option image_labels to trust, and otherwise to refuse",
+    subject="{image} {label}",
+)
+IMAGE_UNREAD = _notice(
+    "image-unread",
+    "image {image!r} can't be read, so the label {label!r} of its containers may be the image's own",
+    "create them again; on a host without an agent, upgrade its relay first",
+    subject="{image} {label}",
+)
 SWARM_WAITS = FaultKind(
     "swarm-waits",
     "the swarm has no address for {waiting} ({reason})",

@@ -6,6 +6,7 @@ from urllib.request import urlopen
 from plait.lab import netns
 from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
+from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 
@@ -65,6 +66,11 @@ def page(namespace: str, at: str) -> str:
 def problems(lab: Lab, host: str) -> str:
     """Return the state of containers in a host's status."""
     return str(lab.host(host).ask("status")["components"].get("containers", "ok"))
+
+
+def status(lab: Lab) -> str:
+    """Return the output of `plait status`, whatever its verdict is."""
+    return lab.host("h1").run("sh", "-c", f"{plait_command()} status || true")
 
 
 def taking(lab: Lab, service: str) -> set[str]:

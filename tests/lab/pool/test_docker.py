@@ -6,16 +6,19 @@ from functools import partial
 import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, create_network
-from tests.lab.docker.containers import SERVE, address, logs, page, says, start
+from tests.lab.docker.containers import SERVE, WAIT, address, logs, page, says, start, status
+from tests.lab.docker.test_identity import BUILT, build, of_compose
 from tests.lab.outside.ways import exit_of, external
 from tests.lab.pool.conftest import DRIVEN
 
 from plait.intent import audit
 from plait.lab.engine import start_engines
 from plait.lab.errors import CommandError
+from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
+from plait.model.policy import Action
 from plait.store import keys
 
 pytestmark = pytest.mark.slow
@@ -103,3 +106,21 @@ def test_containers_start_through_a_takeover_and_a_restart_of_the_relay(lab: Lab
         wait_until(lambda container=container: pings(engines, container, far), f"{container} reaches far")
         engines["h1"].docker("rm", "--force", container)
     assert ports(lab) == before
+
+
+def test_the_relay_shows_an_image_s_labels_and_the_service_of_a_hook(
+    lab: Lab, engines: Engines, tmp_path
+) -> None:
+    h1 = engines["h1"]
+    lab.frontend.run(lambda intent: intent.groups.create("quiet", egress=Action.DENY))
+    build(h1, tmp_path, "pad-api", f"LABEL plait.groups=quiet {' '.join(of_compose(**BUILT))}")
+    service = h1.docker(
+        "run", "--detach", "--network=web", "-l", *of_compose(config_hash="1"), "pad-api", *WAIT
+    )
+    notice = "image 'pad-api' gives its containers the label 'plait.groups'"
+    wait_until(lambda: notice in status(lab), "the status has the notice")
+    ping = (IMAGE, "ping", "-c", "1", "-W", "2", address(engines["h2"], "far", "web"))
+    run = ("run", "--rm", "--network=web", *(f"--label={label}" for label in of_compose(**BUILT)))
+    assert says(h1, *run, *ping)
+    assert not says(h1, *run, f"--volumes-from={service}", *ping)
+    h1.docker("rm", "--force", service)

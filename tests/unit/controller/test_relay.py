@@ -23,6 +23,7 @@ from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.net.unix_http import HttpError, serving
 
+IMAGE = "/images/sha256%3A" + "a" * 64
 LOST = b"""{"Id": "lost", "Name": "/web", "State": {"Status": "exited", "Running": false}, "Config": {},
     "HostConfig": {"NetworkMode": "red"}, "NetworkSettings": {"Networks": {}}}"""
 """A container that Docker 29 has taken out of its network after a refusal."""
@@ -55,11 +56,16 @@ async def test_docker_s_answers_and_errors_arrive_at_the_controller(tmp_path: Pa
         with pytest.raises(HttpError, match="gone") as raised:
             await channel.call("begin_request", "GET", "/containers/gone/json", returns=int)
         assert raised.value.status == 404
+        await channel.call("begin_request", "GET", f"{IMAGE}/json", returns=int)
 
 
 async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_devices(tmp_path: Path) -> None:
     async with host(tmp_path) as (channel, asked):
-        for method, target in (("POST", "/containers/create"), ("GET", "/containers/a/export")):
+        for method, target in (
+            ("POST", "/containers/create"),
+            ("GET", "/containers/a/export"),
+            ("GET", f"{IMAGE}/get"),
+        ):
             with pytest.raises(HttpError, match="does not pass on"):
                 await channel.call("begin_request", method, target, returns=int)
         for call in (

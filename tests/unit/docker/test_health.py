@@ -12,6 +12,7 @@ from plait.agent.replica.records import ReplicaRecords
 from plait.docker.containers.describing import member_of
 from plait.docker.containers.failures import DEPLOY_S, Events, Observed, fault_of, observed, state_of
 from plait.docker.containers.health import ApplicationHealth
+from plait.frontends.engines.identity import Identity
 from plait.model.services import Readiness
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import DockerEvent, EventActor
@@ -179,7 +180,10 @@ def test_a_one_off_is_reported_while_it_runs_and_is_a_backend_of_last_resort() -
     assert (host.faults.containers.one_offs, host.faults.containers.services) == (("shop-db-1",), ())
     host.sees(inspected("exited", one_off="True"), "die")
     assert host.faults.containers.one_offs == ()
-    members = [member_of(container, {}, Readiness.READY) for container in (one_off, inspected())]
+    members = [
+        member_of(container, Identity(workload=None, labels={}), {}, Readiness.READY)
+        for container in (one_off, inspected())
+    ]
     assert [member.backend_readiness for member in members] == [Readiness.STOPPING, Readiness.READY]
 
 

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import dataclass
+from enum import StrEnum
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Annotated
@@ -16,6 +17,14 @@ from plait.wire.membership import INTERVAL_S
 METRICS_PORT = 9794
 MIN_TOKEN_CHARACTERS = 16
 _DEVICES = re.compile(r"[\w.@-]+\*?", re.ASCII)
+
+
+class ImageLabels(StrEnum):
+    """The handling of the labels for Plait that a container has from its image."""
+
+    NOTICE = "notice"
+    TRUST = "trust"
+    REFUSE = "refuse"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -154,6 +163,15 @@ class ServiceOptions:
             "the folder that Podman's `storage.conf` names.",
         ),
     ] = Path("/var/lib/containers/storage")
+    image_labels: Annotated[
+        ImageLabels,
+        Option(
+            "What happens if a container of Docker or podman has a `plait.*` label "
+            "[from its image](docker-options.md#labels-of-images). With `notice` the label is in force, and "
+            "`plait status` lists it. With `trust` it is in force silently. With `refuse` the container gets "
+            "no network.",
+        ),
+    ] = ImageLabels.NOTICE
 
     def check_services(self) -> None:
         """Raises ConfigError."""

@@ -8,6 +8,7 @@ from typing import Any, TypedDict
 
 import click
 
+from plait.agent.options.services import ImageLabels
 from plait.cli import interrupts
 from plait.cli.commands import extended, local_command
 from plait.cli.output import remark
@@ -105,6 +106,13 @@ class AddedHost(TypedDict):
     help="A DNS server for all other names; repeatable [default: those in /etc/resolv.conf].",
 )
 @click.option(
+    "--image-labels",
+    type=click.Choice(tuple(map(str, ImageLabels))),
+    default=str(ImageLabels.NOTICE),
+    show_default=True,
+    help="What happens if a container has a label for Plait from its image, as for agents.",
+)
+@click.option(
     "--log-level",
     type=click.Choice(("debug", "info", "warning", "error")),
     default="info",
@@ -158,7 +166,7 @@ def _options(
         store=store,
         address=str(called),
         listen=str(checks.ip(listen, "--listen") if listen else called),
-        **given,
+        **given | {"image_labels": ImageLabels(given["image_labels"])},
     )
 
 

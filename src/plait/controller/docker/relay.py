@@ -55,6 +55,7 @@ _DEVICE = re.compile(r"[pc][0-9a-f]{4}-[0-9a-f]{9}")
 _PREFIX = re.compile(r"p[0-9a-f]{4}-")
 _REQUEST = re.compile(
     r"GET /(containers/(\w+/)?json|networks(/\w+)?|swarm|services|events)(\?[\w=%.]+)?"
+    r"|GET /images/sha256%3A[0-9a-f]{64}/json"
     r"|POST /containers/\w+/start"
 )
 """The requests of `net/docker/engine.py` that a controller needs."""

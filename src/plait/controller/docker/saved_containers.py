@@ -8,6 +8,7 @@ import msgspec
 from plait.docker.containers.roster import sandbox_owner
 from plait.net import dockerd
 from plait.net.docker.containers import ListedContainer
+from plait.net.docker.saved import read_saved
 from plait.net.host_uplink.docker_dns import DAEMON_JSON
 
 
@@ -41,20 +42,6 @@ def _data_root() -> Path | None:
 
 
 def read_container(root: Path, sandbox: str) -> ListedContainer | None:
-    """As `saved_container`, from Docker's data in `root`. Source: moby, container/container.go (`toDisk`)."""
-    if not (id := sandbox_owner(root, sandbox)):
-        return None
-    folder = root / "containers" / id
-    try:
-        saved = msgspec.json.decode((folder / "config.v2.json").read_bytes())
-        listed = {
-            "Id": id,
-            "State": "created",
-            "Names": [saved["Name"]],
-            "Labels": saved["Config"]["Labels"],
-            "HostConfig": msgspec.json.decode((folder / "hostconfig.json").read_bytes()),
-            "NetworkSettings": saved["NetworkSettings"],
-        }
-        return msgspec.convert(listed, ListedContainer)
-    except (msgspec.DecodeError, KeyError, TypeError):
-        return None
+    """As `saved_container`, from Docker's data in `root`."""
+    owner = sandbox_owner(root, sandbox)
+    return read_saved(root, owner) if owner else None

@@ -1,6 +1,7 @@
 """This host's containers. The plugin's calls name no container, so the agent also follows Docker's events.
 
 follower        follows the events, and inspects containers
+identities      who a container is: its image's labels, and the service of a hook
 describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one
 failures        the rule by which a Compose container is a problem

@@ -13,7 +13,8 @@ from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import interface_prefix
 from plait.docker.swarm.catalog import Catalogs
 from plait.frontends.engines import labels
-from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
+from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, identified_member
+from plait.frontends.engines.identity import Identity
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import has_router_egress
@@ -32,9 +33,11 @@ from plait.net.docker.containers import EndpointSettings
 from plait.net.docker.engine import DockerEngine
 
 
-def member_of(container: Inspected, of_service: Mapping[str, str], readiness: Readiness) -> Member:
+def member_of(
+    container: Inspected, identity: Identity, of_service: Mapping[str, str], readiness: Readiness
+) -> Member:
     """Return a container or a guest with its labels, and with those of its swarm's service."""
-    member = read_member(container.name, container.labels, of_service)
+    member = identified_member(container.name, identity, of_service)
     if traefik.is_enabled(own := container.labels):
         exposed, is_proxy = container.exposed_tcp_ports, labels.TRAEFIK in own
         others = sorted(label for label in own.items() if not traefik.is_traefiks(label[0]))
@@ -201,9 +204,13 @@ class Describer:
         )
 
 
-def is_labelled(container: Inspected) -> bool:
-    """Whether a container has labels that Plait reads."""
-    return any(map(labels.is_ours, container.labels)) or traefik.is_enabled(container.labels)
+def is_labelled(identity: Identity) -> bool:
+    """Whether a container has labels that Plait reads, or refuses."""
+    return (
+        identity.is_refused
+        or any(map(labels.is_ours, identity.labels))
+        or traefik.is_enabled(identity.labels)
+    )
 
 
 def lacks_default_route(container: Inspected) -> bool:

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.driver.networks import DockerNetworks
+from plait.frontends.endpoint_config import resolvers_in
 from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.fault_kinds import NO_REMOTE_NAMES
 from plait.model.faults import Fault
-from plait.model.host_address import RESOLVERS, any_resolver, resolver_of
+from plait.model.host_address import any_resolver
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
 from plait.net import dockerd, host_dns
@@ -64,7 +65,8 @@ class DnsServers:
         """Forget all containers but these (ids), because Docker may have restarted."""
         self._version = None
         self._administered.intersection_update(running)
-        ended = [known.id for known in self._site.engine.view.all(ContainerDns) if known.id not in running]
+        of_docker = (known.id for known in self._site.engine.view.all(ContainerDns) if not known.servers)
+        ended = [id for id in of_docker if id not in running]
         self._site.engine.change(Change(ContainerDns, id, None) for id in ended)
 
     async def note(self, id: str, container: Container | None) -> None:
@@ -119,7 +121,8 @@ class DnsServers:
     def _upstream(self, container: Container, networks: Iterable[str]) -> Upstream | None:
         if not (servers := container.host_config.dns):
             return None
-        return Upstream.PLAIT if self._resolvers(networks).issuperset(servers) else Upstream.OWN
+        resolvers = resolvers_in(Lens(self._site.engine.view), networks)
+        return Upstream.PLAIT if resolvers.issuperset(servers) else Upstream.OWN
 
     async def follow(self, container: Container, ports: Sequence[Port]) -> None:
         """Prepare a container's ports for the queries that Docker passes on. Raises NotFound, StoreError."""
@@ -136,15 +139,6 @@ class DnsServers:
             else:
                 self._problems.pop(port.id, None)
         self._report()
-
-    def _resolvers(self, ids: Iterable[str]) -> set[str]:
-        """Return the addresses at which these networks reach Plait's resolver."""
-        lens = Lens(self._site.engine.view)
-        networks = filter(None, map(lens.network, ids))
-        of_subnets = (
-            resolver_of(network, subnet) for network in networks for subnet in lens.subnets(network.id)
-        )
-        return {*RESOLVERS, *filter(None, of_subnets)}
 
     def _ndots_problem(self, container: Container) -> str:
         zone, config = self._site.config.dns_zone, container.host_config

@@ -25,6 +25,7 @@ from plait.docker.containers.describing import Describer, lacks_default_route, m
 from plait.docker.containers.dns_servers import DnsServers
 from plait.docker.containers.guests import Guest, Guests
 from plait.docker.containers.health import ApplicationHealth
+from plait.docker.containers.identities import Identities, Inspected
 from plait.docker.containers.leftovers import Leftovers
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
@@ -91,6 +92,7 @@ class ContainerFollower:
         refused: RefusedStarts,
         published: PublishedPorts,
         roster: Roster,
+        identities: Identities,
         gateway: HostGateway | None,
     ) -> None:
         self._site = site
@@ -102,6 +104,7 @@ class ContainerFollower:
         self._published = published
         self._starting = starting
         self._roster = roster
+        self._identities = identities
         self._endpoints = endpoints
         self._reconciler = attachments.containers
         self._queue = attachments.containers.queue
@@ -114,7 +117,7 @@ class ContainerFollower:
             gateway.on_doubt = self._inspect_later
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
-        self.guard = PlacementGuard(site, self._engine, self._queue, endpoints)
+        self.guard = PlacementGuard(site, self._engine, self._queue, endpoints, identities)
         self.guard.on_change = self.guard.data.on_change = self._judge_again
         self._running: dict[str, Container] = {}
         """The last inspection of each running container or guest."""
@@ -292,6 +295,7 @@ class ContainerFollower:
         self._networks.know(await self._engine.networks())
         self.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
         listed = await self._engine.containers()
+        self._identities.keep(listed)
         self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
         of_compose = (container.id for container in listed if ComposeOrigin.of(container.labels).project)
@@ -369,17 +373,22 @@ class ContainerFollower:
         has_answered = False
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
-                container = await self._engine.container(id)
-            has_answered = True
+                shown = await self._engine.container(id)
+                inspected = None if shown is None else await self._identities.inspected(shown)
+            has_answered, container = True, None if inspected is None else inspected.container
             self._health.note(id, container, await self._project_of(container))
-            self._networks.inspections.put(id, container)
+            self._networks.inspections.put(id, shown)
             await self._leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
+            if inspected is None:
+                self._identities.forget(id)
+            elif inspected.service is not None:
+                await self.guard.follow_hook(inspected.container, inspected.service)
             if refusal := self._refused.follow(id, container):
                 problems += refusal
                 # Without a replica, the rest fails until the store is back.
                 self._queue.report(id, self._inspect, problems)
-            further = await self._apply(id, container, began_at)
+            further = await self._apply(id, inspected, began_at)
             if id not in self.guard.cut_off:  # They would advise a restart.
                 problems += further
         except TROUBLE as error:
@@ -420,19 +429,24 @@ class ContainerFollower:
             f"check that 'docker inspect {id[:12]}' works"
         )
 
-    async def _apply(self, id: str, container: Container | None, inspected_at: float) -> list[Fault | str]:
+    async def _apply(self, id: str, inspected: Inspected | None, inspected_at: float) -> list[Fault | str]:
         """Put an inspection in force, and return its problems. Raises StoreError, and as `DockerEngine`."""
-        before = self._running.pop(id, None)
+        before, container = self._running.pop(id, None), None if inspected is None else inspected.container
         if container is not None and container.state.running:
             self._running[id] = container
         await self._dns_servers.note(id, container)
         is_admin = container is not None and container.owner and container.has_net_admin
         if container is not None and is_admin and (administered := await self._guests.owner_of(container)):
             self._dns_servers.note_admin_of(administered.id)
-        for owner in await self._guests.note(id, container, self._readiness):
+        for owner in await self._guests.note(id, inspected, self._readiness):
             self._inspect_later(owner)
-        self._roster.put(id, None if container is None else await self._roster_entry(container))
-        if container is None or container.owner is not None or not container.state.running:
+        self._roster.put(id, None if inspected is None else await self._roster_entry(inspected))
+        if (
+            inspected is None
+            or container is None
+            or container.owner is not None
+            or not container.state.running
+        ):
             self._reconciler.forget(id)
             if self._gateway is not None:
                 self._gateway.forget(id)
@@ -448,7 +462,7 @@ class ContainerFollower:
                 return []
             reason = "no manager of its swarm could read its service's labels and store them yet"
             return [f"container {container.name!r} waits: {reason}"]
-        member = member_of(container, of_service, self._readiness(container))
+        member = member_of(container, inspected.identity, of_service, self._readiness(container))
         sharing = [Guest(id, member, (*container.labels, *of_service)), *self._guests.of_owner(id)]
         record, described = await self._describer.describe(
             container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
@@ -471,7 +485,8 @@ class ContainerFollower:
             if (ours := [name for name in guest.labels if name in labels.ALL and name != NO_DATA])
         ]
 
-    async def _roster_entry(self, container: Container) -> RosterEntry | None:
+    async def _roster_entry(self, inspected: Inspected) -> RosterEntry | None:
+        container, identity, _ = inspected
         guest, before = self._guests.by_id.get(container.id), self._roster.entries.get(container.id)
         owner = self._roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
@@ -487,12 +502,11 @@ class ContainerFollower:
             return before if addresses else None  # A removed service's labels are gone before its tasks.
         if (of_service := await self._swarm.catalogs.labels_of(container.labels)) is None:
             return before
-        member = replace(member_of(container, of_service, Readiness.READY), readiness=None)
-        workload = labels.workload_of(container.labels, container.name)
+        member = replace(member_of(container, identity, of_service, Readiness.READY), readiness=None)
         ipams = filter(None, (joined.ipam for joined in container.networks.values()))
         fixed = tuple(address for ipam in ipams for address in (ipam.address, ipam.address_v6) if address)
         is_finished = container.is_one_off and not container.state.running
-        return RosterEntry(member, workload, addresses, container.restarts, fixed, is_finished)
+        return RosterEntry(member, identity.workload, addresses, container.restarts, fixed, is_finished)
 
 
 def _changed_container(event: DockerEvent) -> str | None:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from plait.docker.containers.describing import is_labelled, member_of
+from plait.docker.containers.identities import Inspected
 from plait.frontends.engines.containers import Container as Record
 from plait.frontends.engines.containers import Member
 from plait.model.services import Readiness
@@ -32,14 +33,15 @@ class Guests:
         return [guest for guest in self.by_id.values() if guest.owner == id]
 
     async def note(
-        self, id: str, container: Container | None, readiness: Callable[[Container], Readiness]
+        self, id: str, inspected: Inspected | None, readiness: Callable[[Container], Readiness]
     ) -> list[str]:
         """Take an inspection. Return the former and the present owner if it is a labelled guest."""
         before, owner = self.by_id.get(id), None
-        if container is not None and container.owner and is_labelled(container):
-            owner = await self.owner_of(container)
-        if container is not None and owner is not None:
-            member = member_of(container, {}, readiness(container))
+        if inspected is not None and inspected.container.owner and is_labelled(inspected.identity):
+            owner = await self.owner_of(inspected.container)
+        if inspected is not None and owner is not None:
+            container = inspected.container
+            member = member_of(container, inspected.identity, {}, readiness(container))
             self.by_id[id] = Guest(owner.id, member, tuple(container.labels))
         else:
             self.by_id.pop(id, None)

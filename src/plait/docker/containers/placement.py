@@ -4,7 +4,7 @@ Rule 1: the replica decides, so no manager is needed. It is read again before a 
 Rule 2: the driver refuses the start. A container that it could not judge, because Docker did not name it or
 did not ask, is stopped at its inspection.
 Rule 3: a changed record stops no container that runs already, because the record may be an old backup's.
-Rule 4: `docker compose run` works on every host.
+Rule 4: `docker compose run` works on every host. A hook is refused as its service is.
 Rule 5: a service does not start without its data (`data.py`). A superseded container loses its ports, and so
 its names, backends, published ports and connections. It is stopped only if it can be reached without Plait.
 """
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.containers.data import DataKeeper
+from plait.docker.containers.identities import Identities
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
@@ -55,7 +56,12 @@ class PlacementGuard:
     """Judges this host's containers. `on_change` is called when a verdict may have changed."""
 
     def __init__(
-        self, site: Site, engine: DockerEngine, queue: WorkQueue, endpoints: DockerEndpoints
+        self,
+        site: Site,
+        engine: DockerEngine,
+        queue: WorkQueue,
+        endpoints: DockerEndpoints,
+        identities: Identities,
     ) -> None:
         self.on_change: Callable[[], None] = lambda: None
         self.on_records: Callable[[], None] = lambda: None
@@ -69,7 +75,7 @@ class PlacementGuard:
         """By project, application and service."""
         self._stopped: dict[str, list[str]] = {}
         """The containers of rule 2 by id, with the projects of their networks."""
-        self._endpoints = endpoints
+        self._endpoints, self._identities = endpoints, identities
         self.cut_off: set[str] = set()
         """The ids of the running containers of rule 5."""
         self.data = DataKeeper(site, queue)
@@ -106,9 +112,24 @@ class PlacementGuard:
             return
         if (starting := await self._refused_at(docker, endpoint, name=name, timeout_s=timeout_s)) is None:
             return
-        await self._site.own.refresh()
-        if error := self._start_error(starting, docker.project):
+        await self.check_service(docker, (await self._identities.starting(starting)).container)
+
+    async def check_service(self, docker: DockerNetwork, container: ListedContainer) -> None:
+        """Raise Invalid if a service's container must not start, and so neither must its hooks."""
+        if self._start_error(container, docker.project):
+            await self._site.own.refresh()
+        if error := self._start_error(container, docker.project):
             raise error
+
+    async def follow_hook(self, hook: Container, service: ListedContainer) -> None:
+        """Apply rule 2 to a hook. Raises as `DockerEngine`."""
+        origin = ComposeOrigin.of(service.labels)
+        projects = [self._projects.get(joined.network_id, "") for joined in hook.joined]
+        projects += [self._moved[origin.project].placed_in] if origin.project in self._moved else []
+        if hook.state.running and self._refusal(origin, projects):
+            await self._site.own.refresh()
+            if (refusal := self._refusal(origin, projects)) and hook.state.has_started_after(refusal.since):
+                await self._stop(hook, projects)
 
     def check_return(self, docker: DockerNetwork, workload: str) -> None:
         """Raise Invalid for a superseded container that dockerd starts while it answers no request."""

@@ -8,9 +8,10 @@ Rule 4: while dockerd starts, it names no container. So those that return share 
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -25,8 +26,11 @@ from plait.model.entities import Declarer, FixedAddress, Network
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.net import dockerd
+from plait.net.docker.containers import ListedContainer
+from plait.net.docker.saved import read_saved
 from plait.store import keys
 
+T = TypeVar("T")
 _CONTAINERS, _SERVICES, _ENGINE = "roster", "service to retire", "Docker"
 """Topics of notes."""
 _SANDBOX = re.compile(rb'\{"ID":"[0-9a-f]{64}","Cid":"([0-9a-f]{64})"')
@@ -87,15 +91,22 @@ class Roster:
 
     def owner_of(self, namespace: str) -> str:
         """Return the id of the container that has a network namespace; "" if it is not found."""
+        return self._read(lambda root: sandbox_owner(root, namespace)) or ""
+
+    def saved(self, id: str) -> ListedContainer | None:
+        """Return a container from Docker's files; None if they can't be read."""
+        return self._read(lambda root: read_saved(root, id))
+
+    def _read(self, read: Callable[[Path], T]) -> T | None:
         for root in self._records.notes(_ENGINE, str).values():
             with suppress(OSError):
-                return sandbox_owner(Path(root), namespace)
+                return read(Path(root))
             # The agent's unit hides /home, where Docker may have its data.
             with suppress(OSError):
                 if not self._daemon.is_alive:
                     self._daemon = dockerd.of_host() or dockerd.ABSENT
-                return sandbox_owner(self._daemon.path_of(root), namespace)
-        return ""
+                return read(self._daemon.path_of(root))
+        return None
 
     # -- rule 2
 

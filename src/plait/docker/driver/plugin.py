@@ -19,10 +19,12 @@ import structlog
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
+from plait.agent.options.services import ImageLabels
 from plait.agent.part import Part
 from plait.docker.adoption.keeper import AdoptedNetworks
 from plait.docker.containers.ending import EndedApplications
 from plait.docker.containers.follower import ContainerFollower
+from plait.docker.containers.identities import Identities, Starting
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
 from plait.docker.driver.endpoints import DockerEndpoints
@@ -57,7 +59,8 @@ from plait.docker.legacy.successors import Successors
 from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
-from plait.frontends.engines.containers import common_groups, read_member
+from plait.frontends.engines.containers import common_groups, identified_member
+from plait.frontends.engines.identity import refusal as image_refusal
 from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
 from plait.intent.closing import closed_group
@@ -66,7 +69,6 @@ from plait.model.addresses import default_gateway
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Subnet
-from plait.net.docker.containers import ListedContainer
 from plait.net.http_server import HttpResponse
 from plait.net.links import LinkUnusable
 from plait.net.unix_http import serving
@@ -109,6 +111,8 @@ class DockerPlugin(Part):
         self.networks = DockerNetworks(site)
         self._roster = Roster(site, self._reconciler.queue)
         self._starting = StartingContainers(self._engine, self._roster.owner_of)
+        self._identities = Identities(site, self._engine, self._roster.saved)
+        self._identities.has_started = lambda: self._starting.has_started
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
         self._gateway: HostGateway | None = None
         if bridge is not None:
@@ -126,6 +130,7 @@ class DockerPlugin(Part):
             self._refused,
             self._published,
             self._roster,
+            self._identities,
             self._gateway,
         )
         self._remove_network = self.networks.remove
@@ -290,6 +295,9 @@ class DockerPlugin(Part):
         """Refuse a container early: after a refusal at `Join`, Docker 29 starts it without this network."""
         docker, _ = await self.networks.with_pool(pool_id)
         if self._starting.has_started:
+            for known in self._roster.entries.values():
+                if known.member.name == name:
+                    self._check_image(known.member.settings.of_image)
             await self._containers.guard.check_start(docker, name=name)
             return
         for returning in self._roster.entries.values():
@@ -297,6 +305,13 @@ class DockerPlugin(Part):
                 self._containers.guard.check_return(docker, returning.workload or "")
         # A dockerd that boots answers nothing, and requests a network's addresses in turn.
         await self._containers.guard.check_start(docker, name=name, timeout_s=1)
+
+    def _check_image(self, of_image: Collection[labels.ImageLabel]) -> None:
+        """Raise Invalid for labels of an image that the option refuses. An unread image may pass later."""
+        certain = [given for given in of_image if given.is_certain]
+        if certain and self._site.config.image_labels is ImageLabels.REFUSE:
+            reason = image_refusal(certain)
+            raise Invalid(reason.problem, reason.remedy)
 
     async def _release_address(self, request: PoolCall) -> Reply:
         if request.pool_id.startswith(OF_SWARM):
@@ -331,18 +346,16 @@ class DockerPlugin(Part):
         if not self._starting.has_started and (returning := self._roster.in_sandbox(request.sandbox_key)):
             self._containers.guard.check_return(docker, returning.workload or "")
         await self._containers.guard.check_start(docker, endpoint=request.endpoint_id)
-        facts = self._reconciler.facts(docker.project, docker.network)
         is_gateway = await self._is_gateway(docker)
-        saved = await self._gateway.starting(request.sandbox_key) if self._gateway else None
-        starting = saved or await self._starting.candidates(
-            docker.id,
-            request.endpoint_id,
-            self.networks.names,
-            facts,
-            sandbox=request.sandbox_key,
-            by_networks=is_gateway is None or docker.has_docker_gateway or docker.allows_host_gateway,
-        )
-        if (groups := await self._first_groups(docker, starting, request.sandbox_key)) is None:
+        by_networks = is_gateway is None or docker.has_docker_gateway or docker.allows_host_gateway
+        candidates = await self._candidates(docker, request, by_networks=by_networks)
+        if candidates is not None and len(candidates) == 1:
+            _, identity, service = candidates[0]
+            self._check_image(identity.of_image if identity else ())
+            if service is not None:
+                await self._containers.guard.check_service(docker, service)
+        starting = None if candidates is None else [candidate.container for candidate in candidates]
+        if (groups := await self._first_groups(docker, candidates, request.sandbox_key)) is None:
             try:
                 groups = {await self._site.transact(docker.project, closed_group)}
             except StoreUnavailable as error:
@@ -386,8 +399,24 @@ class DockerPlugin(Part):
             "DisableGatewayService": not has_docker_gateway,
         }
 
+    async def _candidates(
+        self, docker: DockerNetwork, request: EndpointRequest, *, by_networks: bool
+    ) -> list[Starting] | None:
+        """As `StartingContainers.candidates`. A relay has read the one container in Docker's files."""
+        if saved := await self._gateway.starting(request.sandbox_key) if self._gateway else None:
+            return [await self._identities.starting(container, is_saved=True) for container in saved]
+        return await self._starting.candidates(
+            docker.id,
+            request.endpoint_id,
+            self.networks.names,
+            self._reconciler.facts(docker.project, docker.network),
+            sandbox=request.sandbox_key,
+            by_networks=by_networks,
+            identify=self._identities.starting,
+        )
+
     async def _first_groups(
-        self, docker: DockerNetwork, starting: list[ListedContainer] | None, sandbox: str
+        self, docker: DockerNetwork, starting: list[Starting] | None, sandbox: str
     ) -> set[str] | None:
         """Return the groups (ids) of an endpoint until its container is inspected; None: it is closed.
 
@@ -399,15 +428,17 @@ class DockerPlugin(Part):
             return None
         if starting is None:
             if not self._starting.has_started and (known := self._roster.in_sandbox(sandbox)):
+                self._check_image(known.member.settings.of_image)
                 return common_groups([(known.member, known.workload)], facts())
             return None if self._starting.has_started or facts().groups else set()
         candidates = []
-        for listed in starting:
-            await self.swarm.catalogs.await_service(listed.labels or {})
-            if (of_service := await self.swarm.catalogs.labels_of(listed.labels or {})) is None:
+        for listed, identity, _ in starting:
+            if identity is None:
                 return None
-            member = read_member(listed.name, listed.labels or {}, of_service)
-            candidates.append((member, labels.workload_of(listed.labels or {}, listed.name)))
+            await self.swarm.catalogs.await_service(identity.labels)
+            if (of_service := await self.swarm.catalogs.labels_of(identity.labels)) is None:
+                return None
+            candidates.append((identified_member(listed.name, identity, of_service), identity.workload))
         if len({member.settings.domains for member, _ in candidates}) == 1:
             with suppress(IntentError, Invalid, StoreError):
                 await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)

@@ -14,10 +14,11 @@ network.go (`buildContainerAttachments`).
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 
+from plait.docker.containers.identities import Starting
 from plait.docker.swarm.catalog import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
@@ -65,7 +66,8 @@ class StartingContainers:
         *,
         sandbox: str,
         by_networks: bool,
-    ) -> list[ListedContainer] | None:
+        identify: Callable[[ListedContainer], Awaitable[Starting]],
+    ) -> list[Starting] | None:
         """Return the containers one of which has a joining endpoint; None if Docker does not answer.
 
         They are alike, unless Docker stops answering. `names`: the ids of networks by Docker's names.
@@ -74,14 +76,14 @@ class StartingContainers:
         found = None
         with suppress(*TROUBLE):
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
-                if owner := await self._owner_in_crowd(sandbox):
-                    return owner
-                found = [
+                possible = await self._owner_in_crowd(sandbox) or [
                     listed for listed in await self._listing.after_now() if listed.may_join(network, names)
                 ]
-                if len({_traits(container, facts, by_networks=by_networks) for container in found}) > 1:
+                found = [Starting(listed, None) for listed in possible]
+                found = [await identify(listed) for listed in possible]
+                if len({_traits(candidate, facts, by_networks=by_networks) for candidate in found}) > 1:
                     title = (await self._engine.endpoint_names(network)).get(endpoint)
-                    return [container for container in found if container.name == title] or found
+                    return [candidate for candidate in found if candidate.container.name == title] or found
         return found
 
     async def _owner_in_crowd(self, sandbox: str) -> list[ListedContainer]:
@@ -146,14 +148,17 @@ class StartingContainers:
             self._overdue.discard(id)
 
 
-def _traits(container: ListedContainer, facts: NetworkFacts, *, by_networks: bool) -> object:
+def _traits(candidate: Starting, facts: NetworkFacts, *, by_networks: bool) -> object:
     """Return all of a candidate that the plugin's answer depends on."""
+    container, identity, service = candidate
+    if identity is None or identity.is_refused or service is not None:
+        return container.id
     ours = {
         label
         for label in (container.labels or {}).items()
         if labels.is_ours(label[0]) or label[0] == SERVICE_ID
     }
-    named = frozenset(facts.groups_naming(labels.workload_of(container.labels or {}, container.name)))
+    named = frozenset(facts.groups_naming(identity.workload))
     return (
         frozenset(ours),
         named,

@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.frontends.engines import labels
+from plait.frontends.engines.identity import Identity, refusal
 from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import IntentError
 from plait.intent.domain_groups import group_name
@@ -172,6 +173,24 @@ def read_member(name: str, own: Mapping[str, str], of_service: Mapping[str, str]
         problems.append(f"{REFUSED}: {error}")
         return Member(name=name, settings=settings, remedy=remedy_of(error), problems=tuple(problems))
     return Member(name=name, settings=settings, problems=tuple(problems))
+
+
+def identified_member(name: str, identity: Identity, of_service: Mapping[str, str]) -> Member:
+    """As `read_member`, for the labels of an identity. A container that is refused asks for nothing."""
+    if identity.is_refused:
+        reason = refusal(identity.of_image)
+        member = Member(name=name, unknown_filter=str(reason), remedy=reason.remedy)
+    else:
+        member = read_member(name, identity.labels, of_service)
+    return replace(member, settings=replace(member.settings, of_image=identity.of_image))
+
+
+def without_image_labels(endpoint: ContainerEndpoint) -> ContainerEndpoint:
+    """Close an endpoint that podman has started before its image's labels were refused."""
+    if not endpoint.options.of_image:
+        return endpoint
+    reason = refusal(endpoint.options.of_image)
+    return replace(endpoint, options=ContainerSettings(), unknown_filter=str(reason), remedy=reason.remedy)
 
 
 def problem_of(member: Member, text: str) -> str:

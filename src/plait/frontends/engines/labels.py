@@ -17,7 +17,6 @@ import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from itertools import combinations
 from typing import Protocol, cast
 
 import msgspec
@@ -53,12 +52,21 @@ _COMPOSE = "com.docker.compose."
 _WITH_ADDRESS = re.compile(r"(\[[^]]*\]|[^:.]*\.[^:]*):(.*)")
 
 
+class ImageLabel(msgspec.Struct, frozen=True):
+    """A label that a container has from its image (a name). It is uncertain if the image can't be read."""
+
+    image: str
+    label: str
+    is_certain: bool = True
+
+
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The settings in a container's labels. `service` None: it is no backend.
 
     `addresses`: those of the service; empty: Plait chooses them. `is_auxiliary`: as in `Service`.
     `of_features`: the features' labels with their texts, and `options` their further labels.
     `exposed`: the TCP ports that its image names. `podman_id`: its id, if it is a container of podman.
+    `of_image`: the labels that its operator has not set. `dns_servers`: see `ContainerDns.servers`.
     """
 
     service: str | None = None
@@ -76,6 +84,8 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     routes: tuple[str, ...] = ()
     traefik_port: int | None = None
     podman_id: str = ""
+    of_image: tuple[ImageLabel, ...] = ()
+    dns_servers: tuple[str, ...] = ()
 
 
 Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
@@ -109,7 +119,7 @@ def feature_label(name: str) -> FeatureLabel:
 
 
 def workload_of(labels: Mapping[str, str], name: str = "") -> str | None:
-    """Return the `Port.workload` of a container with this name.
+    """Return the `Port.workload` of a container with this name, and the labels of its `Identity`.
 
     An image that Compose has built passes its project and service on to any container, so these two labels
     count only beside one that Compose sets on its own containers.
@@ -237,8 +247,9 @@ def _read_published(text: str) -> tuple[PortNumber, ...]:
     if not any(number.listen for number in numbers):
         return tuple(numbers)
     numbers = merged(replace(number, target=number.inside) for number in numbers)
-    for one, other in combinations(numbers, 2):
-        if (one.number, one.protocol) == (other.number, other.protocol):
+    first: dict[tuple[int, object], PortNumber] = {}
+    for other in numbers:
+        if (one := first.setdefault((other.number, other.protocol), other)) is not other:
             raise Invalid(f"port {one.number} has the targets {one.target} and {other.target}", "choose one")
     return tuple(numbers)
 

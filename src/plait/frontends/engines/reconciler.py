@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.agent.options.services import ImageLabels
 from plait.agent.part import Part
-from plait.frontends.engines import backends, labels, serving
+from plait.frontends.engines import backends, identity, labels, serving
 from plait.frontends.engines.backends import Refusals, StoredBackends, port_of
 from plait.frontends.engines.containers import (
     Container,
@@ -28,6 +29,7 @@ from plait.frontends.engines.containers import (
     plan,
     problem_of,
     read_member,
+    without_image_labels,
 )
 from plait.frontends.engines.foreign_interfaces import foreign_interfaces
 from plait.frontends.engines.labels import ContainerSettings
@@ -38,10 +40,12 @@ from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import PortSettings
 from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
+from plait.model.container_dns import ContainerDns
 from plait.model.entities import AddressPair, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, Group
 from plait.model.services import Service
+from plait.model.view.records import Change
 from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import StoreError
@@ -84,6 +88,8 @@ class ContainerReconciler(Part):
         }
         """The ids of the containers by those of their ports."""
         self._records.watchers.append(self._records_changed)
+        for id in self._tracked:
+            self._note_servers(id)
 
     @property
     def containers(self) -> dict[str, Container]:
@@ -142,6 +148,7 @@ class ContainerReconciler(Part):
         self._release_ports(id)
         self._tracked.pop(id, None)
         self._records.note(_NOTES, id, None)
+        self._note_servers(id)
         self.queue.report(id, self._apply, ())
         self.queue.report(id, self._share, ())
         for source in ("labels of", _MIXED, _KEPT, _GUESTS):
@@ -168,6 +175,18 @@ class ContainerReconciler(Part):
         self._at_port.update((endpoint.port, container.id) for endpoint in container.endpoints)
         self._tracked.setdefault(container.id, _Tracked(container)).container = container
         self._records.note(_NOTES, container.id, container)
+        self._note_servers(container.id)
+
+    def _note_servers(self, id: str) -> None:
+        """Tell the resolver a podman container's own DNS servers. Docker's records come from inspections."""
+        container, known = self.record(id), self._site.engine.view.get(ContainerDns, id)
+        endpoints = container.endpoints if container else ()
+        servers = max((endpoint.options.dns_servers for endpoint in endpoints), default=())
+        if servers != (known.servers if known else ()):
+            record = (
+                ContainerDns(id, container.namespace, (), servers=servers) if container and servers else None
+            )
+            self._site.engine.change([Change(ContainerDns, id, record)])
 
     def _warn_if_partly_filtered(self, container: Container) -> None:
         ports = filter(None, (self._records.port(endpoint.port) for endpoint in container.endpoints))
@@ -223,6 +242,8 @@ class ContainerReconciler(Part):
     def _plan(self, container: Container) -> ContainerPlan:
         """Return the plan for the endpoints that have their ports."""
         present = tuple(endpoint for endpoint in container.endpoints if self._records.port(endpoint.port))
+        if self._site.config.image_labels is ImageLabels.REFUSE:
+            present = tuple(map(without_image_labels, present))
         networks = {endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present}
         return plan(replace(container, endpoints=present), networks)
 
@@ -233,10 +254,16 @@ class ContainerReconciler(Part):
         is_new, tracked.is_new = tracked.is_new, False
         owner, wanted = container.members[0], self._plan(container)
         warnings = (warning for member in container.members for warning in labels.warnings(member.settings))
-        self._site.engine.faults.set(f"labels of {id}", *warnings)
+        asked = (
+            *(member.settings for member in container.members),
+            *(at.options for at in container.endpoints),
+        )
+        of_image = [given for settings in asked for given in settings.of_image]
+        notices = identity.notices(of_image, self._site.config.image_labels)
+        self._site.engine.faults.set(f"labels of {id}", *warnings, *notices)
         if container.namespace:  # Docker reports all of this itself.
             self.queue.begin(id, self._follow_namespace)
-            for endpoint in set(container.endpoints).difference(port.endpoint for port in wanted.ports):
+            for endpoint in (at for at in container.endpoints if not self._records.port(at.port)):
                 reason = self._own.lost.get(endpoint.port, "it was deleted")
                 problem = Message(f"runs without its port, because {reason}", "restart it")
                 problems.append(problem_of(owner, problem))

@@ -188,6 +188,7 @@ class _HostConfig(EngineObject, frozen=True, kw_only=True):
     privileged: bool = False
     cap_add: list[str] | None = None
     cap_drop: list[str] | None = None
+    volumes_from: list[str] | None = None
 
     @property
     def has_net_admin(self) -> bool:
@@ -367,6 +368,8 @@ class ListedContainer(EngineObject, frozen=True, kw_only=True):
     state: str
     host_config: _HostConfig = _HostConfig()
     names: list[str] | None = None
+    image: str = ""
+    image_id: str = msgspec.field(name="ImageID", default="")
     labels: dict[str, str] | None = None
     network_settings: _ListedNetworking | None = None
     mounts: list[Mount] | None = None

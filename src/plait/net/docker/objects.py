@@ -51,6 +51,7 @@ class Installation(EngineObject, frozen=True, kw_only=True):
 class _ImageConfig(EngineObject, frozen=True, kw_only=True):
     exposed_ports: dict[str, object] | None = None
     volumes: dict[str, object] | None = None
+    labels: dict[str, str] | None = None
 
 
 class Image(EngineObject, frozen=True, kw_only=True):
@@ -66,6 +67,10 @@ class Image(EngineObject, frozen=True, kw_only=True):
     def volumes(self) -> list[str]:
         """The paths of its `VOLUME` instructions."""
         return list(self.config.volumes or ()) if self.config else []
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return (self.config and self.config.labels) or {}
 
 
 class Volume(EngineObject, frozen=True, kw_only=True):
