@@ -1,5 +1,6 @@
 """The database of a podman that is not there, with what Plait reads in it."""
 
+import base64
 import json
 import sqlite3
 from collections.abc import Mapping
@@ -20,3 +21,9 @@ def write_database(storage: Path, containers: Mapping[str, Mapping[str, object]]
         database.execute("CREATE TABLE IF NOT EXISTS ContainerDependency (ID TEXT, DependencyID TEXT)")
         guests = [(id, config["netNsCtr"]) for id, config in containers.items() if "netNsCtr" in config]
         database.executemany("INSERT INTO ContainerDependency VALUES (?, ?)", guests)
+
+
+def write_image(storage: Path, id: str, labels: Mapping[str, str]) -> None:
+    (folder := storage / "overlay-images" / id).mkdir(parents=True)
+    name = "=" + base64.b64encode(f"sha256:{id}".encode()).decode()
+    (folder / name).write_text(json.dumps({"config": {"Labels": labels}}))

@@ -13,7 +13,7 @@ create() { # $1: host
     mv "$root/etc/resolv.conf" "$place/resolv.conf"
     cp "$cache/trixie/etc/resolv.conf" "$root/etc"
     echo "deb $(debian_mirror) trixie main" >"$root/etc/apt/sources.list.d/mirror.list"
-    inside "$root" sh -ec 'apt-get update; apt-get install --no-install-recommends podman
+    inside "$root" sh -ec 'apt-get update; apt-get install --no-install-recommends podman catatonit
         rm /etc/apt/sources.list.d/mirror.list' >/dev/null
     mv "$place/resolv.conf" "$root/etc"
     # The machine need not pass any controller of cgroups on to its containers.

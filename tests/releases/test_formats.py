@@ -61,8 +61,9 @@ def test_every_reader_of_a_json_file_checks_its_number_and_is_listed() -> None:
         if package / "lab" not in path.parents  # A lab does not outlive its version.
     }
     unchecked = re.compile(r"msgspec\.json\.decode\([^=]*\b(read_bytes|read_text|read_secret)\(")
-    of_dockers_files = ["controller.docker.saved_containers"]  # These have no number of Plait's.
+    # The files of Docker and podman have no number of Plait's.
+    of_engines = ["controller.docker.saved_containers", "frontends.engines.podman", "net.docker.saved"]
     readers = [name for name, text in sources.items() if unchecked.search(text)]
-    assert readers == of_dockers_files, "use formats.decode"
+    assert sorted(readers) == of_engines, "use formats.decode"
     checking = {name for name, text in sources.items() if re.search(r"\bformats\.(check|decode)", text)}
     assert checking - {each.module for each in FORMATS} == set(), "add its format to formats.py"

@@ -162,6 +162,13 @@ class Attachments(Part):
                 return None
             return Attached(port=port, device=device, config=await self._config_of(port))
 
+    async def set_up(self, attached: Attached, link: Veth, *, is_preferred: bool) -> None:
+        """Configure an interface, also again: see `links.set_up`. Raises LinkUnusable."""
+        network = Lens(self._site.engine.view).network(attached.port.network)
+        metric = _INTERNAL_METRIC if network is not None and network.is_internal else 0
+        set_up = partial(links.set_up, namespace=link.namespace, is_preferred=is_preferred, metric=metric)
+        await to_its_end(partial(set_up, link.interface, attached.config.end))
+
     async def port(self, key: str) -> Port | None:
         """Return the port of an attachment, whether or not it is up. Raises StoreError."""
         return await self._port_at(self.device_of(key))
@@ -317,12 +324,7 @@ class Attachments(Part):
         """
         if isinstance(wanted.link, Veth) and wanted.link.namespace is not None:
             is_preferred = bool(wanted.published) or await self._is_only_egress(attached.port)
-            network = Lens(self._site.engine.view).network(attached.port.network)
-            metric = _INTERNAL_METRIC if network is not None and network.is_internal else 0
-            set_up = partial(
-                links.set_up, namespace=wanted.link.namespace, is_preferred=is_preferred, metric=metric
-            )
-            await to_its_end(partial(set_up, wanted.link.interface, attached.config.end))
+            await self.set_up(attached, wanted.link, is_preferred=is_preferred)
 
     async def _is_only_egress(self, port: Port) -> bool:
         """Whether a container in several networks leaves by this one, as the only one with egress."""

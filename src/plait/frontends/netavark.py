@@ -2,54 +2,54 @@
 
     podman --> netavark --arguments, JSON--> plait --as it is--> the agent's socket --> attachments
 
-    network create    create              the network in Plait is made, if there is none
+    network create    create              the network in Plait is made, joined or replaced
     run, start        setup, per network  a port
-    stop, kill, rm    teardown            gone
-    network rm        nothing             podman calls no plugin, so the network in Plait stays
+    stop, kill, rm    teardown            gone; its routes and ports go to a remaining network
+    network rm        nothing             podman calls no plugin: see `engines/podman_networks.py`
 
 Source: github.com/containers/netavark, plugin-API.md and src/network/types.rs; containers/common,
 libnetwork/netavark.
 """
 
 import random
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import msgspec
+import structlog
 
 import plait
 from plait.agent.api.calls import Handler
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.frontends.attachment_spec import AttachmentSpec, Veth
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.frontends.cni.request import is_domain, port_name
-from plait.frontends.endpoint_config import refuse_small_mtu
+from plait.frontends.endpoint_config import refuse_small_mtu, resolvers_in
 from plait.frontends.engines import labels, options
-from plait.frontends.engines.attaching import attach, network_of
+from plait.frontends.engines.attaching import attach, network_of, without_aliases
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.options import NetworkOptions
+from plait.frontends.engines.own_servers import plan_dns
 from plait.frontends.engines.podman import PodmanLabels
-from plait.frontends.engines.provisioning import (
-    ProvisionedNetwork,
-    SubnetRequest,
-    propose_prefix,
-    provide,
-)
+from plait.frontends.engines.podman_networks import INTERNAL, IPV6, Creation, PodmanNetworks
+from plait.frontends.engines.provisioning import ProvisionedNetwork, SubnetRequest, propose_prefix
 from plait.frontends.plugging import read_call
-from plait.frontends.publishing import outside_of, published_beside
-from plait.intent import Intent, IntentError, PortSpec
+from plait.frontends.publishing import external_of, outside_of, publish, published_beside
+from plait.intent import IntentError, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import Subnet
+from plait.model.entities import Network, Subnet
 from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
+from plait.model.view.lens import Lens
+
+log = structlog.get_logger("plait.podman")
 
 _MTU = "mtu"
 """podman's own option, which its bridges have."""
-_PUBLISH = "plait.publish"
-"""Option of a network: `no` if another network publishes the ports of its containers."""
 API_VERSION = "1.0.0"
 _WITHOUT_IPAM = {"driver": "none"}
 """podman gives no addresses and starts no resolver for a network that has these `ipam_options`."""
@@ -86,8 +86,8 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
         asked = dict(self.options or {})
         if (mtu := asked.pop(_MTU, None)) is not None and asked.setdefault(options.MTU, mtu) != mtu:
             raise Invalid(f"the options {_MTU} and {options.MTU} differ", "give only one")
-        if asked.pop(_PUBLISH, "yes") not in ("yes", "no"):
-            raise Invalid(f"option {_PUBLISH}={(self.options or {})[_PUBLISH]}", "choose yes or no")
+        if (publishes := asked.pop(options.PUBLISH, "yes")) not in ("yes", "no"):
+            raise Invalid(f"option {options.PUBLISH}={publishes}", "choose yes or no")
         if (requested := options.read(asked)).has_docker_gateway:
             raise Invalid(
                 "option plait.gateway=docker is for Docker", "leave it out, podman shows ports anyway"
@@ -97,12 +97,29 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
     @property
     def publishes(self) -> bool:
         """Whether ports of containers are to be published by this network."""
-        return not self.internal and (self.options or {}).get(_PUBLISH) != "no"
+        return not self.internal and (self.options or {}).get(options.PUBLISH) != "no"
 
     @property
     def plait_name(self) -> str:
         """The name in Plait: podman's own, if no other one is given. Raises Invalid."""
         return self.requested.network or checks.name(self.name, "network")
+
+    @property
+    def creation(self) -> Creation:
+        """Raises Invalid."""
+        named = (
+            (options.MTU if name == _MTU else name, value) for name, value in (self.options or {}).items()
+        )
+        given = {f"{name}={value}" for name, value in named}
+        for subnet in self.subnets or ():
+            given.add(
+                f"--subnet={subnet.subnet}" + (f" --gateway={subnet.gateway}" if subnet.gateway else "")
+            )
+        has_v6 = self.ipv6_enabled or any(":" in subnet.subnet for subnet in self.subnets or ())
+        given.update(flag for flag, is_set in ((INTERNAL, self.internal), (IPV6, has_v6)) if is_set)
+        return Creation(
+            name=self.name, plait_name=self.plait_name, requested=self.requested, given=tuple(sorted(given))
+        )
 
 
 class PortMapping(msgspec.Struct, frozen=True):
@@ -220,6 +237,7 @@ class Netavark(Part):
         self._attachments = attachments
         self._site = site
         self._labels = PodmanLabels(site)
+        self._networks = PodmanNetworks(site)
         self._chance = random.Random()
 
     def handlers(self) -> Mapping[str, Handler]:
@@ -239,8 +257,8 @@ class Netavark(Part):
             case ("setup", namespace):
                 container = _decode_input(call.config, PodmanContainer)
                 return await self._set_up(container, namespace)
-            case ("teardown", _):
-                await self._attachments.detach(_decode_input(call.config, PodmanContainer).key)
+            case ("teardown", namespace):
+                await self._tear_down(_decode_input(call.config, PodmanContainer), namespace)
                 return None
             case ("info",):
                 return {"version": plait.__version__, "api_version": API_VERSION}
@@ -253,7 +271,6 @@ class Netavark(Part):
         """The network as podman is to keep it, which stands for one of Plait's from now on."""
         network = msgspec.convert(asked, PodmanNetwork)
         refuse_unfit(network)
-        requested = network.requested
         subnets = [
             SubnetRequest(str(checks.prefix(subnet.subnet)), subnet.gateway or "")
             for subnet in network.subnets or ()
@@ -266,18 +283,14 @@ class Netavark(Part):
                 )
                 subnets.append(SubnetRequest(prefix, is_chosen=True))
 
-        async def keep(provided: ProvisionedNetwork) -> None:
+        def check(provided: ProvisionedNetwork) -> None:
             """podman keeps it, if its containers can start."""
             if any(subnet.version == 6 for subnet in provided.subnets):
                 refuse_small_mtu(self._site.engine.view, provided.network)
 
-        async def create(intent: Intent) -> list[Subnet]:
-            name = network.plait_name
-            await provide(intent, name, requested, subnets, is_internal=network.internal, keep=keep)
-            return await intent.subnets.list(name)
-
-        there = await self._site.transact(requested.project, create)
-        await self._site.own.use_network(requested.project, there[0].network)
+        there, groups = await self._networks.create(replace(network.creation, subnets=subnets), check)
+        if groups and not network.requested.groups:  # Other hosts filter the network's containers.
+            asked = asked | {"options": {**(network.options or {}), labels.GROUPS[0]: ",".join(groups)}}
         return asked | {
             "subnets": [{"subnet": subnet.prefix, "gateway": subnet.gateway} for subnet in there],
             "ipv6_enabled": any(subnet.version == 6 for subnet in there),
@@ -290,7 +303,8 @@ class Netavark(Part):
         behind."""
         wanted = await self._with_published(container, spec_of(container, namespace), namespace)
         asked = container.settings
-        labelled = await self._labels.read(container.container_id, namespace)
+        described = await self._labels.read(container.container_id, namespace, wanted.port.aliases)
+        labelled = described.settings
         groups = (*asked.groups, *labelled.groups)
         served = asked if asked.service or asked.published or asked.of_features else labelled
         domains = asked.domains | labelled.domains
@@ -302,17 +316,79 @@ class Netavark(Part):
             workload=workload,
             routes=asked.routes + labelled.routes,
             podman_id=labelled.podman_id,
+            of_image=labelled.of_image,
         )
+        wanted = without_aliases(wanted) if described.is_hook else wanted
         attached = await attach(self._site, self._attachments, container.key, wanted, settings)
-        end, dns = attached.config.end, attached.config.dns
+        try:
+            servers = await self._follow_servers(attached, described.dns_servers)
+            facts = self._attachments.containers.facts(wanted.project, attached.port.network)
+            of_network = map(facts.group_id, container.network.requested.groups)
+            self._networks.note_use(container.network.creation, attached.port.network, of_network)
+        except BaseException:
+            await self._attachments.detach(container.key)
+            raise
         gateways = {":" in gateway: gateway for gateway in attached.config.gateways}
+        end = attached.config.end
         subnets = [{"ipnet": address, "gateway": gateways.get(":" in address)} for address in end.addresses]
         interface = {"mac_address": end.mac, "subnets": subnets}
         return {
             "interfaces": {container.network_options.interface_name: interface},
-            "dns_server_ips": dns.servers,
-            "dns_search_domains": dns.search,
+            "dns_server_ips": servers,
+            "dns_search_domains": attached.config.dns.search,
         }
+
+    async def _follow_servers(self, attached: Attached, own: Sequence[str]) -> tuple[str, ...]:
+        """Give the resolver a container's own DNS servers, and return those for its resolv.conf."""
+        view, port, reconciler = self._site.engine.view, attached.port, self._attachments.containers
+        if not own:
+            return attached.config.dns.servers
+        networks = {network.id for network in view.all(Network) if network.physical is None}
+        plan = plan_dns(
+            own,
+            attached.config.dns.servers,
+            resolvers=resolvers_in(Lens(view), {port.network, *networks}),
+            inside=(subnet.prefix for subnet in view.all(Subnet) if subnet.network in networks),
+        )
+        if plan.other_names is not port.other_names:
+            await self._site.own.intent(port.project).ports.set(port.id, other_names=plan.other_names)
+        for record in reconciler.at_ports([port.id]):
+            endpoints = (
+                msgspec.structs.replace(
+                    at, options=msgspec.structs.replace(at.options, dns_servers=plan.forwarded)
+                )
+                for at in record.endpoints
+            )
+            await reconciler.put(msgspec.structs.replace(record, endpoints=tuple(endpoints)))
+        return plan.listed
+
+    async def _tear_down(self, container: PodmanContainer, namespace: str) -> None:
+        await self._attachments.detach(container.key)
+        if self._site.engine.view.members("ports of namespace", namespace):
+            try:
+                await self._hand_over(container, namespace)
+            except (*REFUSALS, OSError) as error:  # At a stop, its namespace may be gone.
+                log.info(
+                    "no other network has taken over", container=container.container_name, reason=str(error)
+                )
+
+    async def _hand_over(self, container: PodmanContainer, namespace: str) -> None:
+        """Give a container's remaining networks the default route and the ports of one that it has left."""
+        site, remaining = self._site, []
+        for key in await self._attachments.keys("netavark/"):
+            _, _, id, interface = key.split("/")
+            if id == container.container_id and (attached := await self._attachments.get(key)) is not None:
+                external = await external_of(site, attached.port.project, attached.port.network)
+                remaining.append((attached, Veth(interface=interface, namespace=namespace), external))
+        numbers = [] if await published_beside(site, namespace) else numbers_of(container)
+        for attached, link, external in sorted(remaining, key=lambda other: other[2] is None):
+            port = attached.port
+            is_silent = f"{options.PUBLISH}=no" in self._networks.given_in(port.network)
+            publishes = bool(numbers and external) and not is_silent
+            await self._attachments.set_up(attached, link, is_preferred=publishes)
+            if publishes:
+                await publish(site, port, numbers, await outside_of(site, port.project, port.network))
+                numbers = []
 
     async def _with_published(
         self, container: PodmanContainer, wanted: AttachmentSpec, namespace: str

@@ -3,16 +3,22 @@
 import json
 import os
 import signal
+from pathlib import Path
 
-from tests.lab.docker.containers import page
+from tests.lab.docker.containers import page, status
+from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
+from tests.lab.docker.test_identity import BUILT, of_compose
 from tests.lab.frontends.test_plugging import nothing_is_left
 from tests.lab.outside.ways import exit_of
 from tests.lab.podman.conftest import Podmans
 
+from plait.lab import netns
 from plait.lab.host import plait_command
+from plait.lab.image import write_image
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import Network
+from plait.model.policy import Action
 
 
 def remove(lab: Lab, podmans: Podmans, network: str) -> None:
@@ -138,3 +144,114 @@ def test_a_container_whose_end_podman_missed_starts_again(lab: Lab, podmans: Pod
     h1.ok("rm", "--force", "--time", "0", "db")
     wait_until(lambda: nothing_is_left(lab, "web"), "nothing is left")
     remove(lab, podmans, "web")
+
+
+def test_an_edited_network_is_what_was_asked_for_or_is_refused(lab: Lab, podmans: Podmans) -> None:
+    h1, h2 = podmans["h1"], podmans["h2"]
+    h1.create("web", "--internal", "--subnet", "10.5.0.0/24")
+    h1.ok(*h1.run("--rm", "--network", "web", command="ip address"))
+    assert "already" in h1.refused("network", "create", "--driver", "plait", "web")
+    h1.ok("network", "create", "--ignore", "--driver", "plait", "web")
+    assert lab.frontend.run(lambda intent: intent.networks.get("web")).is_internal
+    h1.ok("network", "rm", "web")
+    h1.create("web", "--subnet", "10.6.0.0/24", "--opt", "mtu=1300")
+    assert not lab.frontend.run(lambda intent: intent.networks.get("web")).is_internal
+    assert "inet 10.6.0." in h1.ok(*h1.run("--rm", "--network", "web", command="ip address"))
+    h2.create("web")
+    h1.ok("network", "rm", "web")
+    refusal = h1.refused("network", "create", "--driver", "plait", "web")
+    assert "still has plait.mtu=1300 (in use on h2)" in refusal
+    remove(lab, podmans, "web")
+
+
+def test_a_container_s_own_servers_answer_other_names(lab: Lab, podmans: Podmans, tmp_path: Path) -> None:
+    h1, h2 = podmans["h1"], podmans["h2"]
+    h1.create("web", "--subnet", "10.5.0.0/24")
+    h2.create("web")
+    h2.ok(*h2.run("--detach", "--name", "db", "--network", "web", "--ip", "10.5.0.53", command="sleep 600"))
+    h1.ok("import", "--change", 'CMD ["sleep", "600"]', str(write_image(tmp_path)), "pause")
+    infra = (
+        "--infra-image",
+        "pause",
+        "--infra-command",
+        "sleep 600",
+        "--share",
+        "net",
+        "--share-parent=false",
+    )
+    h1.ok("pod", "create", *infra, "--network", "web", "--dns", lab.host("h2").address, "--name", "pod")
+
+    def found(name: str, *options: str) -> str:
+        return h1(*h1.run("--rm", *options, command=f"ping -c 1 -W 1 {name}")).stdout
+
+    for server, namespace in (
+        (lab.host("h2").address, netns.RUN_NETNS / lab.host("h2").namespace),
+        ("10.5.0.53", Path(f"/proc/{h2.ok('inspect', '--format', '{{.State.Pid}}', 'db')}/ns/net")),
+    ):
+        with dns_server(namespace):
+            own = ("--network", "web", "--dns", server)
+            for options in (own, ("--pod", "pod")) if server != "10.5.0.53" else (own,):
+                assert all(OWN_ANSWER in found(name, *options) for name in OWN_NAMES)
+                assert "10.5.0.53" in found("db", *options)
+            assert OWN_ANSWER not in found(OWN_NAMES[0], "--network", "web")
+    lab.host("h1").kill_agent()
+    lab.start_agents()
+    with dns_server(netns.RUN_NETNS / lab.host("h2").namespace):
+        assert OWN_ANSWER in found(OWN_NAMES[0], "--pod", "pod"), "a new agent knows the pod's server"
+    h1.ok("pod", "rm", "--force", "--time", "0", "pod")
+    h2.ok("rm", "--force", "--time", "0", "db")
+    wait_until(lambda: nothing_is_left(lab, "web"), "nothing is left")
+    remove(lab, podmans, "web")
+
+
+def test_a_build_its_image_and_a_hook_have_their_groups(lab: Lab, podmans: Podmans, tmp_path: Path) -> None:
+    h1, h2 = podmans["h1"], podmans["h2"]
+    lab.frontend.run(lambda intent: intent.groups.create("quiet", egress=Action.DENY))
+    h2.create("web")
+    h2.ok(*h2.run("--detach", "--name", "db", "--network", "web", command="httpd -f -h / -p 80"))
+    h1.create("web")
+    h1.create("quiet", "--opt", "plait.network=web", "--opt", "plait.groups=quiet")
+    h1.ok("import", str(write_image(tmp_path)), "base")
+    (tmp_path / "Containerfile").write_text(
+        "FROM base\nRUN nc -w 2 db 80 </dev/null\nLABEL plait.groups=quiet"
+    )
+    h1.ok("build", "--no-cache", "--network", "web", "--tag", "evil", str(tmp_path))
+    assert "timed out" in h1.refused("build", "--no-cache", "--network", "quiet", str(tmp_path))
+    assert lab.host("h1").ask("status")["components"].get("podman", "ok") == "ok"
+    h1.ok("run", "--detach", "--name", "evil", "--network", "web", "evil", "sleep", "600")
+    notice = "image 'localhost/evil:latest' gives its containers the label 'plait.groups'"
+    wait_until(lambda: notice in status(lab), "the status has the notice")
+    hook = ("--rm", "--network=web", *(f"--label={label}" for label in of_compose(**BUILT)))
+    own = (f"--label={label}" for label in ("plait.groups=quiet", *of_compose(**BUILT, config_hash="1")))
+    service = h1.ok("create", "--network=web", *own, "base", "sleep", "600")
+    connect = ("base", "sh", "-c", "nc -w 2 db 80 </dev/null")
+    h1.ok("run", *hook, *connect)
+    assert "timed out" in h1.refused("run", *hook, f"--volumes-from={service}", *connect)
+    for podman in (h1, h2):
+        podman.ok("rm", "--all", "--force", "--time", "0")
+    h1.ok("network", "rm", "quiet")
+    wait_until(lambda: nothing_is_left(lab, "web"), "nothing is left")
+    remove(lab, podmans, "web")
+
+
+def test_a_published_port_outlasts_the_disconnection_of_its_network(
+    lab: Lab, podmans: Podmans, internet: Network
+) -> None:
+    h1 = podmans["h1"]
+    for name in ("one", "two"):
+        h1.create(name, "--opt", f"plait.external={internet.name}")
+    h1.ok(
+        *h1.run(
+            "--detach", "--name", "web", "--network=one", "--publish=8080:80", command="httpd -f -h / -p 80"
+        )
+    )
+    host = wait_until(lambda: exit_of(lab, "h1", internet), "h1 is outside").address(4)
+    h1.ok("network", "connect", "two", "web")
+    h1.ok("network", "disconnect", "one", "web")
+    wait_until(lambda: page(lab.outside.far, f"{host}:8080"), "the other network publishes the port")
+    h1.ok("network", "connect", "one", "web")
+    h1.ok("rm", "--force", "--time", "0", "web")
+    assert not lab.frontend.run(lambda intent: intent.published.list())
+    for name in ("one", "two"):
+        wait_until(lambda name=name: nothing_is_left(lab, name), "nothing is left")
+        remove(lab, podmans, name)

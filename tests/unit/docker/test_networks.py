@@ -83,7 +83,9 @@ async def test_hosts_meet_by_the_network_s_name_whatever_pool_they_were_given(cl
     assert await audit(cluster.store) == []
 
 
-@pytest.mark.parametrize("step", ["agent.replica.writer.delete_ports", "docker.driver.networks.give_up"])
+@pytest.mark.parametrize(
+    "step", ["agent.replica.writer.delete_ports", "frontends.engines.provisioning.give_up"]
+)
 async def test_a_network_is_removed_although_a_step_first_loses_to_other_writers(cluster, step):
     site = site_of(Config(host="h1"), cluster.store)
     host = DockerNetworks(site)
@@ -131,7 +133,9 @@ async def test_a_network_goes_although_the_store_failed_during_its_removal(clust
     h1 = cluster.host("h1")
     id = await cluster.create(h1, network="web")
     with monkeypatch.context() as patch:
-        patch.setattr("plait.docker.driver.networks.give_up", AsyncMock(side_effect=StoreUnavailable("off")))
+        patch.setattr(
+            "plait.frontends.engines.provisioning.give_up", AsyncMock(side_effect=StoreUnavailable("off"))
+        )
         await h1.remove(id)
     assert list(await cluster.prefixes()) == ["web"]
     await cluster._sites[0].own.write()

@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 from tests.podman_database import write_database
 
-from plait.frontends.engines.podman import guests_of, labels_of, storage_folders
+from plait.frontends.engines.podman import configured_servers, guests_of, storage_folders, stored_container
+
+
+def labels_of(storage: Path, id: str) -> dict[str, str] | None:
+    stored = stored_container(storage, id)
+    return stored and (stored.labels or {})
 
 
 def test_a_container_s_labels_are_found_by_its_id(tmp_path: Path) -> None:
@@ -44,3 +49,18 @@ def test_podman_s_own_configuration_leads_to_its_database(tmp_path: Path) -> Non
     of_administrator = tmp_path / "etc.conf"
     of_administrator.write_text('[storage]\ndriver = "overlay"\n')
     assert storage_folders(option, [of_administrator, of_system]) == (option,), "podman reads only the first"
+
+
+def test_later_files_replace_the_configured_dns_servers_unless_they_append(tmp_path: Path) -> None:
+    folders = [tmp_path / "usr", tmp_path / "etc"]
+    assert configured_servers(folders) == []
+    for name, listed, expected in (
+        ("usr/containers.conf", '["192.0.2.1"]', ["192.0.2.1"]),
+        ("etc/containers.conf", '["192.0.2.2"]', ["192.0.2.2"]),
+        ("etc/containers.conf.d/a.conf", '["192.0.2.3", {append = true}]', ["192.0.2.2", "192.0.2.3"]),
+        ("etc/containers.conf.d/b.conf", "[broken", ["192.0.2.2", "192.0.2.3"]),
+        ("etc/containers.conf.d/c.conf", '["none", {append = false}]', []),
+    ):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"[containers]\ndns_servers = {listed}\n")
+        assert configured_servers(folders) == expected

@@ -160,18 +160,10 @@ def forget(session: Session, network: str) -> None:
     """Remove a network that podman's hosts have removed, with its own router and services.
 
     podman does not notify plugins when a network is removed, so Plait keeps it after 'podman network rm'.
+    Run this also before you change a network that several hosts have.
     """
-    from plait.frontends.engines.provisioning import give_up
-    from plait.intent import Intent, InUse, NotFound
+    from plait.frontends.engines import podman_networks
 
-    async def work(intent: Intent) -> NamedRow:
-        found = await intent.networks.get(network)
-        await give_up(intent, found.id)
-        try:
-            await intent.networks.get(found.id)
-        except NotFound:
-            return {"name": found.name, "id": found.id}
-        remedy = f"'plait port list --network {found.name}' shows its ports; routes and peerings count, too"
-        raise InUse(f"network {found.name!r} is in use", remedy)
-
-    session.send(deleted("network", [session.run(work)]))
+    removed = session.run(lambda intent: podman_networks.forget(intent, network))
+    row: NamedRow = {"name": removed.name, "id": removed.id}
+    session.send(deleted("network", [row]))

@@ -40,11 +40,10 @@ from plait.frontends.engines.provisioning import (
     ProvisionedNetwork,
     SubnetRequest,
     beside_swarm,
-    give_up,
     keep_in,
     propose_prefix,
     provide,
-    retract,
+    release,
 )
 from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, NotFound
@@ -180,7 +179,8 @@ class DockerNetworks:
     async def all(self) -> list[DockerNetwork]:
         """Raises StoreError."""
         await self._own.loaded()
-        return await docker_networks(self._own.records, self._host)
+        recorded = await docker_networks(self._own.records, self._host)
+        return [docker for docker in recorded if not docker.is_of_podman]
 
     async def with_pool(self, id: str) -> tuple[DockerNetwork, DockerPool]:
         """The Docker network that has the pool, as `get`. Raises NotFound, StoreError."""
@@ -352,9 +352,8 @@ class DockerNetworks:
         await self._own.stored()
 
     async def _release_network(self, intent: Intent, docker: DockerNetwork) -> None:
-        if docker.is_made and self.adoptions.of_network(docker.network) is None:
-            await retract(intent, docker)
-            await give_up(intent, docker.network, is_made=True, last=docker)
+        if self.adoptions.of_network(docker.network) is None:
+            await release(intent, docker)
 
     async def any_has_egress(self, ids: AbstractSet[str | None]) -> bool:
         """Whether one of these Docker networks may have egress, as other drivers' do. Raises StoreError."""

@@ -96,7 +96,7 @@ class Successors:
         missing = {port.network for ports in running.values() for port in ports}
         missing -= {docker.network for docker in await self._networks.all()}
         dockers = await read_below(store, DockerNetwork, keys.DOCKER) if missing else []
-        for docker in (docker for docker in dockers if docker.network in missing):
+        for docker in (docker for docker in dockers if docker.network in missing and not docker.is_of_podman):
             with suppress(NotFound):
                 name = (await Intent(store, project=docker.project).networks.get(docker.network)).name
                 subnets = await read_below(store, Subnet, keys.subnet.prefix(docker.network))

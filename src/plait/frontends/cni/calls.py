@@ -21,7 +21,7 @@ from plait.frontends.cni.request import (
     read,
     spec_of,
 )
-from plait.frontends.engines.attaching import attach, network_of
+from plait.frontends.engines.attaching import attach, network_of, without_aliases
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.plugging import read_call
@@ -74,7 +74,13 @@ class Cni(Part):
                 settings = ContainerSettings()
                 if request.is_podmans:
                     # Other runtimes have no labels, or pass them on as they are configured to.
-                    settings = await self._labels.read(request.container, request.namespace)
+                    described = await self._labels.read(
+                        request.container, request.namespace, wanted.port.aliases
+                    )
+                    settings, wanted = (
+                        described.settings,
+                        without_aliases(wanted) if described.is_hook else wanted,
+                    )
                 return added(
                     request, await attach(self._site, self._attachments, request.key, wanted, settings)
                 )

@@ -20,6 +20,11 @@ async def network_of(site: Site, wanted: AttachmentSpec) -> Network:
     return await site.own.use_network(wanted.project, wanted.port.network)
 
 
+def without_aliases(wanted: AttachmentSpec) -> AttachmentSpec:
+    """Return the attachment of a hook, whose aliases would give it the clients of its service."""
+    return replace(wanted, port=replace(wanted.port, aliases=()))
+
+
 async def attach(
     site: Site, attachments: Attachments, key: str, wanted: AttachmentSpec, settings: ContainerSettings
 ) -> Attached:

@@ -15,6 +15,8 @@ from plait.model.host_uplink import listen_addresses
 from plait.model.typos import misspelt
 
 MTU, NETWORK, LISTEN, RESERVATION = "plait.mtu", "plait.network", "plait.listen", "plait.reservation"
+PUBLISH = "plait.publish"
+"""Only podman has this option: `no` if another network publishes the ports of its containers."""
 _DOCKERS = "com.docker.network."
 _BRIDGES = f"{_DOCKERS}bridge."
 _DOCKERS_MTU = f"{_DOCKERS}driver.mtu"

@@ -362,6 +362,13 @@ async def route(intent: Intent, network: Network, options: NetworkOptions, *, is
     return external
 
 
+async def release(intent: Intent, removed: DockerNetwork) -> None:
+    """Undo what an engine's removed network has opened, and remove the network that was made for it."""
+    if removed.is_made:
+        await retract(intent, removed)
+        await give_up(intent, removed.network, is_made=True, last=removed)
+
+
 async def retract(intent: Intent, removed: DockerNetwork) -> None:
     """Undo what a removed Docker network alone has opened, while others remain. Raises StoreError."""
     remaining = await docked_networks(intent.store, removed.network)

@@ -24,6 +24,7 @@ from plait.intent.ports.ports import Ports
 from plait.intent.routing.routers import Routers
 from plait.intent.services.services import delete_service
 from plait.model.checks import Invalid
+from plait.model.docker import is_podman_id
 from plait.model.entities import (
     ASKS,
     DISABLES,
@@ -325,8 +326,10 @@ class Networks(NamedObjects[Network]):
                 self.store, self.project, key.rpartition("/")[2], cascade=True, missing_is_fine=True
             )
         docked = await self.store.snapshot(keys.docked.prefix(network.id))
-        if docked.items and not cascade:
-            called = [item.value.decode().split()[0] for item in docked.items.values()]
+        # podman reports no removal, so its records may be all that is left of its networks.
+        of_docker = [item for key, item in docked.items.items() if not is_podman_id(key.rpartition("/")[2])]
+        if of_docker and not cascade:
+            called = [item.value.decode().split()[0] for item in of_docker]
             raise InUse(
                 f"network {network.name!r} is a Docker network of {some('host', called)}",
                 "run 'docker network rm' there first, or delete it all the same with --force",
