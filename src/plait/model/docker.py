@@ -122,6 +122,11 @@ class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
     placed_in: str = ""
     labels: dict[str, dict[str, str]] = {}
 
+    @property
+    def is_moved(self) -> bool:
+        """False after a move back, and while a first move has noted only its labels."""
+        return bool(self.services or self.placed_in)
+
 
 def is_swarm_id(network: str) -> bool:
     """Whether a swarm's managers have created a network. Their ids have 25 characters, and an engine's 64."""

@@ -117,7 +117,7 @@ class Definitions:
         files, source = reading.files, reading.files.source
         if not files.failure and source.fingerprint not in ("", reading.fingerprint):
             return fault_kinds.ADOPTED_NETWORK_OUTDATED(network=adoption.name, folder=source.folder)
-        if source.project in self.moved:
+        if source.project in self.moved and self.moved[source.project].is_moved:
             return None
         if reading.gap:
             return fault_kinds.ADOPTED_FILES_UNREAD(network=adoption.name, reason=reading.gap)

@@ -167,9 +167,8 @@ class AdoptedNetworks(Part):
             filtered = frozenset(port.network for port in view.all(Port) if port.groups)
             shared = frozenset(end.network for end in view.all(Endpoint) if end.host != config.host)
             moved = self._site.own.records.notes(MOVED_NOTES, MovedProject)
-            return HostState(
-                config.host, str(config.docker_engine), self._adoptions.by_name, filtered, shared, moved
-            )
+            engine, adoptions = str(config.docker_engine), self._adoptions.by_name
+            return HostState(config.host, engine, adoptions, filtered, shared, moved, config.image_labels)
 
     async def _adopt(self, request: dict[str, Any]) -> None:
         """Put a record in force. Raises NotNow."""

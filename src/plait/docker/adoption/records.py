@@ -129,6 +129,8 @@ class HostState(msgspec.Struct, frozen=True):
     shared: frozenset[str] = frozenset()
     moved: dict[str, MovedProject] | None = None
     """None from an earlier version."""
+    image_labels: str | None = None
+    """The agent's option; None from a version that drops `MovedProject.labels`."""
 
 
 class Adoptions:

@@ -51,7 +51,7 @@ class Executor:
                     self._record_data(departure)
             case steps.Leave():
                 self._leave(step)
-            case steps.Guard(moved):
+            case steps.Guard(moved) | steps.NoteLabels(moved):
                 self._ask_agent("moved", moved)
             case steps.KeepUsersText():
                 folder.keep_users_text()

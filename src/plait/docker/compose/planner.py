@@ -70,13 +70,16 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     planned += steps.remove_orphans(project, request)
     if joins:
         planned += steps.retire(leaving)
-    swaps = (steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only)
+    swaps = [steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only]
+    labels = steps.labels_to_note(project, decision.touched if request.is_only and not swaps else None)
+    if swaps:
+        planned += steps.note_labels(project, labels)
     placing = place(project, cluster, decision)
     if _superseded(project, cluster, decision):
         planned += (*placing, *swaps)
     else:
         planned += (*swaps, *placing)
-    planned += steps.guard(project, placed_in=project.plait_project)
+    planned += steps.guard(project, placed_in=project.plait_project, labels=labels)
     planned += steps.write(project, steps.WriteFiles(texts))
     if not joins:
         planned += steps.retire(leaving)

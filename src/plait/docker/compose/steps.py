@@ -8,6 +8,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from msgspec.structs import replace
+
+from plait.agent.options.services import ImageLabels
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.compose.departure import Departure
 from plait.docker.compose.facts import Project, is_retired, running, services_of
@@ -16,6 +19,7 @@ from plait.docker.compose.handover import Handover
 from plait.docker.compose.override import images_file
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
+from plait.frontends.engines.labels import is_for_agent
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import (
@@ -98,12 +102,22 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class Guard:
-    """Tell the agent whether to refuse the services of other hosts, even on a bridge."""
+    """Tell the agent whether to refuse the services of other hosts, even on a bridge, and their labels."""
 
     moved: MovedProject
 
     def __str__(self) -> str:
         return f"{'guard' if self.moved.placed_in else 'release'} project {self.moved.project}"
+
+
+@dataclass(frozen=True, slots=True)
+class NoteLabels:
+    """Tell the agent only the labels of the files, ahead of the `Guard`."""
+
+    moved: MovedProject
+
+    def __str__(self) -> str:
+        return f"note the labels of project {self.moved.project}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +217,7 @@ Step = (
     | RecordData
     | Leave
     | Guard
+    | NoteLabels
     | KeepUsersText
     | BackUp
     | WriteFiles
@@ -243,11 +258,35 @@ def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:
         )
 
 
-def guard(project: Project, *, placed_in: str) -> Iterator[Step]:
+def labels_to_note(project: Project, only: Collection[str] | None) -> dict[str, dict[str, str]]:
+    """Return the `MovedProject.labels`. The services outside `only` keep their containers and notes."""
+    if project.agent is None or project.agent.image_labels is None:
+        return {}
+    noted, services = (project.agent.moved or {}).get(project.config.name), project.config.services
+    by_service = dict(noted.labels) if noted and only is not None else {}
+    for name in services if only is None else services.keys() & only:
+        given = services[name].labels
+        by_service[name] = {key: given[key].replace("$$", "$") for key in filter(is_for_agent, given)}
+    return {name: given for name, given in by_service.items() if given}
+
+
+def note_labels(project: Project, labels: dict[str, dict[str, str]]) -> Iterator[Step]:
+    """A swap connects running containers, which the agent may refuse for their images' labels."""
+    if project.agent is None or project.agent.image_labels != ImageLabels.REFUSE:
+        return
+    unmoved = MovedProject(project.config.name, str(project.files.folder.path), ())
+    noted = (project.agent.moved or {}).get(unmoved.project, unmoved)
+    if noted.labels != labels:
+        yield NoteLabels(replace(noted, labels=labels))
+
+
+def guard(
+    project: Project, *, placed_in: str, labels: dict[str, dict[str, str]] | None = None
+) -> Iterator[Step]:
     """`placed_in`: the project in Plait; "" ends the guard."""
     if project.agent is None:
         return
-    moved = MovedProject(project.config.name, str(project.files.folder.path), (), placed_in)
+    moved = MovedProject(project.config.name, str(project.files.folder.path), (), placed_in, labels or {})
     noted = project.agent.moved
     if noted is None or noted.get(moved.project) != (moved if placed_in else None):
         yield Guard(moved)

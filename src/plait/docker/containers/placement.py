@@ -68,7 +68,7 @@ class PlacementGuard:
         """Is called when the result of `split_by_file` may have changed."""
         self._site, self._engine, self._queue = site, engine, queue
         self._host, self._records = site.config.host, site.own.records
-        self._moved = self._records.notes(MOVED_NOTES, MovedProject)
+        self._moved = self._read_moved()
         self._projects: dict[str, str] = {}
         """The projects of this host's Docker networks, by Docker's ids."""
         self._refusals: dict[tuple[str, str, str], _Refusal] = {}
@@ -86,11 +86,15 @@ class PlacementGuard:
 
     def put(self, moved: MovedProject) -> None:
         """Note a move, or a move back."""
-        self._records.note(MOVED_NOTES, moved.project, moved if moved.services or moved.placed_in else None)
-        self._moved = self._records.notes(MOVED_NOTES, MovedProject)
+        self._records.note(MOVED_NOTES, moved.project, moved if moved.is_moved or moved.labels else None)
+        self._moved = self._read_moved()
         self._queue.add(moved.project, self._take_over)
         self._read_records()
         self.on_change()
+
+    def _read_moved(self) -> dict[str, MovedProject]:
+        noted = self._records.notes(MOVED_NOTES, MovedProject)
+        return {name: moved for name, moved in noted.items() if moved.is_moved}
 
     def split_by_file(self) -> dict[str, Application]:
         """Return the applications with other hosts that an earlier release has moved here, by name."""

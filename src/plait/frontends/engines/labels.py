@@ -137,6 +137,11 @@ def is_ours(name: str) -> bool:
     return name.lower().startswith("plait.") or _normalised(name) in (*GROUPS, *DOMAINS)
 
 
+def is_for_agent(name: str) -> bool:
+    """Whether a label may be meant to change a container's network."""
+    return is_ours(name) and name != NO_DATA
+
+
 def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:
     """Raises Invalid for an unknown name: it may have been meant to filter a container."""
     for name in names:

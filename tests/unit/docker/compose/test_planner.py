@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from tests.unit.docker.compose.world import ANONYMOUS, NAMED, NETWORK, Instance, World, config_of
+from tests.unit.docker.compose.world import ANONYMOUS, NAMED, NETWORK, Instance, World, config_of, mounting
 
 from plait.docker.compose.client import Network
 from plait.docker.compose.planner import network_needs
@@ -41,6 +41,40 @@ def test_a_first_move_adopts_and_places_before_it_stops_anything():
         "remove shop-web-1",
         "finish compose.plait.yaml",
     ]
+
+
+LABELLED = {
+    "labels": {"plait.service": "api:80", "plait.health": "http:/$$a", "plait.no-data": "/a", "b": "c"}
+}
+LABELLED |= mounting("./a:/a")
+
+
+@pytest.mark.parametrize("option", ["notice", "refuse", None])
+def test_the_agent_gets_the_labels_of_the_files_once_and_before_it_can_refuse_them(option):
+    h1, _ = shop(api=LABELLED)
+    h1.image_labels, h1.instances[0].status = option, "exited"
+    taken = h1.move()
+    noted = {"api": {"plait.service": "api:80", "plait.health": "http:/$a"}}
+    assert h1.moved["shop"].labels == (noted if option else {})
+    is_noted_first = taken[1:3] == ["note the labels of project shop", "adopt network shop_default"]
+    assert is_noted_first == (option == "refuse")
+    h1.move()
+    assert h1.move() == []
+    h1.world.config = config_of(db=NAMED, web={}, api=mounting("./a:/a"))
+    assert h1.move()[1:] == ["guard project shop"] * bool(option) + ["start api, db, web"]
+    assert h1.moved["shop"].labels == {}
+
+
+def test_a_move_of_only_one_service_keeps_the_noted_labels_of_the_others():
+    def labelled(port: int) -> dict:
+        return {name: {"labels": {"plait.service": f"{name}:{port}"}} for name in ("api", "web")}
+
+    h1 = World(config_of(**labelled(80))).hosts["h1"]
+    h1.move()
+    h1.world.config = config_of(**labelled(81))
+    h1.move("api", choice=Choice.ADD, is_only=True)
+    assert h1.moved["shop"].labels == {"api": {"plait.service": "api:81"}, "web": {"plait.service": "web:80"}}
+    assert h1.move("api", choice=Choice.ADD, is_only=True) == []
 
 
 def test_a_second_database_leaves_after_the_pulls_and_before_its_network_joins():

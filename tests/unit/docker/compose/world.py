@@ -139,6 +139,8 @@ class Host:
     instances: list[Instance] = field(default_factory=list)
     images: set[str] = field(default_factory=set)
     moved: dict = field(default_factory=dict)
+    image_labels: str | None = "notice"
+    """None: its agent is of version 0.4."""
     texts: Texts = field(default_factory=lambda: Texts("", ""))
     driver: str = ""
     network: str = ""
@@ -161,6 +163,7 @@ class Host:
         config = self.world.config
         definition = replace(self._adoption().bridge, driver=self.driver)
         adoptions = {NETWORK: self._adoption()} if self.driver == "plait" else {}
+        agent = HostState(self.name, "", adoptions, moved=self.moved, image_labels=self.image_labels)
         return Project(
             config=config,
             files=FolderState(
@@ -171,7 +174,7 @@ class Host:
             networks={NETWORK: PresentNetwork(self.network, definition)} if self.driver else {},
             images={name: self._image(name) for name in self.images},
             hashes=dict.fromkeys(config.services, "hash"),
-            agent=HostState(self.name, "", adoptions, moved=self.moved) if self.has_agent else None,
+            agent=agent if self.has_agent else None,
             contents=self.disk.get,
             is_older=lambda folder, _: self.disk.get(folder) == self.checkout.get(folder),
         )
@@ -302,8 +305,9 @@ class Host:
             case steps.Leave(_, host):
                 rest = world.stored.with_host(host, ())
                 world.stored = rest if rest.hosts else BLANK
-            case steps.Guard(moved):
-                self.moved = {moved.project: moved} if moved.placed_in else {}
+            case steps.Guard(moved) | steps.NoteLabels(moved):
+                moved = moved if self.image_labels else replace(moved, labels={})
+                self.moved = {moved.project: moved} if moved.placed_in or moved.labels else {}
             case steps.WriteFiles(texts):
                 self.texts = texts
             case _:
