@@ -23,7 +23,9 @@ def write_database(storage: Path, containers: Mapping[str, Mapping[str, object]]
         database.executemany("INSERT INTO ContainerDependency VALUES (?, ?)", guests)
 
 
-def write_image(storage: Path, id: str, labels: Mapping[str, str]) -> None:
+def write_image(storage: Path, id: str, labels: Mapping[str, str] | bytes) -> None:
+    """Bytes are the image's whole configuration."""
     (folder := storage / "overlay-images" / id).mkdir(parents=True)
     name = "=" + base64.b64encode(f"sha256:{id}".encode()).decode()
-    (folder / name).write_text(json.dumps({"config": {"Labels": labels}}))
+    written = labels if isinstance(labels, bytes) else json.dumps({"config": {"Labels": labels}}).encode()
+    (folder / name).write_bytes(written)

@@ -61,8 +61,8 @@ def test_every_reader_of_a_json_file_checks_its_number_and_is_listed() -> None:
         if package / "lab" not in path.parents  # A lab does not outlive its version.
     }
     unchecked = re.compile(r"msgspec\.json\.decode\([^=]*\b(read_bytes|read_text|read_secret)\(")
-    # The files of Docker and podman have no number of Plait's.
-    of_engines = ["controller.docker.saved_containers", "frontends.engines.podman", "net.docker.saved"]
+    # Docker's files have no number of Plait's.
+    of_engines = ["controller.docker.saved_containers", "net.docker.saved"]
     readers = [name for name, text in sources.items() if unchecked.search(text)]
     assert sorted(readers) == of_engines, "use formats.decode"
     checking = {name for name, text in sources.items() if re.search(r"\bformats\.(check|decode)", text)}

@@ -125,8 +125,7 @@ async def test_a_sidecar_s_image_gives_its_owner_nothing_when_refused(server):
 @on_server
 async def test_a_label_of_the_moved_compose_file_is_the_operator_s(server):
     host = await Host(server).set_up(REFUSE)
-    moved = {"project": "shop", "folder": "/srv/shop", "services": (), "placed_in": "default"}
-    await server.call("moved", moved | {"labels": {"api": EVIL}})
+    await note_labels(server, "default")
     image = host.docker.build(EVIL)
     await host.run("api", image, API)
     assert (await host.run("web", image, API | compose(service="web"))).state == "created"
@@ -183,3 +182,81 @@ async def test_a_hook_is_refused_on_another_host_than_its_service_s(server, tmp_
     hook = await host.run("hook", image, BUILT | compose(service="db"), hook_of=db)
     assert hook.state == state
     assert ("shop/db belongs to h2" in hook.error) == has_files
+
+
+@on_server
+async def test_a_refused_container_starts_once_a_move_has_read_its_label(server, tmp_path):
+    host = await Host(server).set_up(REFUSE, tmp_path)
+    host.docker.version = 29
+    api = host.docker.create("api", API, ("back",), image=host.docker.build(EVIL))
+    await server.settle()
+    await host.docker.start(api)
+    assert api.state == "created"
+    await note_labels(server, "default")
+    await host.docker.start(api)
+    assert host.first == {"api": {"app", "of-api"}}
+
+
+@on_server
+async def test_labels_that_precede_the_guard_count_and_place_nothing(server):
+    host = await Host(server).set_up(REFUSE)
+    await note_labels(server, "")
+    assert (await server.call("adopted", {})).image_labels == "refuse"
+    await host.run("api", host.docker.build(EVIL), API)
+    assert host.first == {"api": {"app", "of-api"}}
+    assert await server.intent.applications.list() == []
+
+
+@on_server
+async def test_a_refusal_at_a_boot_of_docker_29_leaves_the_container_its_network(server, tmp_path):
+    host = await Host(server).set_up(NOTICE, tmp_path)
+    host.docker.version = 29
+    evil = await host.run("evil", host.docker.build(EVIL))
+    await host.restart(REFUSE)
+    host.docker.crash()
+    await server.settle(20)
+    assert (evil.state, evil.networks) == ("exited", ("back",))
+
+
+@pytest.mark.parametrize("policy", [NOTICE, REFUSE])
+@on_server
+async def test_a_removed_image_gives_no_service_of_compose_unnoticed(server, tmp_path, policy):
+    host = await Host(server).set_up(policy, tmp_path)
+    image = host.docker.build(API)
+    evil = host.docker.create("evil", {}, ("back",), image=image)
+    del host.docker.images[image]
+    await host.docker.start(evil)
+    await server.settle()
+    if policy is REFUSE:
+        assert host.first["evil"] == host.groups(evil) == {CLOSED}
+    else:
+        assert host.notices() == [f"{image[7:19]} com.docker.compose.service"]
+
+
+@on_server
+async def test_a_sidecar_of_compose_whose_image_is_removed_closes_nothing(server):
+    host = await Host(server).set_up(REFUSE)
+    owner = await host.run("owner", host.docker.build({}))
+    host.docker.create_guest("guest", API, owner).image = f"sha256:{'0' * 64}"
+    await server.settle()
+    assert (host.groups(owner), server.status()) == (set(), "ok")
+
+
+@on_server
+async def test_the_label_no_data_is_no_right_and_no_problem(server):
+    host = await Host(server).set_up(REFUSE)
+    image = host.docker.build({"plait.no-data": "/logs"})
+    await host.run("one", image)
+    assert host.docker.asked["image"] == 0
+    await host.run("api", image, API)
+    assert host.first == {"one": set(), "api": {"of-api"}}
+    host.docker.on_running = lambda container: None
+    await host.docker.add_network("outside", "10.2.0.0/27", "bridge", {})
+    await host.docker.start(host.docker.create("other", {}, ("outside",), image=image))
+    await server.settle()
+    assert server.status() == "ok"
+
+
+async def note_labels(server: Server, placed_in: str) -> None:
+    moved = {"project": "shop", "folder": "/srv/shop", "services": (), "placed_in": placed_in}
+    await server.call("moved", moved | {"labels": {"api": EVIL}})

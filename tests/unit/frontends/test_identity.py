@@ -12,7 +12,7 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.containers import ContainerEndpoint, identified_member, without_image_labels
 from plait.frontends.engines.identity import Shown, identify, notices
 from plait.frontends.engines.labels import ContainerSettings
-from plait.frontends.engines.podman import PodmanLabels
+from plait.frontends.engines.podman import PodmanLabels, image_labels
 from plait.model.checks import Invalid
 from plait.store.memory import MemoryStore
 
@@ -44,8 +44,9 @@ def test_no_spelling_of_an_image_s_label_gains_anything_unnoticed(policy: ImageL
         member = identified_member("one", identity, {})
         asks = member.settings != ContainerSettings(of_image=identity.of_image)
         reported = [str(notice) for notice in notices(identity.of_image, policy)]
-        assert identity.is_refused == (policy is REFUSE and labels.is_ours(name))
-        assert bool(reported) == (policy is NOTICE and labels.is_ours(name))
+        is_right = labels.is_ours(name) and name != "plait.no-data"
+        assert identity.is_refused == (policy is REFUSE and is_right)
+        assert bool(reported) == (policy is NOTICE and is_right)
         assert all("'evil:1'" in text and repr(name) in text for text in reported)
         assert not asks or (policy is not REFUSE and labels.is_ours(name))
         assert not identity.is_refused or (member.unknown_filter and not identity.labels)
@@ -57,6 +58,7 @@ def test_each_label_of_a_seeded_container_has_one_author() -> None:
     for _ in range(300):
         own, of_image = ({name: chance.choice("ab") for name in chance.sample(labels.ALL, 3)} for _ in "12")
         expected = {name for name, value in of_image.items() if own.get(name, value) == value}
+        expected.discard("plait.no-data")
         identity = identify(shown(own, of_image), NOTICE)
         assert ({given.label for given in identity.of_image}, identity.labels) == (expected, of_image | own)
         assert identify(shown(own, of_image), REFUSE).is_refused == bool(expected)
@@ -74,8 +76,10 @@ def test_an_unread_image_is_reported_or_refused() -> None:
     unread = Shown(name="one", labels=API | {"plait.groups": "app"}, image="gone")
     identity = identify(unread, NOTICE)
     assert (identity.workload, identity.labels) == ("shop/api", unread.labels)
-    assert [notice.kind.code for notice in notices(identity.of_image, NOTICE)] == ["image-unread"]
+    assert [notice.kind.code for notice in notices(identity.of_image, NOTICE)] == ["image-unread"] * 2
     assert identify(unread, REFUSE).is_refused
+    for given, is_refused in ((API, True), ({labels.SWARM_SERVICE: "db"}, True), (BUILT, False)):
+        assert identify(Shown(name="one", labels=given), REFUSE).is_refused == is_refused
 
 
 @pytest.mark.parametrize("policy", ImageLabels)
@@ -162,6 +166,33 @@ async def test_podman_s_container_is_refused_for_its_image_s_label(tmp_path) -> 
     with pytest.raises(Invalid, match=r"image 'evil:1' sets the label 'plait\.groups'"):
         await reader.read("evil", "/n")
     assert (await reader.read("api", "/n")).settings.groups == ("own",)
+
+
+@pytest.mark.parametrize(
+    ("configuration", "value"),
+    [
+        (b'{"Config": {"labels": {"plait.groups": "app"}}}', "app"),
+        (b'{"config": {"Labels": {"plait.groups": "app"}}, "config": {}}', "app"),
+        (b'{"config": {"Labels": {"plait.groups": "app"}, "Other": {"plait.groups": "b"}}}', "app"),
+        (
+            b'{"config": {"Labels": {"plait\\u002egroups": "app", "x": null}}, "n": ' + b"1" * 5000 + b"}",
+            "app",
+        ),
+        (b'{"config": {"Labels": {"plait.groups": null}}}', ""),
+        (b'{"config": {"Labels": {"plait.groups": "\xe2\x82\\ud800"}}}', "\ufffd" * 3),
+    ],
+    ids=["case", "repeated", "decoy", "escaped", "null", "broken"],
+)
+def test_an_image_hides_no_label_that_podman_reads(tmp_path, configuration: bytes, value: str) -> None:
+    write_image(tmp_path, "e" * 64, configuration)
+    given = {"plait.groups": value, "plait.service": "own:80"}
+    assert image_labels([tmp_path], "e" * 64, given) == {"plait.groups": value}
+
+
+def test_an_image_can_t_make_itself_unread(tmp_path) -> None:
+    write_image(tmp_path, "e" * 64, b'{"x": ' + b"[" * 9000 + b"]" * 9000 + b"}")
+    with pytest.raises(Invalid, match="image eeeeeeeeeeee is malformed"):
+        image_labels([tmp_path], "e" * 64, API)
 
 
 async def test_a_build_has_no_labels_and_one_unknown_container_is_no_fault_of_the_host(tmp_path) -> None:

@@ -205,12 +205,9 @@ class Describer:
 
 
 def is_labelled(identity: Identity) -> bool:
-    """Whether a container has labels that Plait reads, or refuses."""
-    return (
-        identity.is_refused
-        or any(map(labels.is_ours, identity.labels))
-        or traefik.is_enabled(identity.labels)
-    )
+    """Whether a container has labels that the agent reads, or refuses."""
+    names = (*identity.labels, *(given.label for given in identity.of_image))
+    return any(map(labels.is_for_agent, names)) or traefik.is_enabled(identity.labels)
 
 
 def lacks_default_route(container: Inspected) -> bool:

@@ -49,7 +49,6 @@ from plait.model.entities import FixedAddress
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
-from plait.model.volumes import NO_DATA
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.net.docker.engine import TROUBLE
 from plait.net.docker.objects import DockerEvent
@@ -482,7 +481,7 @@ class ContainerFollower:
         return [
             problem_of(guest.member, f"is in no network of Plait's, so label {ours[0]} has no effect")
             for guest in sharing
-            if (ours := [name for name in guest.labels if name in labels.ALL and name != NO_DATA])
+            if (ours := [name for name in guest.labels if name in labels.ALL and labels.is_for_agent(name)])
         ]
 
     async def _roster_entry(self, inspected: Inspected) -> RosterEntry | None:

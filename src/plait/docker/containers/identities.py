@@ -118,6 +118,15 @@ class Identities:
                 return Starting(replace(container, labels=dict(identity.labels)), identity, service)
         return Starting(container, None)
 
+    async def named(self, name: str) -> Identity | None:
+        """Return the identity of a container that may be starting; None if it is not known."""
+        with suppress(*TROUBLE):
+            async with asyncio.timeout(_BUSY_WITHIN_S):
+                for container in await self._engine.containers():
+                    if container.name == name:
+                        return (await self.starting(container)).identity
+        return None
+
     async def _identify(self, shown: Shown, id: str) -> tuple[Identity, ListedContainer | None]:
         aliases, other = self._borrowed.get(id, _Borrowed((), None))
         if other is None:

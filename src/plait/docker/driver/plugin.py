@@ -294,17 +294,23 @@ class DockerPlugin(Part):
     async def _check_placement(self, pool_id: str, name: str) -> None:
         """Refuse a container early: after a refusal at `Join`, Docker 29 starts it without this network."""
         docker, _ = await self.networks.with_pool(pool_id)
+        known = [entry for entry in self._roster.entries.values() if entry.member.name == name]
         if self._starting.has_started:
-            for known in self._roster.entries.values():
-                if known.member.name == name:
-                    self._check_image(known.member.settings.of_image)
+            if any(entry.member.settings.of_image for entry in known):
+                await self._check_image_again(name)
             await self._containers.guard.check_start(docker, name=name)
             return
-        for returning in self._roster.entries.values():
-            if returning.member.name == name:
-                self._containers.guard.check_return(docker, returning.workload or "")
+        for returning in known:
+            self._check_image(returning.member.settings.of_image)
+            self._containers.guard.check_return(docker, returning.workload or "")
         # A dockerd that boots answers nothing, and requests a network's addresses in turn.
         await self._containers.guard.check_start(docker, name=name, timeout_s=1)
+
+    async def _check_image_again(self, name: str) -> None:
+        """Since the last inspection, a move may have read the labels, or another container has the name."""
+        if self._site.config.image_labels is ImageLabels.REFUSE:
+            identity = await self._identities.named(name)
+            self._check_image(identity.of_image if identity else ())
 
     def _check_image(self, of_image: Collection[labels.ImageLabel]) -> None:
         """Raise Invalid for labels of an image that the option refuses. An unread image may pass later."""

@@ -7,7 +7,8 @@ Rule 2: an image gives no container a Compose service or a swarm's service. `doc
 of both, but each real container has one that is new, like the id of its image or of its task.
 Rule 3: a hook (`pre_start`) is a one-off of the service whose volumes it has, with only the labels that
 filter. Compose gives it just the labels that an image built by Compose has, too, so its alias also counts.
-Rule 4: the option `image_labels` decides on an image's labels for Plait.
+Rule 4: the option `image_labels` decides on an image's labels for Plait. If the image can't be read, it also
+decides on the label that names the container's service.
 
 Source: moby, daemon/commit.go (`merge`); docker/compose, pkg/compose/pre_start.go and build.go.
 """
@@ -81,7 +82,7 @@ def relevant(given: Labels) -> dict[str, str]:
     return {
         name: value
         for name, value in given.items()
-        if name.startswith((*_OF_COMPOSE, _SWARM)) or labels.is_ours(name)
+        if name.startswith((*_OF_COMPOSE, _SWARM)) or labels.is_for_agent(name)
     }
 
 
@@ -116,7 +117,7 @@ def identify(
     workload = labels.workload_of(in_force, shown.name)
     doubtful = [
         name
-        for name in filter(labels.is_ours, in_force)
+        for name in filter(labels.is_for_agent, in_force)
         if name not in inherited and (shown.of_image is None or not shown.is_operators(name))
     ]
     declared = in_files(workload) if doubtful and workload and (service or shown.is_composed) else {}
@@ -126,6 +127,11 @@ def identify(
         for name in doubtful
         if declared.get(name) != in_force[name]
     ]
+    if shown.of_image is None:
+        naming = (
+            (_SERVICE[1], labels.SWARM_SERVICE) if service or shown.is_composed else (labels.SWARM_SERVICE,)
+        )
+        of_image += (ImageLabel(shown.image, name, is_certain=False) for name in naming if name in in_force)
     of_image += service.of_image if service else ()
     if is_refused := bool(of_image) and policy is ImageLabels.REFUSE:
         _drop(in_force, labels.is_ours)

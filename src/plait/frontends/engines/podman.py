@@ -9,6 +9,7 @@ Source: github.com/containers/podman, libpod: sqlite_state.go, boltdb_state.go, 
 
 import base64
 import fcntl
+import json
 import mmap
 import re
 import tomllib
@@ -39,6 +40,7 @@ _CONFIGURATIONS = (Path("/etc/containers/storage.conf"), Path("/usr/share/contai
 _CONTAINERS_CONF = (Path("/usr/share/containers"), Path("/etc/containers"))
 _OF_BUILDS = "buildah-"
 """Begins the id of the container of a `RUN`, which is in no database. Source: buildah, run_linux.go."""
+_SURROGATE = re.compile("[\ud800-\udfff]")
 _WAY_OUT = "Set the agent's option podman_storage to the graphRoot of 'podman info'"
 
 
@@ -62,14 +64,6 @@ class StoredContainer(msgspec.Struct):
         """The last container of its `--volumes-from`; "" if it has none."""
         annotations = (self.spec and self.spec.annotations) or {}
         return re.split("[;,]", annotations.get("io.podman.annotations.volumes-from", ""))[-1]
-
-
-class _ImageConfig(msgspec.Struct):
-    labels: dict[str, str] | None = msgspec.field(name="Labels", default=None)
-
-
-class _Image(msgspec.Struct):
-    config: _ImageConfig | None = None
 
 
 class Described(NamedTuple):
@@ -162,7 +156,7 @@ def _image_folders(configurations: Sequence[Path] = _CONFIGURATIONS) -> list[Pat
 def _identify(
     folders: Sequence[Path], container: str, aliases: Collection[str], policy: ImageLabels
 ) -> tuple[Identity, tuple[str, ...]] | None:
-    """Return a container's identity and its DNS servers. Raises as `stored_container`."""
+    """Return a container's identity and its DNS servers. Raises Invalid, and as `stored_container`."""
 
     def find(id: str) -> StoredContainer | None:
         return next(filter(None, (stored_container(folder, id) for folder in folders)), None)
@@ -173,7 +167,7 @@ def _identify(
         if not stored.image_id:
             of_image = {}  # It runs from a folder.
         elif identity.relevant(given):
-            of_image = image_labels([*folders, *_image_folders()], stored.image_id)
+            of_image = image_labels([*folders, *_image_folders()], stored.image_id, given)
         image = stored.image or stored.image_id[:12]
         return Shown(name=stored.name, labels=given, image=image, of_image=of_image, aliases=aliases)
 
@@ -186,8 +180,8 @@ def _identify(
     return identity.identify(own, policy, volumes_of=volumes_of), tuple(dict.fromkeys(servers))
 
 
-def image_labels(folders: Iterable[Path], id: str) -> Mapping[str, str] | None:
-    """Return the labels of an image; None if it can't be read.
+def image_labels(folders: Iterable[Path], id: str, given: Mapping[str, str]) -> Mapping[str, str] | None:
+    """Return those of a container's labels that its image has; None if it can't be read. Raises Invalid.
 
     Its id is the digest of its configuration. Source: containers/storage, store.go (`makeBigDataBaseName`).
     """
@@ -196,10 +190,34 @@ def image_labels(folders: Iterable[Path], id: str) -> Mapping[str, str] | None:
     name = "=" + base64.b64encode(f"sha256:{id}".encode()).decode()
     for folder in folders:
         for path in folder.glob(f"*-images/{id}/{name}"):
-            with suppress(OSError, msgspec.DecodeError):
-                config = msgspec.json.decode(path.read_bytes(), type=_Image).config
-                return (config and config.labels) or {}
+            try:
+                pairs = _text_pairs(path.read_bytes())
+            except OSError:
+                continue
+            except (ValueError, RecursionError):
+                raise Invalid(
+                    f"the configuration of image {id[:12]} is malformed", "build it again"
+                ) from None
+            return {name: value for name, value in given.items() if (name, value) in pairs}
     return None
+
+
+def _text_pairs(configuration: bytes) -> set[tuple[str, str]]:
+    """Return each key with a text in an image's JSON, at any depth. Raises ValueError, RecursionError.
+
+    The image's author has written these bytes, and podman reads them by Go's rules: keys match in any case,
+    repeated objects are merged, `null` is an empty text, and broken UTF-8 is replaced (encoding/json).
+    """
+    pairs = set()
+
+    def note(members: list[tuple[str, object]]) -> bool:
+        for key, value in members:
+            if isinstance(value, str | None):
+                pairs.add((_SURROGATE.sub("\ufffd", key), _SURROGATE.sub("\ufffd", value or "")))
+        return True
+
+    json.loads(configuration.decode(errors="surrogateescape"), object_pairs_hook=note, parse_int=float)
+    return pairs
 
 
 def configured_servers(folders: Sequence[Path] = _CONTAINERS_CONF) -> list[str]:
