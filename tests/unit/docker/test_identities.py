@@ -202,7 +202,8 @@ async def test_labels_that_precede_the_guard_count_and_place_nothing(server):
     host = await Host(server).set_up(REFUSE)
     await note_labels(server, "")
     assert (await server.call("adopted", {})).image_labels == "refuse"
-    await host.run("api", host.docker.build(EVIL), API)
+    files = {"com.docker.compose.project.config_files": "/srv/shop/compose.plait.yaml"}
+    await host.run("api", host.docker.build(EVIL), API | files)
     assert host.first == {"api": {"app", "of-api"}}
     assert await server.intent.applications.list() == []
 
@@ -237,8 +238,8 @@ async def test_a_removed_image_gives_no_service_of_compose_unnoticed(server, tmp
 async def test_a_sidecar_of_compose_whose_image_is_removed_closes_nothing(server):
     host = await Host(server).set_up(REFUSE)
     owner = await host.run("owner", host.docker.build({}))
-    host.docker.create_guest("guest", API, owner).image = f"sha256:{'0' * 64}"
-    await server.settle()
+    host.docker.create_guest("guest", API, owner).image = f"sha256:{'d' * 64}"
+    await host.restart(REFUSE)
     assert (host.groups(owner), server.status()) == (set(), "ok")
 
 
