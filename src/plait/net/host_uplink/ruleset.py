@@ -39,7 +39,7 @@ from plait.net.conntrack import Connection
 from plait.net.host_uplink.docker_dns import QUERY
 from plait.net.host_uplink.link import DEVICE
 from plait.net.nftables import chain
-from plait.wire.internet import PROTO_TCP, PROTO_UDP
+from plait.wire.internet import PROTO_GRE, PROTO_TCP, PROTO_UDP
 
 TABLE = "inet plait-host"
 HOST_NETWORKS = "to-*"
@@ -237,7 +237,7 @@ class Ruleset:
     def _egress(self) -> Iterator[str]:
         # Every packet of the host meets these rules, so each begins with the match that fails soonest.
         opening = f"{_IN} ct direction original"
-        yield f"meta l4proto gre {_IN} drop"
+        yield f"meta l4proto {PROTO_GRE} {_IN} drop"  # nft knows the name only from /etc/protocols.
         if self.tunnel_ports:
             yield f"udp dport {_set(self.tunnel_ports)} {opening} drop"
         if self.mesh is not None:
