@@ -121,19 +121,6 @@ def test_lab_commands_refuse_bad_input_in_one_line_and_leave_nothing(plait: Plai
     plait("lab", "down", "--all")
 
 
-def test_lab_refuses_a_user_who_is_not_root(plait: Plait) -> None:
-    refused = subprocess.run(
-        ["setpriv", "--reuid", "65534", plait_command(), "lab", "up"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if "Permission denied" in refused.stderr:
-        pytest.skip("this checkout can't be read by other users")
-    assert refused.returncode == 1
-    assert "a lab needs root" in refused.stderr
-
-
 def test_a_missing_tool_is_named_with_its_package(plait: Plait, tmp_path: Path) -> None:
     refused = plait("lab", "up", status=1, PATH=str(tmp_path))
     assert "ovs-vswitchd" in refused

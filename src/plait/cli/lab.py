@@ -11,7 +11,7 @@ import click
 from plait.cli.commands import given, refuse_given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
-from plait.lab import directory, leaves, rack
+from plait.lab import directory, leaves, rack, rights, user_namespace
 from plait.lab.engine import AS_INSTALLED, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
@@ -41,9 +41,11 @@ _new_name = click.option(
 
 
 def _opened(name: str | None) -> Lab:
-    """Return the lab that `--name` chose. It is closed when the command ends."""
-    require()
-    return click.get_current_context().with_resource(closing(Lab.open(name)))
+    """Return the lab that `--name` chose, with the rights to change it. The command's end closes it."""
+    rights.refuse_lab_of_root(name)
+    opened = click.get_current_context().with_resource(closing(Lab.open(name)))
+    rights.enter(opened)
+    return opened
 
 
 def _printer() -> Printer:
@@ -63,9 +65,13 @@ def _printer() -> Printer:
 )
 @click.pass_context
 def lab(ctx: click.Context) -> None:
-    """Run a cluster on this machine: each host is a network namespace with a real Open vSwitch and agent."""
-    for option in given(ctx.find_root(), "store_option", "project_option"):
-        ctx.obj.warn(f"{option} has no effect here, because a lab has its own store and project")
+    """Run a cluster on this machine: each host is a network namespace with a real Open vSwitch and agent.
+
+    Without root, a lab runs in a user namespace.
+    """
+    if not user_namespace.is_inside():  # There the command runs again, and has warned before.
+        for option in given(ctx.find_root(), "store_option", "project_option"):
+            ctx.obj.warn(f"{option} has no effect here, because a lab has its own store and project")
     ctx.with_resource(ctx.ensure_object(Session).progress())
 
 
@@ -137,7 +143,6 @@ def up(
         refuse_given("cluster", "encryption", "hidden", "internet", "evpn", beside="--direct")
     if internet:
         refuse_given("outside", "hidden", "v6_underlay", "no_agents", "controllers", beside="--internet")
-        require(*PROGRAMS)
         cluster = True
     if evpn:
         refuse_given("hidden", "v6_underlay", "internet", "controllers", beside="--evpn")
@@ -148,6 +153,13 @@ def up(
     routers = leaves.SWITCHES if has_leaves else int(evpn)
     if controllers and (cluster or encryption or hidden):
         raise click.UsageError("hosts without an agent can't encrypt: leave out --controllers")
+    # Docker, FRR and the servers of the internet give files to other users, or become these.
+    for option in given(click.get_current_context(), "docker", "internet", "evpn", "has_leaves"):
+        rights.require_root(option)
+    if store == "postgresql":
+        rights.require_root("--store postgresql")
+    rights.acquire()
+    require(*(PROGRAMS if internet else ()))
     made = Lab.up(
         name,
         hosts=hosts + routers if hosts > 0 else hosts,
@@ -184,6 +196,10 @@ def up(
         raise
     made.close()
     lines = [f"lab {made.name}: hosts {', '.join(made.hosts)}, store {made.settings.store_url}"]
+    if user_namespace.is_inside():
+        lines.append(
+            "it runs in a user namespace, where eBPF is not allowed: it has no fast path and no frame limits"
+        )
     if outside:
         lines.append(
             f"outside: physical network {PHYSICAL!r}, with {SUBNET_V4} and {SUBNET_V6}, "
@@ -218,11 +234,11 @@ def up(
 )
 def down(name: str | None, everything: bool) -> None:
     """Stop every process and remove every namespace and file of a lab."""
-    require()
-    there = directory.labs()
     if everything:
         refuse_given("name", beside="--all")
         name = None
+    rights.refuse_lab_of_root(name)
+    there = directory.labs()
     if name is not None and name not in there:
         known = f"there are {', '.join(there)}" if there else "there is none"
         raise LabError(f"no lab {name!r}: {known}")
@@ -233,6 +249,8 @@ def down(name: str | None, everything: bool) -> None:
             raise LabError("there is no lab: nothing to take down")
     # The lab is not opened, because one whose creation was killed must be removed as well.
     gone = [name] if name is not None else there
+    if not all(Journal(directory.root() / each).is_rootless for each in gone):
+        require()
     for each in gone:
         directory.remove(directory.root() / each)
     _printer().answer([{"name": each} for each in gone], (f"lab {each} is gone" for each in gone))
@@ -247,20 +265,25 @@ def down(name: str | None, everything: bool) -> None:
     help="Run this many controllers instead of an agent on each host.",
 )
 @click.option("--stay", is_flag=True, help="With 'compose': serve the web UI afterwards, until Ctrl-C.")
-def demo(topic: str | None, name: str | None, controllers: int | None, stay: bool) -> None:
+@click.option("--simulate", is_flag=True, help="Simulate the switches and packets, even if a lab could run.")
+def demo(topic: str | None, name: str | None, controllers: int | None, stay: bool, simulate: bool) -> None:
     """Demonstrate Plait in a temporary lab, and verify each step.
 
-    Without a topic, it shows networks, routers and security groups on three hosts.
+    Without a topic, it shows networks, routers and security groups on three hosts. Without root it
+    uses a user namespace, and where that is forbidden, the simulator of 'plait trace'. The topics need root.
     """
     if stay and topic != "compose":
         raise click.UsageError("only the demo 'compose' can stay up: for a lasting lab, run 'plait lab up'")
-    require()
     if topic is None:
         from plait.lab.demo.__main__ import main as play
 
-        status = play(name, controllers)
+        if simulate:
+            refuse_given("name", "controllers", beside="--simulate")
+        status = play(name, controllers, simulate=simulate)
     else:
-        refuse_given("controllers", beside=topic)
+        refuse_given("controllers", "simulate", beside=topic)
+        rights.require_root(f"the demo {topic!r}")
+        require()
         module = import_module(f"plait.lab.demo.demo_{topic}")
         status = module.main(name, stays=True) if stay else module.main(name)
     click.get_current_context().exit(status)
@@ -271,11 +294,12 @@ def demo(topic: str | None, name: str | None, controllers: int | None, stay: boo
 def list_labs() -> None:
     """List the labs of this machine."""
     rows = []
-    for name in directory.labs():
-        journal = Journal(directory.root() / name)
-        row: dict[str, object] = {"name": name, "state": "left over" if journal.abandoned else "up"}
+    own = [directory.root() / name for name in directory.labs()]
+    for folder in (*own, *(directory.DEFAULT_ROOT / name for name in directory.labs_of_root())):
+        state = "left over" if Journal(folder).abandoned else "up"
+        row: dict[str, object] = {"name": folder.name, "state": state}
         try:
-            found = Lab.open(name)
+            found = Lab.at(folder)
         except LabError:
             row |= {"state": "incomplete", "hosts": [], "agents": 0, "endpoints": [], "store": ""}
         else:

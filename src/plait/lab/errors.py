@@ -52,6 +52,12 @@ def require(*extra: str) -> None:
     """Raise LabError unless this process may create a lab, and its tools (and `extra`) are installed."""
     if reason := missing_privileges():
         raise LabError(reason)
+    if reason := missing_programs(*extra):
+        raise LabError(reason)
+
+
+def missing_programs(*extra: str) -> str:
+    """Return which of a lab's tools and `extra` are not installed, with the remedy; "" if all are."""
     packages = TOOLS | {
         "tcpdump": "tcpdump",
         "etcd": "etcd-server",
@@ -74,6 +80,5 @@ def require(*extra: str) -> None:
         "vtysh": "frr",
     }
     missing = [tool for tool in (*TOOLS, *extra) if not shutil.which(tool)]
-    if missing:
-        wanted = sorted({packages.get(tool, tool) for tool in missing})
-        raise LabError(f"{', '.join(missing)} not found: apt-get install {' '.join(wanted)}")
+    wanted = sorted({packages.get(tool, tool) for tool in missing})
+    return f"{', '.join(missing)} not found: apt-get install {' '.join(wanted)}" if missing else ""

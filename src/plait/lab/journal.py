@@ -2,7 +2,7 @@
 
 Rule 1: the line comes before the thing: a lab killed in between leaves a line too many, never a thing.
 Rule 2: processes are matched by pid and start time, namespaces by the unique name that the lab gave them;
-nothing is ever looked for by a pattern.
+nothing is ever looked for by a pattern. A lab in a user namespace also owns all processes in that.
 """
 
 import contextlib
@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from plait.lab import user_namespace
 from plait.lab.processes import Process
 from plait.net import programs
 from plait.net.process_id import ProcessId
@@ -32,6 +33,8 @@ class Journal:
         owner = ProcessId.of(os.getpid())
         assert owner is not None
         self._append({"owner": owner.pid, "start": owner.start})
+        if user_namespace.is_inside():
+            self._append({"rootless": True})
 
     def keep(self) -> None:
         """Record that the lab is complete and outlives the process that made it."""
@@ -104,27 +107,41 @@ class Journal:
                     yield identity
 
     @property
+    def is_rootless(self) -> bool:
+        """Whether the lab is in a user namespace, outside of which its namespaces have no names."""
+        return any("rootless" in line for line in self._lines())
+
+    @property
     def abandoned(self) -> bool:
-        """True if the lab belongs to a process that is dead: killed while it was making or using it."""
+        """True if the lab belongs to a process that is dead: killed while it was making or using it.
+
+        A lasting lab in a user namespace belongs to the keeper of that, which a reboot ends, too.
+        """
         abandoned = True
         for line in self._lines():
             if "owner" in line:
                 abandoned = not ProcessId(line["owner"], line["start"]).alive
             elif "stands" in line:
-                abandoned = False
+                abandoned = self.is_rootless and self.process(user_namespace.KEEPER) is None
         return abandoned
 
     def undo(self) -> None:
         """End all processes and remove all namespaces on record. Running it again is no error."""
-        processes = self.processes()
+        processes = [process.id for process in self.processes()]
+        is_outside = self.is_rootless and not user_namespace.is_inside()
+        if is_outside:
+            # Any process there, such as wireguard-go, would keep all of the lab's network namespaces.
+            processes += user_namespace.members(processes)
         for process in processes:
-            process.id.signal(signal.SIGKILL)
+            process.signal(signal.SIGKILL)
         for process in processes:
-            process.id.wait_gone(10)
+            process.wait_gone(10)
         # Agents have ended, so none starts another.
         for each in (*self.resolvers(), *self.relays(), *self.speakers()):
             each.signal(signal.SIGKILL)
             each.wait_gone(10)
+        if is_outside:
+            return  # Its namespaces have ended with its processes. Here their names may be another lab's.
         present = [name for name in self.namespaces() if Path("/run/netns", name).exists()]
         batch = "".join(f"netns del {name}\n" for name in present)
         if batch:

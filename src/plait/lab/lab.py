@@ -23,13 +23,14 @@ from plait.features.fastpath.bpf.programs import is_taken_by_kernel
 from plait.intent import PortSpec
 from plait.intent.egress import enable_host_uplink
 from plait.lab import directory as directories
-from plait.lab import fabric
+from plait.lab import fabric, user_namespace
 from plait.lab.endpoint import Endpoint, Plug
 from plait.lab.errors import LabError, require
 from plait.lab.frontend import Frontend
 from plait.lab.host import LabHost
 from plait.lab.journal import Journal
 from plait.lab.outside import FAR, Outside
+from plait.lab.processes import spawn
 from plait.lab.provider import Provider
 from plait.lab.settings import Settings
 from plait.lab.storage import Storage, client_address
@@ -141,10 +142,10 @@ class Lab:
         require(*(("gobgpd", "vtysh") if wanted.rack else ()))
         require(*(("etcd",) if wanted.store == "etcd" else ()))
         directory = directories.claim(name)
-        with socket.create_server(("127.0.0.1", 0)) as entrance:
-            lab = cls(_settled(wanted, directory, entrance), directory)
+        with user_namespace.entrances() as entrances:
+            lab = cls(_settled(wanted, directory, entrances[0]), directory)
             try:
-                lab._make(entrance)
+                lab._make(entrances)
                 if persistent:
                     lab.journal.keep()
             except BaseException:
@@ -162,7 +163,12 @@ class Lab:
             asked = f"no lab {name!r}" if name else "no lab" if not there else "which lab?"
             known = f"there are {', '.join(there)}" if there else "`plait lab up` makes one"
             raise LabError(f"{asked}: {known}")
-        directory = directories.root() / name
+        return cls.at(directories.root() / name)
+
+    @classmethod
+    def at(cls, directory: Path) -> "Lab":
+        """The lab that has this directory. Raises LabError if it is incomplete."""
+        name = directory.name
         try:
             settings = msgspec.json.decode((directory / _SETTINGS).read_bytes(), type=Settings)
         except (OSError, msgspec.DecodeError) as error:
@@ -426,8 +432,11 @@ class Lab:
     def _endpoint_path(self, name: str) -> Path:
         return self.directory / _ENDPOINTS / f"{name}.json"
 
-    def _make(self, entrance: socket.socket) -> None:
+    def _make(self, entrances: list[socket.socket]) -> None:
         (self.directory / _ENDPOINTS).mkdir()
+        if user_namespace.is_inside():
+            log = self.directory / "keeper.log"
+            spawn(["sleep", "infinity"], name=user_namespace.KEEPER, journal=self.journal.path, log=log)
         hosts = list(self.hosts.values())
         fabric.make(hosts, settings=self.settings, journal=self.journal)
         if self.settings.outside:
@@ -436,7 +445,7 @@ class Lab:
             self.provider.make(hosts)
             if self.settings.direct:
                 self.provider.remove_filter()
-        if self.settings.store != "sqlite":
+        for entrance in entrances if self.settings.store != "sqlite" else ():
             self.storage.open_to_outside(entrance)
         with ThreadPoolExecutor(max_workers=min(len(hosts) + 1, 8)) as pool:
             starting = [pool.submit(self.storage.start), *(pool.submit(host.start) for host in hosts)]
@@ -450,11 +459,13 @@ class Lab:
 def uses_kernel_datapath() -> bool:
     """Return whether labs use the kernel's datapath: as the agent does, unless PLAIT_LAB_DATAPATH chooses.
 
+    A lab in a user namespace does not ask the kernel, because that would load a module into the machine.
+
     Raises LabError if the variable has an unknown value, or asks for a datapath that this kernel lacks.
     """
     match os.environ.get(DATAPATH, ""):
         case "":
-            return has_kernel_datapath()
+            return not user_namespace.is_inside() and has_kernel_datapath()
         case "userspace":
             return False
         case "kernel" if has_kernel_datapath():

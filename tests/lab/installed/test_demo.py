@@ -8,7 +8,9 @@ from tests.lab.installed.conftest import Machine
 def test_every_claim_of_the_demo_holds(machine: Machine) -> None:
     done = machine.run("plait", "lab", "demo", "--name", lab_name())
     assert done.returncode == 0, f"{done.stdout}{done.stderr}"
+    assert done.stdout.startswith("Real: agents, switches and packets. This is the full demo.\n")
     assert "All of it held: " in done.stdout
+    assert "Left out" not in done.stdout
     assert done.stderr == ""
     # A terminal erases the lines of progress.
     assert done.stdout.count("\n") - done.stdout.count("\n  waiting .") <= 48, done.stdout
@@ -20,6 +22,7 @@ def test_the_demo_warns_and_goes_on_without_etcd(machine: Machine) -> None:
     done = machine.run("plait", "lab", "demo", "--name", lab_name())
     assert done.returncode == 0, f"{done.stdout}{done.stderr}"
     assert "without encryption; etcd not found: apt-get install etcd-server" in done.stderr
+    assert "Left out: etcd; encryption." in done.stdout
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """Where labs are kept: names are given once, and what killed labs left goes first."""
 
+import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -49,3 +50,41 @@ def test_a_directory_whose_sockets_could_not_be_opened_is_refused(
     with pytest.raises(LabError, match="choose a shorter name or PLAIT_LAB_DIR"):
         directory.claim("lab")
     assert directory.labs() == []
+
+
+@pytest.mark.parametrize("flaw", ["", "writable", "link", "foreign"])
+def test_labs_without_root_are_kept_only_in_a_private_folder(
+    root: Path, monkeypatch: pytest.MonkeyPatch, flaw: str
+) -> None:
+    monkeypatch.delenv("PLAIT_LAB_DIR")
+    monkeypatch.setattr(directory, "_OF_USERS", root)
+    user = os.geteuid() + (flaw == "foreign")
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(directory, "missing_privileges", lambda: "no rights")
+    own = root / f"plait-lab-{user}"
+    if flaw == "link":
+        own.symlink_to(root)
+    elif flaw == "writable":
+        own.mkdir()
+        own.chmod(0o777)
+    if flaw:
+        with pytest.raises(LabError, match="is not this user's private folder"):
+            directory.labs()
+    else:
+        assert (directory.root(), own.stat().st_mode & 0o777) == (own, 0o700)
+
+
+@pytest.mark.parametrize("is_rootless", [False, True])
+def test_removing_a_lab_of_a_user_namespace_deletes_no_namespace_of_the_machine(
+    monkeypatch: pytest.MonkeyPatch, root: Path, is_rootless: bool
+) -> None:
+    (root / "ip").write_text(f"#!/bin/sh\ncat >{root}/batch\n")
+    (root / "ip").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{root}:{os.environ['PATH']}")
+    with monkeypatch.context() as inside:
+        if is_rootless:
+            inside.setenv("PLAIT_LAB_USER_NAMESPACE", "run it as root")
+        lab = directory.claim("lab")
+    Journal(lab).namespace(str(root / "ip"))  # As an absolute path, this name exists.
+    directory.remove(lab)
+    assert (root / "batch").exists() != is_rootless

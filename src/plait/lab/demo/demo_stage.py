@@ -2,12 +2,15 @@
 
 Rule 1: a claim that holds is one line, however many checks it has.
 Rule 2: a claim that fails shows each of its checks, and all that the scene's commands printed.
+Rule 3: the summary lists what a run has left out.
 """
 
 import os
 import sys
 import textwrap
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from time import monotonic
 
 from plait.lab.host import plait_command
@@ -16,18 +19,24 @@ from plait.lab.waiting import WaitedInVain, wait_until
 from plait.net import programs
 
 WIDTH = 80
+_REDIRECTING = ("PLAIT_SERVER", "PLAIT_PROJECT")
 Check = tuple[str, bool]
 """A fact as text, and whether it holds."""
 
 
-class Stage:
+class Narrator(ABC):
     """Prints the scenes, runs their commands, and counts checks and failures."""
 
-    def __init__(self, lab: Lab) -> None:
-        self.lab = lab
+    def __init__(self, store_url: str) -> None:
+        self._store_url = store_url
+        self._left_out: list[str] = []
         self.checked = 0
         self.failed = 0
         self._printed: list[str] = []
+
+    @abstractmethod
+    def _agent_socket(self) -> Path:
+        """Return the socket of the agent that commands ask."""
 
     def scene(self, headline: str) -> None:
         """Begin a scene."""
@@ -41,16 +50,10 @@ class Stage:
 
     def prepare(self, *arguments: str, status: int = 0) -> str:
         """Run a command without printing it, unless it fails."""
-        done = programs.run(
-            plait_command(),
-            *arguments,
-            env={
-                **os.environ,
-                "PLAIT_STORE": self.lab.settings.store_url,
-                "PLAIT_SOCKET": str(self.lab.host("h1").agent_socket),
-            },
-            timeout_s=600,
-        )
+        # The user's own settings would send the command to another server or project.
+        inherited = {name: value for name, value in os.environ.items() if name not in _REDIRECTING}
+        env = {**inherited, "PLAIT_STORE": self._store_url, "PLAIT_SOCKET": str(self._agent_socket())}
+        done = programs.run(plait_command(), *arguments, env=env, timeout_s=600)
         self._printed += [f"$ plait {' '.join(arguments)}", *(done.stdout + done.stderr).splitlines()]
         if done.returncode != status:
             text = f"`plait {' '.join(arguments)}` ended with status {done.returncode}, not {status}"
@@ -85,14 +88,31 @@ class Stage:
             _write(f"          {line}")
         self._printed.clear()
 
-    def summary(self, began: float, page: str) -> int:
+    def leave_out(self, *topics: str) -> None:
+        """Record topics that this run can't show, for the summary."""
+        self._left_out += topics
+
+    def summary(self, began: float, page: str, *, purpose: str = "To play with such hosts yourself") -> int:
         """Print the result and the guide to read next, and return the exit code. `began`: monotonic time."""
+        if self._left_out:
+            _write(textwrap.fill(f"Left out: {'; '.join(self._left_out)}.", WIDTH, subsequent_indent="  "))
         if self.failed:
             _write(f"\n{self.failed} of {self.checked} checks FAILED: see above.")
             return 1
         _write(f"All of it held: {self.checked} checks in {monotonic() - began:.0f} s.")
-        _write(f"To play with such hosts yourself, go on with {page}.")
+        _write(f"{purpose}, go on with {page}.")
         return 0
+
+
+class Stage(Narrator):
+    """A narrator whose commands use a lab."""
+
+    def __init__(self, lab: Lab) -> None:
+        super().__init__(lab.settings.store_url)
+        self.lab = lab
+
+    def _agent_socket(self) -> Path:
+        return self.lab.host("h1").agent_socket
 
 
 def soon(fact: str, holds: Callable[[], bool]) -> Check:
