@@ -49,11 +49,12 @@ connect() { # $1: host
 
 power_on() { # $1: host
     mkdir -p "$(cgroup_of "$1")"
+    # systemd-nspawn gives the host a /dev/net/tun of its own. With a bind, the host would change the machine's mode.
     # shellcheck disable=SC2016
     in_background "$1" env SYSTEMD_NSPAWN_UNIFIED_HIERARCHY="${unified:-1}" SYSTEMD_NSPAWN_API_VFS_WRITABLE=network \
         sh -c 'echo $$ >"$0/cgroup.procs"; "$@"; exit' "$(cgroup_of "$1")" \
         systemd-nspawn --quiet --boot --directory="$place/$1" --machine="$run-$1" --register=no --keep-unit \
-        --network-namespace-path="/run/netns/$run-$1" --bind=/dev/net/tun --capability=all \
+        --network-namespace-path="/run/netns/$run-$1" --capability=all \
         --system-call-filter="add_key keyctl bpf pidfd_getfd" --console=read-only --resolv-conf=off \
         --timezone=off --link-journal=no
 }
