@@ -1,7 +1,7 @@
 # The commands for developing Plait. `make` alone lists them.
 #
-# A lab creates network namespaces, so the demo, the lab tests and the benchmarks need root. For other users these
-# targets call sudo. `make test` needs no root.
+# A lab creates network namespaces, so the lab tests, the benchmarks and the named demos need root. For other users
+# these targets call sudo. `make test` and plain `make demo` need no root.
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean

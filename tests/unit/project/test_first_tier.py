@@ -2,8 +2,10 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
+import venv
 from pathlib import Path
 
 import pytest
@@ -104,6 +106,32 @@ def test_the_setup_of_a_demo_keeps_an_installed_docker_and_first_says_what_is_mi
     command = [tmp_path / "scripts/setup", *sets.split(), "absent:absent"]
     first, *_ = subprocess.run(command, capture_output=True, text=True, check=False).stderr.splitlines()
     assert first.endswith(ending)
+
+
+@pytest.mark.parametrize(
+    ("script", "name"),
+    [("setup plait", ".venv"), ("openstack", ".venv-openstack")],
+    ids=["plait", "openstack"],
+)
+def test_the_setup_leaves_a_linked_environment_of_another_checkout_alone(tmp_path, script, name):
+    # The other environment's path ends with this one's.
+    checkout = tmp_path / "plait"
+    other = Path(f"{tmp_path}/copy{checkout}/{name}")
+    venv.create(other, symlinks=True)
+    before = sorted(other.rglob("*"))
+    shutil.copytree(ROOT / "scripts", checkout / "scripts")
+    for each in ("pyproject.toml", "kubernetes", "openstack", *(lock.name for lock in ROOT.glob("*.lock"))):
+        (checkout / each).symlink_to(ROOT / each)
+    (checkout / name).symlink_to(other)
+    if name != ".venv":
+        (checkout / ".venv").symlink_to(sys.prefix)
+        (checkout / "scripts/setup").write_text("#!/bin/sh\n")
+    program, *sets = script.split()
+    done = subprocess.run(
+        [checkout / "scripts" / program, *sets], capture_output=True, text=True, check=False
+    )
+    assert sorted(other.rglob("*")) == before
+    assert (done.returncode, f"{name} is a link to {other}, " in done.stderr) == (1, True), done.stderr
 
 
 @pytest.mark.parametrize(("status", "is_refused"), [(0, False), (1, True)])
