@@ -14,6 +14,7 @@ from typing import NamedTuple
 from plait.model.docker import GATEWAY_BRIDGE
 from plait.net.bridge_ports import Addresses, Link
 from plait.net.nftables import chain
+from plait.wire.internet import PROTO_GRE
 
 TABLE_NAME = "plait-relay"
 TABLES = BRIDGE_TABLE, IP_TABLE, ARP_TABLE = f"bridge {TABLE_NAME}", f"inet {TABLE_NAME}", f"arp {TABLE_NAME}"
@@ -159,7 +160,7 @@ def _sources(plan: Plan, source: str) -> Iterator[str]:
 
 def _closed(udp_ports: Iterable[int]) -> Iterator[str]:
     """A packet of a tunnel could claim to be of any network."""
-    yield "meta l4proto gre drop"
+    yield f"meta l4proto {PROTO_GRE} drop"
     for port in udp_ports:
         yield f"udp dport {port} ct direction original drop"
     # Docker translates only its own subnet, and the direct transport trusts source addresses.

@@ -16,6 +16,7 @@ from plait.model.fault_kinds import UNGRANTED_PACKETS
 from plait.model.mesh import CALLBACK_PORTS, QUESTIONS_PORT
 from plait.model.tunnels import DEFAULT_PORTS
 from plait.model.view.records import Tunnels
+from plait.wire.internet import PROTO_GRE
 
 
 class ConfinedFilter:
@@ -49,7 +50,7 @@ class ConfinedFilter:
         inside = f'iifname {{ "{path.entry}", "{path.detour}" }}'
         admitted = (
             f"udp dport {{ {', '.join(map(str, sorted(self._udp_ports)))} }}",
-            "ip protocol gre",
+            f"ip protocol {PROTO_GRE}",
             "ip frag-off & 0x1fff != 0",
             f"tcp dport {self._config.gossip_port}",
             f"tcp dport {CALLBACK_PORTS[0]}-{CALLBACK_PORTS[-1]}",

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from plait.net.firewall.listing import NFT, Table
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.rules import Drop, drops, insertion
+from plait.wire.internet import PROTO_GRE
 
 Command = tuple[str, ...]
 
@@ -121,8 +122,10 @@ def by_firewalld(opening: Opening, zone: str | None) -> list[Change]:
 def _by_iptables(opening: Opening, drop: Drop) -> Command:
     if opening.device:
         match: Command = "-o" if drop.is_outgoing else "-i", opening.device
+    elif opening.port:
+        match = "-p", opening.protocol, "--dport", opening.ports(":")
     else:
-        match = "-p", opening.protocol, *(("--dport", opening.ports(":")) if opening.port else ())
+        match = "-p", str(PROTO_GRE)  # iptables and nft know the name only from /etc/protocols.
     return *insertion(drop.table, drop.decision), *match, "-j", "ACCEPT"
 
 
@@ -132,5 +135,5 @@ def _by_nft(opening: Opening, drop: Drop) -> Command:
     elif opening.port:
         match = opening.protocol, "dport", opening.ports("-")
     else:
-        match = "meta", "l4proto", opening.protocol
+        match = "meta", "l4proto", str(PROTO_GRE)
     return *insertion(drop.table, drop.decision), *match, "accept"
