@@ -49,6 +49,16 @@ def is_inside() -> bool:
     return _INSIDE in os.environ
 
 
+def is_new() -> bool:
+    """Return whether this user namespace was created for this command, and has no lab yet."""
+    return _ENTRANCE in os.environ
+
+
+def is_beside(process: ProcessId) -> bool:
+    """Return whether another process is in the user namespace of this one."""
+    return _namespace_of(process) == os.readlink("/proc/self/ns/user")
+
+
 def outer_remedy() -> str:
     """Return how the user of this user namespace gets root's rights: inside, every user looks like root."""
     return os.environ[_INSIDE]
@@ -74,10 +84,12 @@ def obstacle() -> str:
         return reason
     if not shutil.which("unshare"):
         return "unshare of util-linux is not installed"
-    attempt = programs.run(*_prepared("true"))
+    attempt = programs.run(*_prepared("true"), env={**os.environ, "LC_ALL": "C"})
     if not attempt.returncode:
         return ""
-    if _APPARMOR.exists() and _APPARMOR.read_text().strip() == "1":
+    # AppArmor allows the namespace itself, and denies the steps after it.
+    is_created = not attempt.stderr.startswith("unshare: unshare failed")
+    if is_created and _APPARMOR.exists() and _APPARMOR.read_text().strip() == "1":
         return "AppArmor restricts user namespaces"
     if attempt.stderr.startswith("unshare:"):
         return "user namespaces are forbidden"

@@ -99,6 +99,24 @@ def test_a_lab_without_root_serves_etcd_outside_and_is_replaced_once_its_keeper_
     assert "plait: lab 'lab' has ended: remove it with `plait lab down --name lab`" in done.stdout
 
 
+def test_a_command_inside_a_lab_without_root_can_not_create_or_enter_another() -> None:
+    done = ORDINARY_USER.run(f"""
+        for name in a b; do plait lab up --name $name --hosts 1 --no-agents >/dev/null; done
+        inside() {{ plait lab exec --name a h1 -- plait lab "$@" || true; }}
+        inside up --name c --hosts 1 --no-agents
+        inside exec --name b h1 -- true
+        inside exec --name a h1 -- echo its own
+        plait lab down --all >/dev/null
+        {NOTHING_IS_LEFT}""")
+    assert done.returncode == 0, done.stdout
+    remedy = "run this command outside of `plait lab exec`"
+    assert done.stdout.splitlines()[:3] == [
+        f"plait: a lab without root can't contain another lab: {remedy}",
+        f"plait: lab 'b' can't be reached from inside another lab: {remedy}",
+        "its own",
+    ]
+
+
 def test_what_needs_real_root_says_so_in_one_line() -> None:
     commands = (
         "plait lab demo compose",

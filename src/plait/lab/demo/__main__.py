@@ -113,8 +113,8 @@ def _kill_controller(stage: Stage, red: list[Endpoint]) -> None:
 def main(name: str | None = None, controllers: int | None = None, *, simulate: bool = False) -> int:
     """Play the demo in a lab if one can run, or else on the simulator; return the exit code."""
     if simulate:
-        return _simulate("For the full demo, leave out --simulate.")
-    if not controllers and (obstacle := rights.obstacle()):
+        return _simulate("Without --simulate, they are real where this machine allows it.")
+    if not controllers and (obstacle := rights.obstacle("dig", "nft")):
         return _simulate(f"The full demo can't run, because {obstacle}.")
     rights.acquire()
     return _play_in_lab(name, controllers)
