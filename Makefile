@@ -147,6 +147,7 @@ release: ## Build dist/release: packages for amd64 and arm64, wheels, install.sh
 	@scripts/setup gpg:gpg gpg-agent:gpg-agent apt-ftparchive:apt-utils
 	@scripts/release
 
+clean: AS_ROOT = $(shell [ "$$(id -u)" = 0 ] || ! scripts/can-be-root || echo sudo)
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
 	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
 	$(AS_ROOT) find src tests bench kubernetes openstack stores -name __pycache__ -type d -exec rm -rf {} +

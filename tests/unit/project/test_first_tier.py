@@ -134,6 +134,13 @@ def test_the_setup_leaves_a_linked_environment_of_another_checkout_alone(tmp_pat
     assert (done.returncode, f"{name} is a link to {other}, " in done.stderr) == (1, True), done.stderr
 
 
+@pytest.mark.parametrize(("status", "start"), [(0, "sudo rm "), (1, "rm ")])
+def test_make_clean_uses_sudo_only_if_the_user_has_it(tmp_path, monkeypatch, status, start):
+    pretend(tmp_path, monkeypatch, id="echo 1000", sudo=f"exit {status}")
+    command = ["make", "--dry-run", "--no-print-directory", "clean"]
+    assert subprocess.check_output(command, cwd=ROOT, text=True).lstrip().startswith(start)
+
+
 @pytest.mark.parametrize(("status", "is_refused"), [(0, False), (1, True)])
 def test_a_lab_asks_root_for_a_namespace(tmp_path, monkeypatch, status, is_refused):
     pretend(tmp_path, monkeypatch, unshare=f"exit {status}")
