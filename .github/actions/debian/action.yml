@@ -19,6 +19,9 @@ runs:
         sudo apt-get install --yes --no-install-recommends "linux-modules-extra-$(uname -r)" ||
           echo "::warning::Tests that need a module of linux-modules-extra are skipped or fail."
         sudo modprobe --all openvswitch wireguard vxlan geneve ip_gre tun nf_tables br_netfilter sch_netem
+    - name: Allow user namespaces, because tests run the demo as an ordinary user
+      shell: bash
+      run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
     - name: Run the command
       shell: bash
       env:
