@@ -140,6 +140,8 @@ STORIES = {
         application place shop migrate h1 h2 --mode job
         application forget shop db
         application delete shop
+        application create blog
+        application end blog
     """,
     "features": """
         mirror create watch --port shop/web --to vpn

@@ -11,6 +11,7 @@ from typing import assert_never
 
 import msgspec
 
+from plait.cluster.confinement.forwarding import for_member
 from plait.docker.adoption.facts import ask_agent
 from plait.docker.compose import reading, steps
 from plait.docker.compose.departure import Departure
@@ -92,10 +93,15 @@ class Executor:
     def _in_store(self, work: Callable[[Intent], Awaitable[object]]) -> None:
         self.clients.caller.run(lambda intent: work(intent.within(self.project.plait_project)))
 
+    def _as_this_host(self, work: Callable[[Intent], Awaitable[object]]) -> None:
+        """A confined host records its data through a manager, as its agent does."""
+        url = self.clients.caller.store_url
+        self._in_store(lambda to: work(Intent(for_member(url, to.store), project=to.project)))
+
     def _take_data(self, handover: Handover) -> None:
         arguments = self.project.config.name, handover.service, handover.machine
         has_data, mounts = handover.has_data, handover.mounts
-        self._in_store(lambda to: to.applications.hand_over(*arguments, has_data=has_data, mounts=mounts))
+        self._as_this_host(lambda to: to.applications.hand_over(*arguments, has_data=has_data, mounts=mounts))
 
     def _record_data(self, departure: Departure) -> None:
         """A failure leaves the contents unknown, which counts as data."""
@@ -104,7 +110,7 @@ class Executor:
         try:
             with suppress(NotFound):
                 name = plait_name(self.project.config.name)
-                self._in_store(lambda to: to.applications.change_data(name, departure.service, edit))
+                self._as_this_host(lambda to: to.applications.change_data(name, departure.service, edit))
         except (IntentError, StoreError) as error:
             problem = f"the data of service {departure.service!r} is not recorded ({error})"
             self.clients.caller.warn(f"{problem}: the next host will ask about all its paths")

@@ -11,9 +11,11 @@ from plait.docker.adoption.records import HostState
 from plait.docker.compose import reading, steps
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.folder import LINK, find_folder
+from plait.docker.compose.handover import Handover
 from plait.docker.compose.moving import Mover
 from plait.docker.compose.request import Request
 from plait.intent import Intent
+from plait.model.applications import Machine
 from plait.model.checks import Invalid
 from plait.net.http_server import HttpResponse
 from plait.net.unix_http import serving
@@ -162,3 +164,14 @@ async def test_each_warning_of_compose_is_shown_once(read, monkeypatch, capsys):
         'Compose: The "KEY" variable is not set. So.',
         "Compose: `version` is obsolete",
     ]
+
+
+async def test_a_handover_takes_the_path_by_which_a_confined_host_may_write(read, monkeypatch):
+    project, clients = await read()
+    through_manager = Intent(MemoryStore())
+    await through_manager.applications.place("shop", "db", ["h1"])
+    monkeypatch.setattr("plait.docker.compose.executor.for_member", lambda *_: through_manager.store)
+    clients.caller.run, clients.caller.store_url = lambda work: asyncio.run(work(Intent(MemoryStore()))), ""
+    handover = Handover("db", Machine("h1", "a"), "h2", (), False, (), True)
+    await asyncio.to_thread(Executor(project, clients).take, steps.TakeData(handover))
+    assert (await through_manager.applications.get("shop")).hosts_with_data == {"h1"}
