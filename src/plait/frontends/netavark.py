@@ -177,7 +177,10 @@ def refuse_unfit(network: PodmanNetwork) -> None:
     if network.routes:
         raise Invalid("--route can't be followed", "leave it out, and 'plait subnet set --route' adds it")
     if network.network_dns_servers:
-        raise Invalid("--dns can't be followed", "leave it out, and 'plait subnet set --dns' names servers")
+        raise Invalid(
+            "a network's --dns can't be followed",
+            "give it to 'podman run', or name the servers by 'plait subnet set --dns'",
+        )
     if network.network_interface:
         raise Invalid(
             f"--interface-name {network.network_interface} is for bridges, and Plait's networks have none",

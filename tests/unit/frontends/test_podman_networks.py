@@ -111,6 +111,18 @@ async def test_a_second_host_joins_with_fewer_options_and_then_keeps_the_first_f
     assert await audit(podmans.store) == []
 
 
+@pytest.mark.parametrize(
+    ("name", "old", "new"),
+    [("plait.mtu", "1300", "1350"), ("plait.vni", "77", "78"), ("plait.transport", "geneve", "vxlan")],
+)
+async def test_a_refused_change_of_a_value_advises_the_former_value(podmans, name, old, new):
+    await podmans.up("h1", {name: old})
+    await podmans.up("h2", {})
+    refusal = (await podmans.up("h1", {name: new}))["error"]
+    assert f"still has {name}={old} (in use on h2): take the change back" in refusal
+    assert "error" not in await podmans.up("h1", {name: old})
+
+
 async def test_an_operator_s_network_is_never_replaced(podmans):
     network = await podmans.intent.networks.create("web", subnets=["10.5.0.0/24"], mtu_bytes=1300)
     assert "error" not in await podmans.up("h1", {"mtu": "1300"})

@@ -198,7 +198,7 @@ async def _refuse_dropped(intent: Intent, former: DockerNetwork, creation: Creat
 async def _is_in_force(
     intent: Intent, network: Network, argument: str, wanted: NetworkOptions, others: Sequence[DockerNetwork]
 ) -> bool:
-    """Whether a network has what an argument has given it. `provide` refuses another value itself."""
+    """Whether a network has what an argument has given it. `provide` refuses most other values."""
     if argument == INTERNAL:
         return network.is_internal
     if argument == IPV6:
@@ -218,6 +218,11 @@ async def _is_in_force(
         return any(other.groups for other in others)
     if had.metadata and wanted.metadata is None:
         return network.reaches_metadata
+    in_force = {"vni": network.vni, "mtu_bytes": network.mtu_bytes, "transport": network.transport_choice}
+    for field, has in in_force.items():
+        # The remedy of `provide`, to leave the option out, would be refused by rule 2.
+        if has is not None and getattr(had, field) == has and getattr(wanted, field) not in (None, has):
+            return True
     of_engine = network.of_engine.options if network.of_engine else ()
     return any(
         getattr(had, field, None) is not None and getattr(wanted, field) is None for field in of_engine
