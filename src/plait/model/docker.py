@@ -21,6 +21,8 @@ COMPOSE_PROJECT = "com.docker.compose.project"
 COMPOSE_HASH = "com.docker.compose.config-hash"
 MOVED_NOTES = "moved project"
 """The replica's notes of the type `MovedProject`."""
+IMAGE_NOTES = "labels of image"
+"""The replica's notes with the labels of each image, by its id."""
 INTERFACE_NAME = "com.docker.network.endpoint.ifname"
 _LONGEST_STEM = 54
 _OF_PODMAN = "podman"

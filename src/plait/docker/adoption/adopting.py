@@ -10,7 +10,7 @@ raise Invalid and StoreError. docs/design/adoption.md has the reasons.
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -103,9 +103,15 @@ async def plan_project(
     *,
     external: Collection[str] = (),
     renumber: bool = False,
+    in_files: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Plan:
-    """Plan to adopt, join or create the `networks` that a Compose project defines, and its external ones."""
+    """Plan to adopt, join or create the `networks` that a Compose project defines, and its external ones.
+
+    `in_files`: by service, the labels that the agent will know as the operator's before the first step.
+    """
     server = await read_server(socket, with_defaults=True)
+    if in_files is not None:
+        server = dataclasses.replace(server, in_files={**server.in_files, project: in_files})
     cluster = await read_cluster(store, [plait_name(network.name) for network in networks])
     planner = ProjectPlanner(server, cluster, renumber=renumber)
     planner.provide(project, {network.name: network for network in networks} | dict.fromkeys(external))

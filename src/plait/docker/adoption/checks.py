@@ -6,12 +6,13 @@ An obstacle would open something, cut a container off, or keep it from starting.
 from collections.abc import Iterator
 from ipaddress import ip_network
 
+from plait.agent.options.services import ImageLabels
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
 from plait.docker.adoption.members import member_of
 from plait.docker.adoption.plan import Finding, Risk
 from plait.docker.adoption.records import Adoption
 from plait.docker.driver.protocol import interface_prefix
-from plait.frontends.engines import labels, options
+from plait.frontends.engines import identity, labels, options
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, INTERFACE_NAME, NetworkDefinition
 from plait.model.messages import Message
@@ -124,12 +125,41 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
                     raise Invalid(f"there is no security group {group!r}", "create it first")
         except Invalid as error:
             yield Invalid(Message.quoting(error, after=f"container {container.name!r}: "))
+        yield from _of_images(server, container)
         yield from _of_endpoint(container, wanted.name)
         for gateway in sorted(
             _bridges_gateways(server, wanted.name).intersection(container.host_config.dns or ())
         ):
             problem = f"container {container.name!r} has the DNS server {gateway}, where Plait would answer"
             yield Risk(problem, "give its --dns the server's own address, or another one of this host")
+
+
+def _of_images(server: Server, owner: Container) -> Iterator[Finding]:
+    """A refused container also closes the one whose namespace it shares."""
+    for container in () if server.images is None else server.in_namespace_of(owner):
+        lenders = (container.host_config.volumes_from or [])[-1:]
+        service = next((_identify(server, other) for other in server.containers if other.id in lenders), None)
+        if of_image := _identify(server, container, service).of_image:
+            yield Invalid(
+                Message.quoting(identity.refusal(of_image), after=f"container {container.name!r}: ")
+            )
+
+
+def _identify(
+    server: Server, container: Container, volumes_of: identity.Identity | None = None
+) -> identity.Identity:
+    def in_files(workload: str) -> identity.Labels:
+        project, _, service = workload.partition("/")
+        return server.in_files.get(project, {}).get(service, {})
+
+    shown = identity.Shown(
+        name=container.name,
+        labels=container.labels,
+        image=container.config.image,
+        of_image=(server.images or {}).get(container.image),
+        aliases={alias for joined in container.networks.values() for alias in joined.aliases or ()},
+    )
+    return identity.identify(shown, ImageLabels.REFUSE, volumes_of=volumes_of, in_files=in_files)
 
 
 def _bridges_gateways(server: Server, name: str) -> set[str]:

@@ -10,7 +10,9 @@ from pathlib import Path
 import msgspec
 
 from plait.agent.api.calls import CallFailed, call
+from plait.agent.options.services import ImageLabels
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState
+from plait.frontends.engines.identity import Labels, relevant
 from plait.frontends.engines.labels import workload_of
 from plait.intent.lookup import listing
 from plait.intent.lookup.additions import read_additions
@@ -22,7 +24,7 @@ from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import dockerd, inventory, links, namespaces
 from plait.net.docker.containers import Container
-from plait.net.docker.engine import TROUBLE
+from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.selection import agents_engine
 from plait.net.host_uplink import link
@@ -66,6 +68,9 @@ class Server:
 
     Of Docker: `version`, its major one; `defaults`, the settings of a new bridge; `ranges`, its
     `default-address-pools`; `has_proxy`, its `userland-proxy`. `filtered`, `shared`: see `HostState`.
+
+    `images`: their labels by id, or None unless the agent refuses the labels of images. `in_files`: the
+    labels that Compose files set, by project and service.
     """
 
     host: str
@@ -80,6 +85,8 @@ class Server:
     has_proxy: bool = True
     filtered: Collection[str] = ()
     shared: Collection[str] = ()
+    images: Mapping[str, Labels] | None = None
+    in_files: Mapping[str, Mapping[str, Labels]] = field(default_factory=dict)
 
     def members(self, network: str) -> list[Container]:
         return [container for container in self.containers if network in container.networks]
@@ -191,6 +198,7 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
             await engine.networks_by_name(),
             await engine.inspect(),
         )
+        images = await _read_images(state, engine, containers)
         if with_defaults:
             defaults = await engine.default_bridge(f"plait-trial-{secrets.token_hex(4)}")
     except TROUBLE as error:
@@ -204,6 +212,8 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         adoptions=state.adoptions,
         filtered=state.filtered,
         shared=state.shared,
+        images=images,
+        in_files={project: moved.labels for project, moved in (state.moved or {}).items()},
         routes=[route for route in links.in_any_table() if route.device not in (*bridges, DEVICE)],
         version=info.major_version,
         minor_version=info.minor_version,
@@ -211,6 +221,18 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),
     )
+
+
+async def _read_images(
+    state: HostState, engine: DockerEngine, containers: Iterable[Container]
+) -> dict[str, Labels] | None:
+    if state.image_labels != ImageLabels.REFUSE:
+        return None
+    images: dict[str, Labels] = dict(state.images)
+    for id in {container.image for container in containers if relevant(container.labels)} - images.keys():
+        if image := await engine.image(id):
+            images[id] = image.labels
+    return images
 
 
 def read_kernel(containers: Iterable[Container]) -> Kernel:

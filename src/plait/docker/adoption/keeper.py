@@ -45,6 +45,7 @@ from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.docker import (
     DRIVER,
+    IMAGE_NOTES,
     MOVED_NOTES,
     AddressPool,
     DockerNetwork,
@@ -168,7 +169,10 @@ class AdoptedNetworks(Part):
             shared = frozenset(end.network for end in view.all(Endpoint) if end.host != config.host)
             moved = self._site.own.records.notes(MOVED_NOTES, MovedProject)
             engine, adoptions = str(config.docker_engine), self._adoptions.by_name
-            return HostState(config.host, engine, adoptions, filtered, shared, moved, config.image_labels)
+            images = self._site.own.records.notes(IMAGE_NOTES, dict[str, str])
+            return HostState(
+                config.host, engine, adoptions, filtered, shared, moved, config.image_labels, images
+            )
 
     async def _adopt(self, request: dict[str, Any]) -> None:
         """Put a record in force. Raises NotNow."""

@@ -131,6 +131,8 @@ class HostState(msgspec.Struct, frozen=True):
     """None from an earlier version."""
     image_labels: str | None = None
     """The agent's option; None from a version that drops `MovedProject.labels`."""
+    images: dict[str, dict[str, str]] = {}
+    """By id, the labels of the images that the agent has read. Docker may have removed them since."""
 
 
 class Adoptions:

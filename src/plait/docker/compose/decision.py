@@ -131,6 +131,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
         spared = services_of(c for c in project.own if c.has_run or not c.state.error)
         started -= set(spared).difference(unfinished or ())
+    obstacles.check_images(project, placement.networks, started)
     warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here, request)]
     warnings += declarations.warnings(project)
     warnings += (

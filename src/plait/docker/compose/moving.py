@@ -126,7 +126,13 @@ class Mover:
         socket, name = self.clients.caller.agent_socket, self.project.config.name
         needs = planner.network_needs(self.project)
         networks = await adopting.plan_project(
-            socket, intent.store, name, needs.defined, external=needs.external, renumber=renumber
+            socket,
+            intent.store,
+            name,
+            needs.defined,
+            external=needs.external,
+            renumber=renumber,
+            in_files=steps.labels_to_note(self.project, None),
         )
         networks.note((*(() if is_only else networks.differences), *needs.warnings))
         return networks

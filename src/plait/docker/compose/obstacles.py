@@ -4,11 +4,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from plait.agent.options.services import ImageLabels
 from plait.docker.compose.client import Config, Service
 from plait.docker.compose.facts import Project
 from plait.docker.driver.protocol import interface_prefix
-from plait.frontends.engines import labels
+from plait.frontends.engines import identity, labels
 from plait.model.checks import Invalid
+from plait.model.messages import Message
 from plait.net.docker.containers import Container
 from plait.net.docker.objects import Image
 
@@ -124,6 +126,24 @@ def check_labels(
         )
         warnings += (f"service {name!r}: {finding}" for finding in findings)
     return warnings
+
+
+def check_images(project: Project, networks: Collection[str], started: Collection[str]) -> None:
+    """Refuse an image's labels before Compose replaces a working container by one that can't start."""
+    if project.agent is None or project.agent.image_labels != ImageLabels.REFUSE:
+        return
+    config = project.config
+    for name in sorted(project.images.keys() & started):
+        service = owner = config.services[name]
+        if service.network_mode.startswith("service:"):
+            owner = config.services.get(service.network_mode.removeprefix("service:"), service)
+        if not any(config.networks[key].name in networks for key in owner.networks):
+            continue
+        unset = sorted(
+            filter(labels.is_for_agent, project.images[name].labels.keys() - service.labels.keys())
+        )
+        if of_image := [labels.ImageLabel(config.image_of(name), label) for label in unset]:
+            raise Invalid(Message.quoting(identity.refusal(of_image), after=f"service {name!r}: "))
 
 
 def _check_features(

@@ -20,14 +20,13 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.frontends.engines.identity import Identity, Labels, Shown, identify, relevant
 from plait.frontends.engines.labels import is_ours
-from plait.model.docker import MOVED_NOTES, MovedProject
+from plait.model.docker import IMAGE_NOTES, MOVED_NOTES, MovedProject
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.unix_http import HttpError
 
 log = structlog.get_logger("plait.docker")
 
-_IMAGES = "labels of image"
 _OF_OLD_RELAYS = 403
 _BOOTING_WITHIN_S, _BUSY_WITHIN_S = 1.0, 10.0
 
@@ -69,7 +68,7 @@ class Identities:
         self._policy = site.config.image_labels
         self._engine = engine
         self._saved = saved
-        self._images = self._records.notes(_IMAGES, dict[str, str])
+        self._images = self._records.notes(IMAGE_NOTES, dict[str, str])
         self._without_image: set[str] = set()
         """The containers whose image Docker lacks, or an earlier relay does not show."""
         self._borrowed: dict[str, _Borrowed] = {}
@@ -81,7 +80,7 @@ class Identities:
             del self._borrowed[id]
         for id in self._images.keys() - {container.image_id for container in containers}:
             del self._images[id]
-            self._records.note(_IMAGES, id, None)
+            self._records.note(IMAGE_NOTES, id, None)
 
     def forget(self, id: str) -> None:
         self._without_image.discard(id)
@@ -176,7 +175,7 @@ class Identities:
             self._without_image.add(container)
             return
         self._images[id] = relevant(image.labels)
-        self._records.note(_IMAGES, id, self._images[id])
+        self._records.note(IMAGE_NOTES, id, self._images[id])
         _log_labels(name, self._images[id])
 
 

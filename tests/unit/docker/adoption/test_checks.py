@@ -2,14 +2,16 @@
 
 import dataclasses
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from tests.unit.docker.adoption.servers import WEB, container, obstacle, planned, publishing, server, verdict
 from tests.unit.docker.adoption.test_planner import bridge, planner
 
-from plait.docker.adoption import adopting, confined
+from plait.docker.adoption import adopting, confined, facts
 from plait.docker.adoption.facts import Cluster, ClusterNetwork, Selection
 from plait.docker.adoption.planner import Planner, undoing
+from plait.docker.adoption.records import HostState
 from plait.frontends.engines.options import HOST_BINDING, LISTEN
 from plait.intent import Intent
 from plait.model.checks import Invalid
@@ -18,6 +20,7 @@ from plait.model.docker import INTERFACE_NAME, AddressPool, DockerNetwork
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.grants import Confinement, NetworkGrant
 from plait.net.docker.networks import PresentNetwork
+from plait.net.docker.objects import Image
 from plait.net.links import Reached
 from plait.store import keys
 from plait.store.api import Put
@@ -224,3 +227,55 @@ def test_a_fixed_mac_gets_a_warning_only_where_docker_drops_it(major, minor, war
     licensed = container(config={"MacAddress": "02:00:00:00:00:01"})
     here = server(licensed, networks=[WEB], version=major, minor_version=minor)
     assert str(planned(here, Cluster()).warnings).count("fixed MAC") == warnings
+
+
+ROUTES = {"plait.routes": "10.8.0.0/24"}
+COMPOSED = {
+    f"com.docker.compose.{key}": value
+    for key, value in {"project": "shop", "service": "vpn", "config-hash": "a"}.items()
+}
+
+
+def of_image(name="app", given=ROUTES, **settings):
+    return replace(container(name, config={"Labels": given, "Image": "vpn"}, **settings), image="id")
+
+
+@pytest.mark.parametrize(
+    ("images", "problem"),
+    [
+        ({"id": ROUTES}, "container 'app': image 'vpn' sets the label 'plait.routes', which the option"),
+        ({}, "container 'app': image 'vpn' can't be read"),
+        ({"id": {"plait.routes": "10.9.0.0/24"}}, None),
+        (None, None),
+    ],
+)
+def test_a_label_that_the_agent_would_refuse_as_the_images_is_an_obstacle(images, problem):
+    plan = planned(server(of_image(), images=images))
+    assert obstacle(plan).startswith(problem) if problem else verdict(plan) == "silent"
+
+
+def test_a_refused_container_in_the_namespace_of_a_member_is_an_obstacle():
+    guest = of_image("sidecar", networks=(), NetworkMode="container:app")
+    assert "container 'sidecar': image" in obstacle(
+        planned(server(container(), guest, images={"id": ROUTES}))
+    )
+
+
+def test_a_label_that_the_files_set_too_is_no_obstacle_for_a_service_or_its_hook():
+    named = {name: value for name, value in COMPOSED.items() if not name.endswith("hash")}
+    members = of_image(given=ROUTES | COMPOSED), of_image("hook", ROUTES | named, VolumesFrom=["id-app"])
+    here = server(*members, images={"id": ROUTES})
+    assert len(planned(here).obstacles) == 2
+    assert not planned(dataclasses.replace(here, in_files={"shop": {"vpn": ROUTES}})).obstacles
+
+
+@pytest.mark.parametrize("option", ["refuse", "notice", None])
+async def test_only_the_images_that_a_refusing_agent_lacks_are_read(option):
+    class Engine:
+        async def image(self, id):
+            return msgspec.convert({"Id": id, "Config": {"Labels": {"read": id}}}, Image)
+
+    state = HostState("h1", "", {}, image_labels=option, images={"id": ROUTES})
+    members = of_image(), replace(of_image(), image="new"), replace(container(), image="plain")
+    expected = {"id": ROUTES, "new": {"read": "new"}} if option == "refuse" else None
+    assert await facts._read_images(state, Engine(), members) == expected

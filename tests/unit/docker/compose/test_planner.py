@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 from tests.unit.docker.compose.world import ANONYMOUS, NAMED, NETWORK, Instance, World, config_of, mounting
 
@@ -63,6 +64,30 @@ def test_the_agent_gets_the_labels_of_the_files_once_and_before_it_can_refuse_th
     h1.world.config = config_of(db=NAMED, web={}, api=mounting("./a:/a"))
     assert h1.move()[1:] == ["guard project shop"] * bool(option) + ["start api, db, web"]
     assert h1.moved["shop"].labels == {}
+
+
+@pytest.mark.parametrize(
+    ("option", "api", "named", "is_refused"),
+    [
+        ("refuse", {}, (), True),
+        ("refuse", {"network_mode": "service:web", "networks": {}}, (), True),
+        ("refuse", {"network_mode": "host", "networks": {}}, (), False),
+        ("refuse", {"labels": {"plait.service": "api:80"}}, (), False),
+        ("refuse", {}, ("web",), False),
+        ("notice", {}, (), False),
+    ],
+)
+def test_a_deployment_keeps_a_container_whose_new_image_would_be_refused(option, api, named, is_refused):
+    h1 = World(config_of(web={}, api=api)).hosts["h1"]
+    h1.image_labels = option
+    h1.move()
+    shown = {"Id": "new", "Config": {"Labels": {"plait.service": "api:80", "plait.no-data": "/a"}}}
+    project = replace(h1.project(), images=h1.project().images | {"api": msgspec.convert(shown, Image)})
+    if is_refused:
+        with pytest.raises(Invalid, match=r"service 'api': image 'shop-api' sets the label 'plait\.service'"):
+            h1.plan(*named, project=project)
+    else:
+        h1.plan(*named, project=project)
 
 
 def test_a_move_of_only_one_service_keeps_the_noted_labels_of_the_others():
