@@ -97,8 +97,9 @@ def test_a_starting_docker_is_left_with_few_abandoned_lists():
     async def boot():
         engine = Mock(containers=Mock(side_effect=asyncio.Event().wait))
         containers = starting.StartingContainers(engine)
+        options = {"sandbox": "", "by_networks": False, "identify": None}
         for _ in range(60):
-            assert await containers.candidates("n", "e", {}, None, sandbox="", by_networks=False) is None
+            assert await containers.candidates("n", "e", {}, None, **options) is None
         assert engine.containers.call_count <= 7
 
     rush(boot())
