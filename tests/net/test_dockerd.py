@@ -45,5 +45,6 @@ def test_a_starting_container_is_known_although_docker_s_data_is_hidden_from_the
     record = f'{{"ID":"{sandbox}","Cid":"{container}"}}'
     start("--mount", f"mount -t tmpfs none {home}; mkdir -p {files}; echo '{record}' >{files}/local-kv.db")
     records = SimpleNamespace(notes=lambda *_: {"root": str(home / "docker")})
-    roster = SimpleNamespace(_records=records, _daemon=dockerd.ABSENT)
-    assert Roster.owner_of(roster, f"/run/docker/netns/{sandbox[:12]}") == container
+    roster = Roster.__new__(Roster)
+    roster._records, roster._daemon = records, dockerd.ABSENT
+    assert roster.owner_of(f"/run/docker/netns/{sandbox[:12]}") == container

@@ -3,6 +3,8 @@
 import os
 import re
 import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from tests.lab.reference.folders import SERVER, paste
@@ -51,6 +53,13 @@ networks: {{old: , new: }}
 volumes: {{old: , new: }}
 """
 ORPHAN = ("project=notes", "service=gone", "oneoff=False", "config-hash=a", "container-number=1")
+
+
+@pytest.fixture
+def tmp_path():
+    """CI keeps its files below /dev, where no folder counts as data."""
+    with TemporaryDirectory(dir="/var/tmp") as folder:
+        yield Path(folder)
 
 
 def copy(source, target, name=""):

@@ -164,10 +164,10 @@ class PlacementGuard:
             problem = (
                 f"service {workload} has the volumes of {former}, whose data is on {arrival.whereabouts}"
             )
-        elif arrival.is_further and not arrival.data.needs_handover(arrival.machine):
-            if not data_among(arrival.data.application, origin.service, mounts):
-                return None  # This host's files give it no volume.
+        elif arrival.is_further and data_among(arrival.data.application, origin.service, mounts):
             problem += f", and {self._host} would begin a separate copy"
+        elif arrival.is_further and not arrival.data.needs_handover(arrival.machine):
+            return None  # This host's files give it no volume.
         return Invalid(
             problem,
             f"run 'plait docker move --add {origin.service} --only', which checks the volumes ({GUIDE})",
