@@ -2,7 +2,7 @@
 
 Rule 1: one service's label declares a volume for all, except for one whose image may have a `VOLUME` there.
 Rule 2: the user accepts separate copies by `--accept-data`, or by placing their services before any has run.
-That holds for the services and hosts of that moment, while they stay placed.
+The word covers the services and hosts of that moment, while they stay placed.
 Rule 3: a folder has the checkout's files while they are as a move has first found them, unwritten.
 Rule 4: a service that takes the volumes of one that has left the files gets its copies, so that a handover
 also cuts off the former name.
@@ -56,7 +56,7 @@ class VolumeFacts:
     running: Collection[str] = ()
     accepted: Collection[str] = ()
     contents: Mapping[str, DataContents | None] = field(default_factory=dict)
-    """Of the volumes that were measured; None if one is missing."""
+    """The contents of the measured volumes; None if one is missing."""
     unwritten: Mapping[str, bool] = field(default_factory=dict)
     """For a measured folder of the project: whether all its files are older than its containers."""
 

@@ -1,4 +1,4 @@
-"""Who a container is, and which of its labels its operator has set. Pure.
+"""The identity of a container, and the labels that its operator has set. Pure.
 
 Docker and podman add the labels of a container's image to those of its operator, and show only the sum.
 

@@ -1,4 +1,4 @@
-"""What the first demo's story asks of hosts and containers. A lab provides it, and so does the simulator."""
+"""The hosts and containers that the first demo's story needs. A lab provides them, or the simulator."""
 
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
