@@ -76,7 +76,7 @@ class Agent:
         self.plugin = DockerPlugin(site, attachments, host.bridge)
         self.plugin._engine._socket = self.plugin._containers._engine._socket = host.docker
         self.remembered = asyncio.create_task(self.plugin.endpoints.remember())
-        parts = (self.own, feed, attachments, attachments.containers)
+        parts = (self.own, self.own.containers, feed, attachments, attachments.containers)
         self.tasks = [*map(asyncio.create_task, (*(part.run() for part in parts), self.plugin.follow()))]
 
     async def answer(self, path, body):

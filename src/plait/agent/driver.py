@@ -169,6 +169,7 @@ class Driver:
         has_gossip = Plane.GOSSIP in config.reach and disk is not None
         self.own = OwnPorts(self.store, config.host, engine.faults, disk, has_gossip=has_gossip)
         self.own.allow_writes(False)
+        self.own.containers.allow_writes(False)
         self.own.replica.on_store = self._on_store_state
         if has_gossip:
             engine.on_endpoint = self.own.records.announce
@@ -359,6 +360,7 @@ class Driver:
 
     def _read_own_records(self) -> None:
         self.reporting.assert_again()
+        self.own.containers.read_again()
         self.presence.check_again()
 
     def _on_reach_state(self, plane: Plane, state: str) -> None:

@@ -212,6 +212,12 @@ REPLICA_UNSAVED = FaultKind(
     "free some space at {path}",
     explained_by=("disk",),
 )
+CONTAINERS_UNLISTED = FaultKind(
+    "containers-unlisted",
+    "'plait ps' lacks its containers, because the store denies it their records",
+    "upgrade all managers",
+    is_notice=True,
+)
 CHANGE_REFUSED = FaultKind(
     "container-change-refused",
     "the store refuses a change of this host's containers",

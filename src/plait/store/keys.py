@@ -320,6 +320,10 @@ standby = KeyPattern[str]("report/{host}/standby")
 traefik = KeyPattern[str]("report/{host}/traefik")
 """The labels that the host's containers have for Traefik."""
 
+container = KeyPattern[str, str]("container/{host}/{id}")
+"""A container of a host, for `plait ps`. It is apart from `report/`, which some agents follow as a whole."""
+CONTAINER_RECORDS = container.prefix()
+
 # -- Reports of hosts about their ports
 
 status = KeyPattern[str, str]("status/{host}/{port}")

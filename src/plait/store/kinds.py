@@ -256,6 +256,7 @@ _CORE = (
     RecordKind(keys.accepted.pattern, LOCAL | BUNDLED),
     RecordKind(keys.standby.pattern, LOCAL | BUNDLED),
     RecordKind(keys.traefik.pattern, LOCAL),
+    RecordKind(keys.container.pattern, LOCAL),
     RecordKind(keys.status.pattern, BUNDLED, PortStatus),
     RecordKind(keys.reach.pattern, BUNDLED),
     RecordKind(keys.announced.pattern, BUNDLED),

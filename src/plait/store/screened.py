@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _BY_HOST = (
     *(keys.HOSTS, keys.HEALTH, keys.WRITTEN, keys.HELD, keys.epoch.prefix(), keys.accepted.prefix()),
-    *(keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS),
+    *(keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS, keys.CONTAINER_RECORDS),
 )
 """The prefixes that the name of the writing host follows."""
 

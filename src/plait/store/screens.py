@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import Health, LiveHost, PortStatus, Problem
 from plait.model.grants import Confinement
 from plait.model.observation import Reason, Report, Sample, Verdict
@@ -62,6 +63,16 @@ def _traefik(report: TraefikReport, confinement: Confinement) -> TraefikReport:
     )
 
 
+def _container(record: ContainerRecord, confinement: Confinement) -> ContainerRecord | None:
+    """Only administrators see a container that claims a project in which its host has no network."""
+    if record.host != confinement.host:
+        return None
+    is_granted = any(grant.project == record.project for grant in confinement.networks.values())
+    own = {port for grant in confinement.networks.values() for port, _ in grant.ports}
+    ports = tuple(port for port in record.ports if port in own)
+    return replace(record, project=record.project if is_granted else "", ports=ports)
+
+
 def _observed(value: bytes, confinement: Confinement) -> bytes:
     """A connectivity test has its reports at the same keys. They are the results of the host's own probes."""
     own = {port for grant in confinement.networks.values() for port, _ in grant.ports}
@@ -90,6 +101,7 @@ _OF_CORE: dict[str, Screen] = {
     keys.held.pattern: screen_of(HeldHost, _held),
     keys.status.pattern: screen_of(PortStatus, _port_status),
     keys.traefik.pattern: screen_of(TraefikReport, _traefik),
+    keys.container.pattern: screen_of(ContainerRecord, _container),
     keys.observed.pattern: _observed,
     # Gossip carries the same announcements, so each receiver judges them, by `view/screening.py`.
     keys.announced.pattern: whole_record,

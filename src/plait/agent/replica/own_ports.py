@@ -20,6 +20,7 @@ from plait.agent.replica.burst import Burst
 from plait.agent.replica.pending import followed_key
 from plait.agent.replica.replica import Replica
 from plait.agent.replica.writer import Writer
+from plait.agent.report.containers import ContainerRecords
 from plait.agent.state_cache_journal import DiskView
 from plait.intent import Full, Intent, IntentError, PortSpec
 from plait.intent.commit import spares
@@ -66,6 +67,8 @@ class OwnPorts(Part):
         self.addresses = HeldAddresses(self.replica, shares_addresses=has_gossip)
         self.writer = Writer(self.replica, self.lose)
         self.burst = Burst(self.records)
+        self.containers = ContainerRecords(self.replica, faults)
+        self.subparts = [self.containers]
         self.on_stored: Callable[[Collection[str]], None] = lambda ports: None
         self.has_gossip = has_gossip
         self.lost: dict[str, str] = {}

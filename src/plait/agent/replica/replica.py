@@ -70,6 +70,7 @@ class Replica(Store):
         self._newer: dict[str, dict[str, Revision]] = {}
         """By prefix, the keys that are known as of a later revision."""
         self._answers, self._changed = asyncio.Event(), asyncio.Event()
+        self._commit_begins = asyncio.Event()
         self.records.watchers.append(lambda changed: self._changed.set())
 
     @property
@@ -222,6 +223,10 @@ class Replica(Store):
         self._learn_keys(snapshot.revision, dict.fromkeys(wanted) | values)
         return snapshot
 
+    async def next_commit(self, within_s: float) -> None:
+        """Return when another task begins a commit, or after a time. A commit made at once joins that one."""
+        await wait_at_most(self._commit_begins, within_s)
+
     # -- the store contract
 
     async def _available_store(self) -> JointRequests:
@@ -233,7 +238,11 @@ class Replica(Store):
         return self._joint
 
     async def commit(self, compares: Sequence[Compare], writes: Sequence[Write]) -> Committed | Conflict:
-        outcome = await (await self._available_store()).commit(compares, writes)
+        store = await self._available_store()
+        if any(isinstance(write, Put) for write in writes):  # A full store takes only removals.
+            self._commit_begins.set()
+            self._commit_begins.clear()
+        outcome = await store.commit(compares, writes)
         if isinstance(outcome, Committed) and self._revisions:
             self._learn_keys(
                 outcome.revision, {w.key: w.value if isinstance(w, Put) else None for w in writes}

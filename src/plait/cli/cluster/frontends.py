@@ -7,6 +7,7 @@ from plait.frontends.attachments import Attachments
 from plait.frontends.connectivity.participant import ConnectivityTester
 from plait.frontends.host_networks import HostNetworks
 from plait.frontends.plugging import PlugCalls
+from plait.model.container_records import DOCKER
 from plait.model.entities import DEFAULT_PROJECT
 
 _OF_CONTAINERS = (
@@ -32,6 +33,8 @@ def frontends(site: Site) -> list[Part]:
         from plait.docker.traefik.provider import TraefikProvider
 
         parts += DockerPlugin(site, attachments), TraefikProvider(site, attachments.containers)
+    else:
+        site.own.containers.note_list(DOCKER, ())
 
     def cni() -> Part:
         from plait.frontends.cni.calls import Cni

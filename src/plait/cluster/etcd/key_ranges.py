@@ -16,7 +16,7 @@ OF_MANAGERS = (
 )
 """Prefixes that only managers write."""
 _PRESENCE = (keys.HOSTS, keys.HEALTH, keys.WRITTEN, keys.HELD)
-_FOLDER_PER_HOST = (keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS)
+_FOLDER_PER_HOST = (keys.STATUSES, keys.ANNOUNCED, keys.OBSERVED, keys.HOST_REPORTS, keys.CONTAINER_RECORDS)
 OF_HOSTS = (*_PRESENCE, keys.MESH, *_FOLDER_PER_HOST, keys.REACH)
 """Prefixes of the hosts' records. Managers write `reach/` for the members (`reports.py`)."""
 

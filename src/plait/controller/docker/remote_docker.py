@@ -14,6 +14,7 @@ from plait.controller.docker.channel import Channel
 from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
+from plait.model.container_records import DOCKER
 from plait.model.messages import Message
 from plait.net.docker.containers import ListedContainer
 from plait.net.host_links import HostLinks
@@ -108,6 +109,7 @@ class RemoteDocker(Part):
             self._site.engine.faults.set_state(
                 COMPONENT, Message("its relay is not connected", "start 'plait docker relay' there")
             )
+            self._site.own.containers.note_silence(DOCKER)
             await self._site.engine.gate.opened()
             relay = await self._line.next_relay()
             try:

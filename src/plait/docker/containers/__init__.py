@@ -6,6 +6,7 @@ describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one
 failures        the rule by which a Compose container is a problem
 health          the host's report of those problems, and of its services' states
+listing         the records that `plait ps` lists
 roster          containers until they are removed: their groups, addresses and services
 leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own

@@ -27,6 +27,7 @@ from plait.docker.containers.guests import Guest, Guests
 from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.identities import Identities, Inspected
 from plait.docker.containers.leftovers import Leftovers
+from plait.docker.containers.listing import Listing
 from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
@@ -61,6 +62,8 @@ log = structlog.get_logger("plait.docker")
 
 HUNG_AFTER_S = 45.0
 """An inspection also waits for a start, in which Docker may wait 30 s for a plugin."""
+CREATED_FOR_S = 1.5
+"""Most containers start within this time after their creation, and are inspected only then."""
 _ENGINE = "Docker engine"
 _CHANGES = (
     "start",
@@ -116,6 +119,7 @@ class ContainerFollower:
             gateway.on_doubt = self._inspect_later
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
+        self._listing = Listing(site, networks)
         self.guard = PlacementGuard(site, self._engine, self._queue, endpoints, identities)
         self.guard.on_change = self.guard.data.on_change = self._judge_again
         self._running: dict[str, Container] = {}
@@ -130,6 +134,8 @@ class ContainerFollower:
         """The signals that each container has received since its start. An inspection does not show them."""
         self._postponed: set[str] = set()
         """The containers whose inspection waits until Docker takes connections again."""
+        self._created: set[str] = set()
+        """The new containers that are not inspected yet."""
         self._guests = Guests(self._engine, self._reconciler.containers)
         swarm.catalogs.watchers.append(self._inspect_tasks)
         starting.running = lambda: set(map(self._titles.get, self._started))
@@ -177,6 +183,7 @@ class ContainerFollower:
                         self._site.engine.faults.clear(_ENGINE)
                         retry.succeeded()
                 log.info("Docker has ended, waiting for it")
+                self._listing.note_silence()
                 self._health.note_silence()
             except (*TROUBLE, StoreError) as error:
                 log.debug("Docker can't be followed, trying again", reason=str(error))
@@ -201,6 +208,9 @@ class ContainerFollower:
             self._swarm.survey_soon()
         if event.action == "create" and ComposeOrigin.of(event.actor.attributes).project:
             self._health.note_attempt(event.actor.id)
+        if (event.kind, event.action) == ("container", "create"):
+            self._created.add(event.actor.id)
+            asyncio.get_running_loop().call_later(CREATED_FOR_S, self._list_later, event.actor.id)
         if (changed := _changed_container(event)) is not None:
             self._on_event(changed, event)
         elif (event.kind, event.action) == ("network", "create"):
@@ -208,6 +218,7 @@ class ContainerFollower:
 
     async def _on_new_network(self, event: DockerEvent) -> None:
         self._networks.know(await self._engine.networks())
+        self._listing.judge_again()
         if event.actor.attributes.get("type") == BRIDGE:
             for id in self._health.idle:  # The adoption of its network may be undone.
                 self._inspect_later(id)
@@ -215,6 +226,7 @@ class ContainerFollower:
     async def _report_silence(self, error: Exception) -> None:
         """A Docker that does not answer is a fault only while it has containers in Plait's networks."""
         faults = self._site.engine.faults
+        self._listing.note_silence()
         self._health.note_silence()
         with suppress(OSError):
             if self._health.needs_docker or await self._attachments.keys(PREFIX):
@@ -285,7 +297,12 @@ class ContainerFollower:
                 self._inspect_later(id)
 
     def _inspect_later(self, id: str) -> None:
+        self._created.discard(id)
         self._queue.add(id, self._inspect)
+
+    def _list_later(self, id: str) -> None:
+        if id in self._created:
+            self._queue.add(id, self._list_created)
 
     # -- several containers
 
@@ -295,6 +312,7 @@ class ContainerFollower:
         self.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
         listed = await self._engine.containers()
         self._identities.keep(listed)
+        self._listing.note_list({container.id for container in listed})
         self._titles = {container.id: container.name for container in listed}
         self._started = {container.id for container in listed if container.state in ("running", "paused")}
         of_compose = (container.id for container in listed if ComposeOrigin.of(container.labels).project)
@@ -375,6 +393,7 @@ class ContainerFollower:
                 shown = await self._engine.container(id)
                 inspected = None if shown is None else await self._identities.inspected(shown)
             has_answered, container = True, None if inspected is None else inspected.container
+            self._listing.note(id, container)
             self._health.note(id, container, await self._project_of(container))
             self._networks.inspections.put(id, shown)
             await self._leftovers.note(id, container, search)
@@ -405,6 +424,16 @@ class ContainerFollower:
             self._titles.pop(id, None)
         # If Docker gives up a restart, it sends no event.
         return container is None or container.state.status != "restarting"
+
+    async def _list_created(self, id: str) -> bool:
+        """List a container that has not started. Its names and labels have no effect yet."""
+        if id in self._created and self._starting.has_started:
+            shown = await self._engine.container(id)
+            inspected = None if shown is None else await self._identities.inspected(shown)
+            if id in self._created:  # Otherwise a later inspection may be finished.
+                self._listing.note(id, None if inspected is None else inspected.container)
+        self._created.discard(id)
+        return True
 
     async def _project_of(self, container: Container | None) -> str:
         """Return the project of a Compose container's first network of Plait's; "" if it has none."""
@@ -466,6 +495,7 @@ class ContainerFollower:
         record, described = await self._describer.describe(
             container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
         )
+        self._listing.note_ports(id, (endpoint.port for endpoint in record.endpoints))
         described += await self._published.follow(
             container, record, self._reconciler.record(id), inspected_at
         )

@@ -172,15 +172,16 @@ class Hosts:
         raise InUse(f"host {name!r} still reaches the store", "is 'plait-manager' running on the managers?")
 
     async def _remove_reports(self, name: str) -> None:
-        """Remove the host's reports for features, and of endpoints that were removed while it was dead."""
+        """Remove the host's reports: for features, of containers, and of endpoints that have left since."""
         own = keys.announced.prefix(name)
-        prefixes = [own, keys.status.prefix(name), keys.report.prefix(name)]
-        announced, statuses, others = await self.store.snapshots(prefixes)
+        prefixes = [own, keys.status.prefix(name), keys.report.prefix(name), keys.container.prefix(name)]
+        announced, *others = await self.store.snapshots(prefixes)
         places = (key.removeprefix(own).split("/", 1) for key in announced.items)
         reach = [keys.reach(network, port, name) for network, port in places]
         # If the host is back, its agent does this.
         is_away = KeyAt(keys.inventory(name), ABSENT)
-        await remove_all(self.store, [*announced.items, *statuses.items, *others.items, *reach], is_away)
+        reports = [key for snapshot in (announced, *others) for key in snapshot.items]
+        await remove_all(self.store, [*reports, *reach], is_away)
 
 
 def _of_pool(host: str) -> tuple[str, ...]:

@@ -323,6 +323,12 @@ class Container(EngineObject, frozen=True, kw_only=True):
         return [Binding(port, at.host_ip, at.host_port) for port in given for at in given[port] or ()]
 
     @property
+    def bound(self) -> list[Binding]:
+        """The host's ports that Docker has bound for it, which `docker ps` shows."""
+        shown = msgspec.convert(self.network_settings.ports or {}, dict[str, list[_HostPort] | None])
+        return [Binding(port, at.host_ip, at.host_port) for port in shown for at in shown[port] or ()]
+
+    @property
     def exposed_tcp_ports(self) -> tuple[int, ...]:
         numbers = (port.removesuffix("/tcp") for port in self.config.exposed_ports or ())
         return tuple(sorted(int(number) for number in numbers if number.isdecimal()))

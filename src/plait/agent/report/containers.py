@@ -1,0 +1,179 @@
+"""Writes the records of this host's containers (`model/container_records.py`).
+
+Rule 1: a change waits `WAIT_S` for a commit of the replica, and joins it. So a container's start needs no
+further commit, and a crash loop causes at most one in that time.
+Rule 2: a stored record is removed when its engine has answered without its container. While the engine is
+silent the record says since when, and it is removed after `UNSEEN_S`.
+Rule 3: the stored records are read again whenever they may differ from those that were written: after an
+error, and when the host has registered anew. Nothing watches them.
+"""
+
+import asyncio
+import time
+from collections.abc import Collection
+from typing import NamedTuple
+
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.faults import Faults
+from plait.agent.part import Part
+from plait.agent.replica.replica import Replica
+from plait.model import fault_kinds
+from plait.model.codec import encode
+from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.retry import Retry
+from plait.store import keys
+from plait.store.api import Delete, Put, StoreDenied, StoreError, Write
+from plait.store.reads import portions, reported
+from plait.tasks import wait_at_most
+
+log = structlog.get_logger("plait.report")
+
+WAIT_S = 2.5
+UNSEEN_S = 7 * 24 * 3600
+_TOGETHER = 32
+"""So many of the largest records fit into a commit."""
+_DENIED_PAUSE_S = 10.0
+_SOURCE = "list of containers"
+
+
+class _Engine(NamedTuple):
+    """`listed`: the ids of the containers that an engine had when it began to answer."""
+
+    listed: Collection[str] | None = None
+    silent_since: int = 0
+
+
+class ContainerRecords(Part):
+    """The frontends `put` each container's record, and report whether their engines answer."""
+
+    abilities = (LISTS_CONTAINERS,)
+    only_observes = True
+
+    def __init__(self, replica: Replica, faults: Faults) -> None:
+        self._replica = replica
+        self._faults = faults
+        self._host = replica.records.host
+        self._engines: dict[str, _Engine] = {}
+        self._wanted: dict[str, ContainerRecord | None] = {}
+        self._stored: dict[str, ContainerRecord | None] = {}
+        """None: the record is unreadable."""
+        self._is_read = False
+        self._dirty: set[str] = set()
+        self._is_due, self._may_write = asyncio.Event(), asyncio.Event()
+        self._may_write.set()
+        self._is_due.set()
+
+    def put(self, id: str, record: ContainerRecord | None) -> None:
+        """Set the record of a container; None if it is gone, or is not to be listed."""
+        if record is not None:
+            record = record.after(self._wanted.get(id) or self._stored.get(id))
+        if id not in self._wanted or self._wanted[id] != record:
+            self._wanted[id] = record
+            self._mark([id])
+
+    def note_list(self, engine: str, ids: Collection[str]) -> None:
+        """Take all containers of an engine that has begun to answer. Their records have to follow."""
+        self._engines[engine] = _Engine(listed=frozenset(ids))
+        for id, record in list(self._wanted.items()):
+            if record is not None and record.engine == engine and id not in ids:
+                self._wanted[id] = None
+        self._mark({*self._stored, *self._wanted})
+
+    def note_silence(self, engine: str) -> None:
+        """Take that an engine does not answer."""
+        if not self._engines.get(engine, _Engine()).silent_since:
+            self._engines[engine] = _Engine(silent_since=int(time.time()))
+            self._mark({*self._stored, *self._wanted})
+
+    def allow_writes(self, is_allowed: bool) -> None:
+        (self._may_write.set if is_allowed else self._may_write.clear)()
+        self.read_again()
+
+    def read_again(self) -> None:
+        self._is_read = False
+        self._is_due.set()
+
+    def _mark(self, ids: Collection[str]) -> None:
+        self._dirty.update(ids)
+        if ids:
+            self._is_due.set()
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        self.read_again()
+        async for retry in Retry():
+            try:
+                while True:
+                    await self._round()
+                    self._faults.clear(_SOURCE)
+                    retry.succeeded()
+            except StoreError as error:
+                log.debug("containers can't be listed in the store yet", reason=str(error))
+                self.read_again()
+                if isinstance(error, StoreDenied):
+                    self._faults.set(_SOURCE, fault_kinds.CONTAINERS_UNLISTED())
+                    await asyncio.sleep(_DENIED_PAUSE_S)
+
+    async def _round(self) -> None:
+        """Wait for changes, and write them. Raises StoreError."""
+        await wait_at_most(self._is_due, self._next_expiry_s())
+        if not self._is_due.is_set():
+            self._dirty.update(self._stored)
+        await self._may_write.wait()
+        if not self._is_read:
+            await self._read()
+        if any(map(self._differs, self._dirty)):
+            await self._replica.next_commit(WAIT_S)
+        if not (self._is_read and self._may_write.is_set()):
+            return
+        self._is_due.clear()
+        dirty, self._dirty = self._dirty, set()
+        changes = [(id, self._desired(id)) for id in sorted(dirty) if self._differs(id)]
+        for portion in portions(changes, _TOGETHER):
+            await self._replica.commit([], [self._write(id, record) for id, record in portion])
+            for id, record in portion:
+                if record is None:
+                    del self._stored[id]
+                else:
+                    self._stored[id] = record
+        for id in dirty - self._stored.keys():
+            if id in self._wanted and self._wanted[id] is None:
+                del self._wanted[id]
+
+    async def _read(self) -> None:
+        self._is_read, prefix = True, keys.container.prefix(self._host)
+        items = (await self._replica.snapshot(prefix)).items
+        self._stored = {
+            key.removeprefix(prefix): reported(ContainerRecord, key, item.value)
+            for key, item in items.items()
+        }
+        for id, record in self._wanted.items():
+            self._wanted[id] = record and record.after(self._stored.get(id))
+        self._dirty.update(self._stored, self._wanted)
+
+    def _desired(self, id: str) -> ContainerRecord | None:
+        stored = self._stored.get(id)
+        if (record := self._wanted.get(id, stored)) is None:
+            return None
+        engine = self._engines.get(record.engine, _Engine())
+        if engine.silent_since:
+            unseen_since = (stored and stored.unseen_since) or engine.silent_since
+            return (
+                replace(record, unseen_since=unseen_since) if time.time() < unseen_since + UNSEEN_S else None
+            )
+        is_gone = id not in self._wanted and engine.listed is not None and id not in engine.listed
+        return None if is_gone else record
+
+    def _differs(self, id: str) -> bool:
+        desired = self._desired(id)
+        return id in self._stored if desired is None else desired != self._stored.get(id)
+
+    def _write(self, id: str, record: ContainerRecord | None) -> Write:
+        key = keys.container(self._host, id)
+        return Delete(key) if record is None else Put(key, encode(record))
+
+    def _next_expiry_s(self) -> float | None:
+        unseen = [record.unseen_since for record in self._stored.values() if record and record.unseen_since]
+        return max(WAIT_S, min(unseen) + UNSEEN_S - time.time()) if unseen else None

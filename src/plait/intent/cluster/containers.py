@@ -1,0 +1,50 @@
+"""Reads the containers of all hosts, from the records that their agents write."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from plait.intent.cluster.host_states import HostState, host_states
+from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.store import keys, screened
+from plait.store.api import Reader
+from plait.store.reads import readable
+
+
+class Containers(NamedTuple):
+    """`records`: by host and id. `hosts`: all that the cluster knows, by name."""
+
+    records: list[ContainerRecord]
+    hosts: dict[str, HostState]
+
+    def is_current(self, record: ContainerRecord) -> bool:
+        """Whether its host's agent runs, and its engine answers."""
+        return self.hosts[record.host].health is not None and not record.unseen_since
+
+    def as_of(self, record: ContainerRecord) -> float | None:
+        """Return when a record that is not current was last known to be true; None if that is unknown."""
+        return record.unseen_since or self.hosts[record.host].silent_since
+
+    @property
+    def unlisted_hosts(self) -> list[str]:
+        """The hosts whose agents are of an earlier version, which lists no containers."""
+        return [name for name, state in self.hosts.items() if _is_earlier(state)]
+
+
+async def read_containers(
+    store: Reader, *, project: str | None = None, hosts: Collection[HostState] | None = None
+) -> Containers:
+    """Return the containers of a project; with None those of all projects and of none. Raises StoreError.
+
+    `hosts`: the result of `host_states`, if the caller has it. The records of an unknown host, or of one
+    that runs an earlier version again, are left out, because no agent would ever correct them.
+    """
+    known = {state.host.name: state for state in (await host_states(store) if hosts is None else hosts)}
+    listing = {name for name, state in known.items() if not _is_earlier(state)}
+    records = readable(ContainerRecord, await screened.below(store, keys.CONTAINER_RECORDS))
+    return Containers(
+        [record for record in records if record.host in listing and project in (None, record.project)], known
+    )
+
+
+def _is_earlier(state: HostState) -> bool:
+    return state.live is not None and LISTS_CONTAINERS not in state.live.abilities

@@ -1,0 +1,112 @@
+"""A host's record of each of its containers, from which `plait ps` lists them.
+
+Rule 1: all hosts can read a record, so it has no environment, command, label or error text.
+Rule 2: it has only facts that change with an event of the engine, so a host at rest writes nothing.
+"""
+
+from collections.abc import Iterable
+from typing import ClassVar
+
+import msgspec
+from msgspec.structs import replace
+
+from plait.model.entities import Entity
+
+LISTS_CONTAINERS = "lists containers"
+"""The ability of an agent that writes these records."""
+DOCKER, PODMAN = "docker", "podman"
+CREATED, RUNNING, PAUSED, RESTARTING, EXITED = "created", "running", "paused", "restarting", "exited"
+STATES = (CREATED, RESTARTING, RUNNING, "removing", PAUSED, EXITED, "dead")
+HEALTHS = ("starting", "healthy", "unhealthy")
+MAX_TEXT, MAX_ENTRIES = 300, 32
+"""The limits of each text and each list in a record."""
+
+
+class PortRange(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True):
+    """`count` ports of a container from `first` on. If published, they are the host's from `host_port` on.
+
+    `host_port` 0: the engine chooses it at each start. `address` "": all of the host's.
+    """
+
+    protocol: str
+    first: int
+    count: int = 1
+    host_port: int = 0
+    address: str = ""
+
+
+class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
+    """A container at its last inspection. Times are whole seconds since 1970 by its host's clock; 0: never.
+
+    `project`: that of its first network of Plait's; "" if it is in none.
+    `application`, `service`: Compose's project and service. A swarm's task has only a `service`.
+    `health`: one of `HEALTHS`; "" unless it runs with a health check. `restart_policy`: "" for none.
+    `configuration`: a digest that is equal for replicas with the same environment, command and mount points.
+    `published`: also while it does not run. `ports`: the ids of its ports in Plait's networks.
+    `volumes`: the names or sources of its mounts, and their paths in the container.
+    `unseen_since`: its engine has not answered since then, so the other fields may be outdated.
+    """
+
+    kind: ClassVar[str] = "container record"
+
+    host: str
+    id: str
+    name: str
+    state: str
+    engine: str = DOCKER
+    project: str = ""
+    application: str = ""
+    service: str = ""
+    is_one_off: bool = False
+    created_at: int = 0
+    started_at: int = 0
+    finished_at: int = 0
+    paused_at: int = 0
+    health: str = ""
+    exit_code: int = 0
+    restarts: int = 0
+    restart_policy: str = ""
+    image: str = ""
+    image_id: str = ""
+    configuration: str = ""
+    published: tuple[PortRange, ...] = ()
+    exposed: tuple[PortRange, ...] = ()
+    ports: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+    unseen_since: int = 0
+
+    @property
+    def since(self) -> int:
+        """The time at which it entered its state."""
+        if self.state == PAUSED:
+            return self.paused_at or self.started_at
+        return (self.started_at if self.state == RUNNING else self.finished_at) or self.created_at
+
+    @property
+    def has_process(self) -> bool:
+        return self.state in (RUNNING, PAUSED)
+
+    def after(self, earlier: "ContainerRecord | None") -> "ContainerRecord":
+        """Return this record with the beginning of a pause that lasts, because no inspection shows that."""
+        if earlier and self.paused_at and earlier.paused_at and earlier.started_at == self.started_at:
+            return replace(self, paused_at=earlier.paused_at)
+        return self
+
+
+def joined_ranges(ports: Iterable[PortRange]) -> tuple[PortRange, ...]:
+    """Return single ports as ranges, because an engine lists each port of `--publish 8000-8999:8000-8999`."""
+    ranges: list[PortRange] = []
+    for port in sorted(
+        set(ports), key=lambda port: (port.protocol, port.address, port.first, port.host_port)
+    ):
+        if ranges and port == _following(ranges[-1]):
+            ranges[-1] = replace(ranges[-1], count=ranges[-1].count + 1)
+        else:
+            ranges.append(port)
+    return tuple(sorted(ranges)[:MAX_ENTRIES])
+
+
+def _following(ports: PortRange) -> PortRange:
+    host_port = ports.host_port and ports.host_port + ports.count
+    return replace(ports, first=ports.first + ports.count, count=1, host_port=host_port)
