@@ -129,6 +129,7 @@ USE = (
     Step("metadata show", "web", {}, "ops"),
     Step("router peer list", "far", {}, "asked"),
     Step("rule list", "", {"group": "grp"}, '"ssh"'),
+    Step("ps", "", {"filter": ["status=exited"]}, '"items":[]'),
     Step("connections", "", {}, "db-2"),
     Step("why", "", {"from": "web", "to": "db-1", "port": 22}, '"passes":false'),
     Step("trace", "", {"from": "web", "to": "db-1"}, "web"),

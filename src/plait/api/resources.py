@@ -25,6 +25,7 @@ from plait.operations.diagnose.why import why
 from plait.operations.operation import Operation
 from plait.operations.project.addresses import addresses
 from plait.operations.project.applications import application
+from plait.operations.project.containers import ps
 from plait.operations.project.external import floating, publish, published, unpublish
 from plait.operations.project.groups import group
 from plait.operations.project.manifests import apply, diff, export
@@ -108,6 +109,7 @@ _CORE = (
     Resource("PUT", _APPLICATION + "/services/{service}", application["place"]),
     Resource("DELETE", _APPLICATION + "/services/{service}", application["forget"]),
     Resource("POST", _APPLICATION + "/end", application["end"]),
+    Resource("GET", P + "/containers", ps, without=("all",)),
     Resource("GET", P + "/export", export),
     Resource("POST", P + "/diff", diff, without=("more_files",), only_reads=True),
     Resource("POST", P + "/apply", apply, without=("more_files", "yes")),

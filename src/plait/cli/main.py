@@ -47,6 +47,7 @@ _CORE_COMMANDS = {
     "disconnect": ("operations.project.rules", "Deny traffic between security groups or ports."),
     "connections": ("operations.project.rules", "List connected and disconnected groups and ports."),
     "application": ("operations.project.applications", "Compose projects, and the hosts of their services."),
+    "ps": ("operations.project.containers", "List the containers of all hosts."),
     "project": ("operations.project.projects", "List projects, and count their objects."),
     "apply": ("cli.manifests", "Make the project match YAML or JSON files."),
     "diff": ("operations.project.manifests", "Show what 'apply' would change."),
@@ -87,7 +88,7 @@ _CORE_COMMANDS = {
 _CORE_HEADINGS = {
     "Set up": ("cluster", "docker", "podman", "cni", "lab", "completion"),
     "Check and troubleshoot": (
-        *("status", "doctor", "why", "who", "trace", "events", "connectivity-test", "flows"),
+        *("status", "ps", "doctor", "why", "who", "trace", "events", "connectivity-test", "flows"),
         *("audit", "bundle"),
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
@@ -100,7 +101,7 @@ _CORE_HEADINGS = {
 }
 _FOR_DOCKER = (
     *("cluster", "host", "docker", "application", "network", "proxy", "http", "device"),
-    *("status", "doctor", "why", "observe", "suggest", "diff", "apply", "group", "rule"),
+    *("status", "ps", "doctor", "why", "observe", "suggest", "diff", "apply", "group", "rule"),
 )
 """The commands of `plait --help`, in the order in which a user of Docker needs them."""
 _OF_FEATURES = {

@@ -61,6 +61,14 @@ _SAME = "remains"
 """As long as the longest other change, which keeps the columns in place."""
 
 
+class OwnFilter(NamedTuple):
+    """A `--filter` that its list applies itself."""
+
+    name: str
+    is_excluded: bool
+    value: str
+
+
 class ListOf(NamedTuple):
     """The description of a list."""
 
@@ -77,6 +85,8 @@ class ListOf(NamedTuple):
     """The fields that `-o name` prints, with spaces between."""
     in_short: Callable[[Any], Row] = dict
     """Turns a row into the one for tables."""
+    own_filters: Sequence[str] = ()
+    """The names in `--filter` that are no fields. The list gets these in `Listing.own_filters`."""
 
 
 def row_by_row(row: Callable[[E], R]) -> RowsOf[E, R]:
@@ -97,10 +107,12 @@ class Listing:
         self.context = context
         self._of = of
         self._selection = selection
-        self._watch = watch
+        self.is_watched = watch
         self._name = f"project {of.name}" if all_projects else of.name
         self.all_projects = all_projects
         self.columns = of.columns
+        self.in_short = of.in_short
+        self.own_filters: Sequence[OwnFilter] = ()
         self.is_polled = False
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
@@ -137,16 +149,20 @@ class Listing:
 
         return await self._of_store(whole, index, rows)
 
+    async def whole(self, rows: "Callable[[Intent], Awaitable[Sequence[R]]]") -> Result[list[R]]:
+        """Return `rows` that depend on each other, so that each page reads them all."""
+        return await self._of_store(rows, None, row_by_row(dict))
+
     async def ask(self, rows: Callable[[], Awaitable[Rows]]) -> Result[Any]:
         """Return `rows` that come from the agent of this host."""
-        if self._watch:
+        if self.is_watched:
             await self._follow(polled(rows))
         return self._result(self._selected_rows(await rows()))
 
     @property
     def is_plain_table(self) -> bool:
         """Whether a person reads one project's whole list, once."""
-        return self.context.is_for_people and not (self._watch or self.all_projects or self._selection)
+        return self.context.is_for_people and not (self.is_watched or self.all_projects or self._selection)
 
     async def _page(self, page: Page, index: Index, rows: RowsOf[Any, Row], intent: "Intent") -> Rows:
         """Return the rows of the caller's page. If filters reject rows, read on until the page is full."""
@@ -188,7 +204,7 @@ class Listing:
         page, intent = self.context.page, self.context.intent
         part = partial(self._page, page, index, rows) if page and index and not page.by_name else whole
         read = partial(part, intent)
-        if self._watch:
+        if self.is_watched:
             from plait.store.follow import reread
 
             self.context.refuse_missing_store()
@@ -226,7 +242,7 @@ class Listing:
             rows = sorted(rows, key=lambda row: row["project"])
         if self._selection is not None:
             rows = self._selection.of(rows)
-        return [self._of.in_short(row) for row in rows] if self.context.is_for_people else rows
+        return [self.in_short(row) for row in rows] if self.context.is_for_people else rows
 
 
 def list_options(of: ListOf) -> Callable[[Work], Work]:
@@ -238,14 +254,16 @@ def list_options(of: ListOf) -> Callable[[Work], Work]:
             context: Context, *, all_projects: bool = False, watch: bool = False, **options: Any
         ) -> Result[Any]:
             asked = {name: options.pop(name, ()) for name in (*of.filters, "filter", "sort")}
+            own = {text: _own_filter(text, of.own_filters) for text in asked["filter"]}
+            asked["filter"] = [text for text in asked["filter"] if own[text] is None]
             selection = None
             if any(asked.values()):
                 from plait.operations.selection import Selection
 
                 selection = Selection(tuple(of.row.__annotations__), of.filters, asked)
-            return await work(
-                Listing(context, of, selection, all_projects=all_projects, watch=watch), **options
-            )
+            listing = Listing(context, of, selection, all_projects=all_projects, watch=watch)
+            listing.own_filters = list(filter(None, own.values()))
+            return await work(listing, **options)
 
         decorated: Work = call
         for option in reversed(list(_options(of))):
@@ -253,6 +271,16 @@ def list_options(of: ListOf) -> Callable[[Work], Work]:
         return decorated
 
     return decorate
+
+
+def _own_filter(text: str, names: Sequence[str]) -> OwnFilter | None:
+    written, has_value, value = text.partition("=")
+    name = written.removesuffix("!").strip().lower()
+    return (
+        OwnFilter(name, written.endswith("!"), value.removeprefix("="))
+        if has_value and name in names
+        else None
+    )
 
 
 def _options(of: ListOf) -> Iterator[Callable[[Work], Work]]:

@@ -232,6 +232,11 @@ class Context(ABC):
         return self.form in ("table", "wide")
 
     @property
+    def is_admin(self) -> bool:
+        """Whether the caller may see what belongs to no project. One who opens the store itself may."""
+        return True
+
+    @property
     def doubts_project(self) -> bool:
         """Whether an empty project counts as a typo in its name."""
         return True

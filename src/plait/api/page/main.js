@@ -20,6 +20,7 @@ import { onKey } from "./keyboard.js";
 import { Panel } from "./panel/panel.js";
 import { Empty, Failure, html, selection } from "./parts.js";
 import { Applications, hasApplications } from "./views/applications.js";
+import { Containers } from "./views/containers.js";
 import { Endpoints } from "./views/endpoints.js";
 import { Events } from "./views/events.js";
 import { Header, Health } from "./views/header.js";
@@ -37,6 +38,7 @@ const TABS = [
   { name: "why", label: "Why?", View: Why },
   { name: "events", label: "Events", View: Events },
   { name: "traffic", label: "Traffic", Screen: TrafficScreen },
+  { name: "containers", label: "Containers", View: Containers },
 ];
 
 function Page() {

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, Protocol
 import structlog
 
 from plait.api.access.audit import AuditEntry, AuditLog
-from plait.api.access.tokens import Caller
+from plait.api.access.tokens import Caller, Role
 from plait.api.problems import EXPECTED, Forbidden, Problem, TooMany, TooSlow, problem_of, reworded
 from plait.api.protocol import HEARTBEAT_S, Call, Exit, Output
 from plait.api.resource import Resource
@@ -182,6 +182,10 @@ class InvocationContext(Context):
     @property
     def bundle(self) -> Recording | None:
         return self._server.bundle
+
+    @property
+    def is_admin(self) -> bool:
+        return self._invocation.caller.role is Role.ADMIN
 
     @property
     def doubts_project(self) -> bool:

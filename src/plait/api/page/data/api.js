@@ -29,6 +29,12 @@ export async function request(path, options) {
 
 export const read = async (path, signal) => (await request(path, { signal })).json();
 
+async function readWithWarnings(path, signal) {
+  const response = await request(path, { signal });
+  // A browser joins repeated headers with commas, so they stay one text.
+  return { value: await response.json(), warning: response.headers.get("Plait-Warning") };
+}
+
 /** Yield server-sent events as [name, data]. EventSource would hide the reason of a refusal. */
 export async function* stream(path, signal) {
   const response = await request(path, { signal, headers: { Accept: "text/event-stream" } });
@@ -68,7 +74,7 @@ export function useWhileVisible(work, dependencies) {
   }, dependencies);
 }
 
-/** Return `{value, error}` of a resource, which is read again when `version` changes, at most once a second. */
+/** Return `{value, warning, error}` of a resource, which is read again when `version` changes, at most once a second. */
 export function useResource(path, version) {
   const [answer, setAnswer] = useState({});
   const outdate = useRef();
@@ -77,10 +83,7 @@ export function useResource(path, version) {
     async (signal) => {
       while (path && !signal.aborted) {
         const outdated = new Promise((resolve) => (outdate.current = resolve));
-        const result = await read(path, signal).then(
-          (value) => ({ value }),
-          (error) => ({ error }),
-        );
+        const result = await readWithWarnings(path, signal).catch((error) => ({ error }));
         if (signal.aborted) return;
         setAnswer({ path, ...result });
         const isTransient = TRANSIENT.includes(result.error?.status);

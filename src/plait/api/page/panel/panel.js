@@ -14,7 +14,7 @@ const HINT = "Select an endpoint to see who may reach it, and its connections an
 const CAPTIONS = { port: "endpoint", group: "security group", service: "load-balanced service" };
 const KEYS = [
   ["/", "search"],
-  ["0–6", "views"],
+  ["0–7", "views"],
   ["↑↓←→", "move"],
   ["Enter", "select"],
   ["Esc", "clear"],

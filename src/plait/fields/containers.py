@@ -1,0 +1,137 @@
+"""The row of a container in `plait ps`, and the differences between the replicas of a service."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TypedDict
+
+from plait.intent.cluster.containers import Containers
+from plait.intent.cluster.silent_hosts import utc_text
+from plait.model.container_records import (
+    CREATED,
+    RESTARTING,
+    ContainerRecord,
+    PortRange,
+    joined_ranges,
+)
+from plait.model.external import Publication
+from plait.store import keys
+from plait.store.api import Reader
+from plait.store.reads import readable
+
+_COMPARED: Mapping[str, Callable[[ContainerRecord], object]] = {
+    "image": lambda record: record.image_id or record.image,
+    "configuration": lambda record: record.configuration,
+}
+
+
+class ContainerRow(TypedDict):
+    """A container. `project` is empty if it is in no network of Plait's. `application`: its Compose project.
+
+    `differs`: for "image" and "configuration", if its service's replicas differ in that, the number of its
+    variant; the oldest is 1. Unless it `is_current`, the row shows the state `as_of` that time, if known.
+    """
+
+    name: str
+    id: str
+    host: str
+    project: str
+    application: str | None
+    service: str | None
+    is_one_off: bool
+    state: str
+    since: str | None
+    health: str | None
+    exit_code: int | None
+    restarts: int
+    restart_policy: str | None
+    image: str | None
+    image_id: str | None
+    ports: list[str]
+    networks: list[str]
+    engine: str
+    differs: dict[str, int]
+    is_current: bool
+    as_of: str | None
+
+
+def container_row(record: ContainerRecord, containers: Containers, differs: dict[str, int]) -> ContainerRow:
+    is_current = containers.is_current(record)
+    has_exit_code = not record.has_process and (record.state != CREATED or record.exit_code != 0)
+    return {
+        "name": record.name,
+        "id": record.id,
+        "host": record.host,
+        "project": record.project,
+        "application": record.application or None,
+        "service": record.service or None,
+        "is_one_off": record.is_one_off,
+        "state": record.state,
+        "since": utc_text(record.since or None),
+        "health": record.health or None,
+        "exit_code": record.exit_code if has_exit_code else None,
+        "restarts": record.restarts,
+        "restart_policy": record.restart_policy or None,
+        "image": record.image or None,
+        "image_id": record.image_id or None,
+        "ports": [_port_text(ports) for ports in record.published if record.has_process],
+        "networks": list(record.networks),
+        "engine": record.engine,
+        "differs": differs,
+        "is_current": is_current,
+        "as_of": None if is_current else utc_text(containers.as_of(record)),
+    }
+
+
+def variants(records: Iterable[ContainerRecord]) -> dict[tuple[str, str], dict[str, int]]:
+    """Return `ContainerRow.differs` by host and id, of the replicas that differ.
+
+    Those that have ended serve nobody, and don't count. Outside of Plait's networks, Compose projects of one
+    name on two hosts are two projects.
+    """
+    services = defaultdict(list)
+    for record in records:
+        if record.service and not record.is_one_off and (record.has_process or record.state == RESTARTING):
+            place = record.project, "" if record.project else record.host
+            services[*place, record.application, record.service].append(record)
+    differs = defaultdict[tuple[str, str], dict[str, int]](dict)
+    for replicas in services.values():
+        replicas.sort(key=lambda record: (record.created_at, record.host, record.name))
+        for what, value_of in _COMPARED.items():
+            values = dict.fromkeys(filter(None, map(value_of, replicas)))
+            numbers = {value: number for number, value in enumerate(values, 1)}
+            for record in filter(value_of, replicas if len(numbers) > 1 else ()):
+                differs[record.host, record.id][what] = numbers[value_of(record)]
+    return dict(differs)
+
+
+async def published_by_port(store: Reader) -> dict[str, list[PortRange]]:
+    """Return the ports that Plait publishes at hosts, by the ids of their targets. Raises StoreError."""
+    published = defaultdict(list)
+    for one in readable(Publication, (await store.snapshot(keys.PUBLICATIONS)).items):
+        if one.port is not None and one.floating is None:
+            addresses = [address for address in one.listen if address not in ("0.0.0.0", "::")]
+            for address in addresses or [""]:
+                ports = PortRange(str(one.protocol), one.target_port, 1, one.public_number, address)
+                published[one.port].append(ports)
+    return dict(published)
+
+
+def all_published(
+    record: ContainerRecord, by_port: Mapping[str, Sequence[PortRange]]
+) -> tuple[PortRange, ...]:
+    """Return a container's published ports. Docker knows neither those of labels, nor those Plait chose."""
+    of_plait = [ports for port in record.ports for ports in by_port.get(port, ())]
+    targets = {(ports.protocol, ports.first) for ports in of_plait}
+    others = (ports for ports in record.published if (ports.protocol, ports.first) not in targets)
+    return tuple(sorted((*joined_ranges(of_plait), *others))) if of_plait else record.published
+
+
+def _port_text(ports: PortRange) -> str:
+    """Return the form of `docker ps`, like `127.0.0.1:8080->80/tcp`, without an address that means all."""
+
+    def numbers(first: int) -> str:
+        return f"{first}-{first + ports.count - 1}" if ports.count > 1 else str(first)
+
+    address = f"[{ports.address}]" if ":" in ports.address else ports.address
+    at_host = numbers(ports.host_port) if ports.host_port else "?"
+    return f"{address and address + ':'}{at_host}->{numbers(ports.first)}/{ports.protocol}"

@@ -1,0 +1,134 @@
+"""`plait ps`: the containers of all hosts."""
+
+import re
+import time
+from collections.abc import Iterable
+from datetime import datetime
+from functools import partial
+
+import click
+from msgspec.structs import replace
+
+from plait.fields.containers import ContainerRow, all_published, container_row, published_by_port, variants
+from plait.intent import Intent
+from plait.intent.cluster.containers import Containers, read_containers
+from plait.intent.errors import some
+from plait.model.container_records import STATES, ContainerRecord
+from plait.model.messages import Message
+from plait.operations.lists import Listing, ListOf, list_options
+from plait.operations.operation import DEFAULT_PROJECT, Context, operation
+from plait.operations.project import container_filters
+from plait.operations.results import Columns, Result, Row
+
+_UNITS = (("d", 86400), ("h", 3600), ("min", 60))
+_NUMBER = re.compile("[0-9]+")
+
+LIST = ListOf(
+    ContainerRow,
+    Columns(
+        ("host", "name", "application", "service", "state", "since", "restarts", "image", "ports"),
+        if_any=("differs", "as_of"),
+        wide=("restart_policy", "image_id", "networks", "id"),
+        spare=("application", "service", "ports", "image"),
+    ),
+    filters={"host": ("host",), "state": ("state",)},
+    states=STATES,
+    key=("host", "id"),
+    own_filters=container_filters.NAMES,
+)
+
+
+@operation(
+    "ps",
+    "plait ps",
+    "plait ps --filter status=exited --host h2",
+    "plait ps --filter application=shop --filter health=unhealthy",
+    only_reads_store=True,
+)
+@click.option(
+    "-a",
+    "--all",
+    is_flag=True,
+    expose_value=False,
+    help="As in Docker. Stopped containers are always listed.",
+)
+@list_options(LIST)
+async def ps(listing: Listing) -> Result[list[ContainerRow]]:
+    """List the containers of all hosts: those in Plait's networks, and all of Compose's.
+
+    Containers in no network of Plait's belong to no project. Admins see them in the project 'default', and
+    with --all-projects. DIFFERS numbers the variants of replicas that differ in image or configuration.
+    AS OF is the age of a row whose host or Docker is silent.
+
+    --filter also takes Docker's filters: id, name, status, health, exited, ancestor, before, since, volume,
+    network, publish, expose, is-task, and the label of a Compose project or service.
+    """
+    context = listing.context
+
+    async def rows(intent: Intent) -> list[ContainerRow]:
+        containers = await read_containers(intent.store)
+        by_port = await published_by_port(intent.store)
+        records = [
+            replace(record, published=all_published(record, by_port)) if by_port else record
+            for record in containers.records
+            if is_visible(record, context, all_projects=listing.all_projects)
+        ]
+        differs = variants(records)
+        records = sorted(container_filters.selected(records, listing.own_filters), key=_position)
+        _warn_of_gaps(context, containers, records)
+        return [container_row(one, containers, differs.get((one.host, one.id), {})) for one in records]
+
+    # A watch prints the rows that have changed, and an age changes all the time.
+    listing.in_short = partial(_in_short, now=None if listing.is_watched else time.time())
+    return await listing.whole(rows)
+
+
+def is_visible(record: ContainerRecord, context: Context, *, all_projects: bool = False) -> bool:
+    """Whether a container is in the caller's project, or in any if it asks for all."""
+    if record.project:
+        return all_projects or record.project == context.project
+    return context.is_admin and (all_projects or context.project == DEFAULT_PROJECT)
+
+
+def _position(record: ContainerRecord) -> tuple[object, ...]:
+    """The replicas of a service follow each other, and web-2 comes before web-10."""
+    host, name = (_NUMBER.sub(lambda found: found[0].zfill(12), text) for text in (record.host, record.name))
+    return not record.application, record.application, record.service, host, name, record.id
+
+
+def _warn_of_gaps(context: Context, containers: Containers, records: Iterable[ContainerRecord]) -> None:
+    if context.bundle is not None:
+        context.warn(Message("a bundle has no containers", "run 'plait ps' in the cluster"))
+    outdated = {record.host for record in records if not containers.is_current(record)}
+    silent = {host for host in outdated if containers.hosts[host].health is None}
+    for hosts, what in ((silent, "agent"), (outdated - silent, "Docker")):
+        if hosts:
+            problem = (
+                f"the rows of {some('host', sorted(hosts))} may be outdated, because no {what} answers there"
+            )
+            context.warn(Message(problem, "see 'plait status'"))
+    if unlisted := containers.unlisted_hosts:
+        named = some("host", unlisted) if context.is_admin else "some hosts"
+        context.warn(Message(f"the containers of {named} are missing", "upgrade Plait there"))
+
+
+def _in_short(row: ContainerRow, now: float | None) -> Row:
+    detail = row["health"] or row["exit_code"]
+    return {
+        **row,
+        "id": row["id"][:12],
+        "service": f"{row['service']} (run)" if row["is_one_off"] else row["service"],
+        "state": row["state"] if detail is None else f"{row['state']} ({detail})",
+        "since": _age(row["since"], now),
+        "differs": ", ".join(f"{what} {number}" for what, number in row["differs"].items()),
+        "as_of": None if row["is_current"] else _age(row["as_of"], now) or "unknown",
+    }
+
+
+def _age(moment: str | None, now: float | None) -> str | None:
+    """Return the time since a moment, like "5 min ago"; without `now`, the moment."""
+    if moment is None or now is None:
+        return moment
+    age_s = max(0, int(now - datetime.fromisoformat(moment).timestamp()))
+    unit, unit_s = next((unit for unit in _UNITS if age_s >= 2 * unit[1]), ("s", 1))
+    return f"{age_s // unit_s} {unit} ago"
