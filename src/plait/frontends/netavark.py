@@ -319,6 +319,8 @@ class Netavark(Part):
             workload=workload,
             routes=asked.routes + labelled.routes,
             podman_id=labelled.podman_id,
+            image=labelled.image,
+            image_id=labelled.image_id,
             of_image=labelled.of_image,
         )
         wanted = without_aliases(wanted) if described.is_hook else wanted

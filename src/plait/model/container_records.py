@@ -14,7 +14,7 @@ from plait.model.entities import Entity
 
 LISTS_CONTAINERS = "lists containers"
 """The ability of an agent that writes these records."""
-DOCKER, PODMAN = "docker", "podman"
+DOCKER, PODMAN, CNI = "docker", "podman", "cni"
 CREATED, RUNNING, PAUSED, RESTARTING, EXITED = "created", "running", "paused", "restarting", "exited"
 STATES = (CREATED, RESTARTING, RUNNING, "removing", PAUSED, EXITED, "dead")
 HEALTHS = ("starting", "healthy", "unhealthy")

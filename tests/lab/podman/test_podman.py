@@ -42,9 +42,15 @@ def test_containers_find_each_other_on_all_hosts_and_leave_nothing(lab: Lab, pod
         found = h2.ok(*h2.run("--rm", "--network", "web", command=f"ping -c 3 -W 5 {name}"))
         assert " 0% packet loss" in found, found
 
+    def listed() -> list[tuple[str, ...]]:
+        rows = json.loads(lab.host("h2").run(plait_command(), "ps", "-o", "json"))
+        return [(row["host"], row["name"], row["id"], row["image_id"], *row["networks"]) for row in rows]
+
     h1.ok("restart", "--time", "0", "db")
     assert "10.5.0.77/24" in h1.ok("exec", "db", "ip", "address")
+    wait_until(lambda: listed() == [("h1", "db", shown["Id"], shown["Image"][:12], "web")], "it is listed")
     h1.ok("kill", "db")
+    wait_until(lambda: not listed(), "it is listed no more")
     wait_until(lambda: nothing_is_left(lab, "web"), "nothing is left of a killed container")
     h1.ok("start", "db")
     assert "10.5.0.77/24" in h1.ok("exec", "db", "ip", "address")

@@ -11,5 +11,6 @@ containers    the record of a container, and the plan that follows from it
 reconciler    puts plans in force; backends: their services
 work_queue    runs and repeats all work on containers, and holds their problems
 attaching     a container of podman or CNI, in one call; foreign_interfaces: its other networks
+listing       their records for `plait ps`
 serving       services and published ports in the store; a service after its containers are gone
 """

@@ -6,7 +6,7 @@ Unlike Docker's, such a container is refused if one of its labels is, and then n
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.attachment_spec import Attached, AttachmentSpec
+from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, free_names
 from plait.frontends.engines.labels import ContainerSettings
@@ -44,7 +44,9 @@ async def attach(
         workload=settings.workload,
         labelled=tuple(sorted(labelled)) if settings.workload else (),
     )
-    attached = await attachments.attach(key, replace(wanted, port=spec, is_owned=True))
+    namespace = wanted.link.namespace if isinstance(wanted.link, Veth) else None
+    with reconciler.starting(namespace or key, wanted, network, settings):
+        attached = await attachments.attach(key, replace(wanted, port=spec, is_owned=True))
     port, id = attached.port, attached.port.namespace or key
     member = Member(name=next(iter(wanted.port.aliases), port.name))
     new = Container(id=id, members=(member,), workload=settings.workload, namespace=port.namespace or "")

@@ -65,7 +65,7 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     `addresses`: those of the service; empty: Plait chooses them. `is_auxiliary`: as in `Service`.
     `of_features`: the features' labels with their texts, and `options` their further labels.
-    `exposed`: the TCP ports that its image names. `podman_id`: its id, if it is a container of podman.
+    `exposed`: the TCP ports that its image names. `podman_id`, `image`, `image_id`: only podman's have them.
     `of_image`: the labels that its operator has not set. `dns_servers`: see `ContainerDns.servers`.
     """
 
@@ -84,6 +84,8 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     routes: tuple[str, ...] = ()
     traefik_port: int | None = None
     podman_id: str = ""
+    image: str = ""
+    image_id: str = ""
     of_image: tuple[ImageLabel, ...] = ()
     dns_servers: tuple[str, ...] = ()
 

@@ -101,7 +101,7 @@ class PodmanLabels:
         self._report_problem(None if has_database else problem)
         if found is None:
             raise Invalid(f"the labels of container {container[:12]} can't be read: {problem}. {_WAY_OUT}")
-        who, servers = found
+        who, servers, stored = found
         if who.is_refused:
             reason = identity.refusal(who.of_image)
             raise Invalid(reason.problem, reason.remedy)
@@ -111,7 +111,12 @@ class PodmanLabels:
         if self._site.engine.view.members("ports of namespace", namespace):
             settings = ContainerSettings(groups=settings.groups, domains=settings.domains)
         settings = msgspec.structs.replace(
-            settings, workload=labels.workload_of(who.labels), podman_id=container, of_image=who.of_image
+            settings,
+            workload=labels.workload_of(who.labels),
+            podman_id=container,
+            image=stored.image,
+            image_id=stored.image_id,
+            of_image=who.of_image,
         )
         return Described(settings, servers, who.is_hook)
 
@@ -155,8 +160,8 @@ def _image_folders(configurations: Sequence[Path] = _CONFIGURATIONS) -> list[Pat
 
 def _identify(
     folders: Sequence[Path], container: str, aliases: Collection[str], policy: ImageLabels
-) -> tuple[Identity, tuple[str, ...]] | None:
-    """Return a container's identity and its DNS servers. Raises Invalid, and as `stored_container`."""
+) -> tuple[Identity, tuple[str, ...], StoredContainer] | None:
+    """Return a container's identity, DNS servers and record. Raises Invalid, and as `stored_container`."""
 
     def find(id: str) -> StoredContainer | None:
         return next(filter(None, (stored_container(folder, id) for folder in folders)), None)
@@ -177,7 +182,7 @@ def _identify(
     other = find(stored.volumes_of) if stored.volumes_of and own.may_be_hook else None
     volumes_of = None if other is None else identity.identify(shown(other), policy)
     servers = (*configured_servers(), *(stored.dns_servers or ()))
-    return identity.identify(own, policy, volumes_of=volumes_of), tuple(dict.fromkeys(servers))
+    return identity.identify(own, policy, volumes_of=volumes_of), tuple(dict.fromkeys(servers)), stored
 
 
 def image_labels(folders: Iterable[Path], id: str, given: Mapping[str, str]) -> Mapping[str, str] | None:

@@ -10,7 +10,7 @@ its cause may end without any event. A problem of the plan changes only with the
 
 import os
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.agent.options.services import ImageLabels
 from plait.agent.part import Part
+from plait.frontends.attachment_spec import AttachmentSpec
 from plait.frontends.engines import backends, identity, labels, serving
 from plait.frontends.engines.backends import Refusals, StoredBackends, port_of
 from plait.frontends.engines.containers import (
@@ -33,6 +34,7 @@ from plait.frontends.engines.containers import (
 )
 from plait.frontends.engines.foreign_interfaces import foreign_interfaces
 from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.listing import AttachedListing
 from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
 from plait.intent import Intent, IntentError, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
@@ -87,6 +89,7 @@ class ContainerReconciler(Part):
             endpoint.port: id for id, container in self.containers.items() for endpoint in container.endpoints
         }
         """The ids of the containers by those of their ports."""
+        self.listing = AttachedListing(site, self.containers.values())
         self._records.watchers.append(self._records_changed)
         for id in self._tracked:
             self._note_servers(id)
@@ -120,6 +123,21 @@ class ContainerReconciler(Part):
 
         await self._site.transact(project, provide)
 
+    @contextmanager
+    def starting(
+        self, id: str, wanted: AttachmentSpec, network: Network, settings: ContainerSettings
+    ) -> Iterator[None]:
+        """List a container of podman or CNI that the block attaches to a network, unless that fails."""
+        self.listing.begin(id, wanted, network, settings)
+        try:
+            yield
+        except BaseException:
+            if (known := self.record(id)) is None:
+                self.listing.remove(id)
+            else:
+                self.listing.follow(known)
+            raise
+
     async def put(self, container: Container) -> Refusals:
         """Replace a container's record, and wait until it is applied. Return the replica's refusals."""
         self.put_later(container)
@@ -147,6 +165,7 @@ class ContainerReconciler(Part):
         """Drop a container that has ended."""
         self._release_ports(id)
         self._tracked.pop(id, None)
+        self.listing.remove(id)
         self._records.note(_NOTES, id, None)
         self._note_servers(id)
         self.queue.report(id, self._apply, ())
@@ -175,6 +194,7 @@ class ContainerReconciler(Part):
         self._at_port.update((endpoint.port, container.id) for endpoint in container.endpoints)
         self._tracked.setdefault(container.id, _Tracked(container)).container = container
         self._records.note(_NOTES, container.id, container)
+        self.listing.follow(container)
         self._note_servers(container.id)
 
     def _note_servers(self, id: str) -> None:
