@@ -95,6 +95,9 @@ class Container:
     capabilities: tuple = ()
     image: str = PLAIN_IMAGE
     volumes_from: tuple = ()
+    exit_code: int = 0
+    restarts: int = 0
+    health: str = ""
 
     def fixed_address(self, network):
         return self.settings.get(network, {}).get("IPAMConfig", {}).get("IPv4Address", "")
@@ -394,11 +397,14 @@ class Dockerd:
                     state |= {
                         "StartedAt": container.started_at,
                         "Restarting": container.state == "restarting",
+                        "ExitCode": container.exit_code,
+                        "Health": {"Status": container.health} if container.health else None,
                     }
                     return self._shown(container) | {
                         "Name": f"/{container.name}",
                         "Mounts": container.mounts,
-                        "State": {"Running": container.state in ("running", "restarting"), **state},
+                        "State": {"Running": container.state in ("running", "restarting", "paused"), **state},
+                        "RestartCount": container.restarts,
                         "Config": {"Labels": container.labels, "ExposedPorts": {"80/tcp": {}}}
                         | {"Image": container.image[7:19]}
                         | container.config,

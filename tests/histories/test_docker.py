@@ -24,6 +24,7 @@ from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
 from plait.intent import Intent, audit, egress
 from plait.intent.closing import closed_group
+from plait.intent.cluster.containers import read_containers
 from plait.model.entities import Port, PortState, PortStatus
 from plait.reach.api import Interest
 from plait.store import keys
@@ -169,6 +170,9 @@ class Host:
             "missing" in each.labels.values() for each in running if each.endpoints
         )
         assert await audit(self.intent.store) == []
+        assert {record.id: record.state for record in (await read_containers(self.intent.store)).records} == {
+            each.id: each.state for each in self.docker.containers.values() if each.networks
+        }
 
     async def check_quiet(self):
         """Neither Docker nor the store gets a request for a minute."""

@@ -12,7 +12,7 @@ CONTROLS = "a\x1b[2J\x1b]0;title\x07\u202e\nb"
 
 
 def container(name, host="h1", **fields) -> ContainerRecord:
-    """Return a running container of the project `default`. Compose has named it if its name is like `a-b-1`."""
+    """Return a running container of the project `default`; one of Compose's if its name is like `a-b-1`."""
     application, service, _ = name.split("-") if name.count("-") == 2 else ("", "", "")
     usual = {"state": "running", "project": "default", "application": application, "service": service}
     id = hashlib.sha256(f"{name}@{host}".encode()).hexdigest()

@@ -1,0 +1,316 @@
+"""The records behind `plait ps` follow each host's Docker, at few commits, in virtual time."""
+
+import asyncio
+import random
+import time
+from collections import Counter
+from datetime import UTC, datetime
+
+import pytest
+from tests.histories.test_containers import in_cluster
+from tests.histories.test_docker import VERSIONS, docker_host
+from tests.histories.test_stores import rush
+from tests.support.tiers import sized
+
+from plait.agent.report import containers as reporting
+from plait.frontends.attachment_spec import AttachmentSpec
+from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
+from plait.frontends.engines.labels import ContainerSettings
+from plait.intent import PortSpec
+from plait.intent.cluster.containers import read_containers
+from plait.model.container_records import ContainerRecord
+from plait.store import keys
+from plait.store.api import Delete, StoreDenied
+from plait.store.reads import read_below
+
+BRIDGE = ("bridge",)
+WITHIN_S = 5
+
+
+def of_compose(service, oneoff="False"):
+    labels = {"project": "shop", "service": service, "oneoff": oneoff, "config-hash": "1"}
+    return {f"com.docker.compose.{name}": value for name, value in labels.items()}
+
+
+def change(docker, container, action, **fields):
+    """Do something that needs no call of the plugin."""
+    vars(container).update(fields)
+    docker.emit("container", action, container.id, name=container.name)
+
+
+async def start(docker, container):
+    if container.networks == BRIDGE:
+        change(docker, container, "start", state="running", started_at=datetime.now(UTC).isoformat())
+    else:
+        await docker.start(container)
+
+
+async def listed(host):
+    return {record.name: record for record in (await read_containers(host.intent.store)).records}
+
+
+async def revision(host):
+    return (await host.intent.store.get([])).revision
+
+
+def on_host(scenario):
+    async def run():
+        async with docker_host(random.Random(0)) as host:
+            await asyncio.sleep(10)
+            await scenario(host, host.docker)
+
+    def test():
+        rush(run())
+
+    return test
+
+
+async def step(host, chance, number):
+    docker = host.docker
+    some = chance.choice([*docker.containers.values()] or [None])
+    runs, on_bridge = some and some.state == "running", some and some.networks == BRIDGE
+    commands = ("start", "stop", "remove", "rename", "pause", "crash", "health", "agent", "store", "dockerd")
+    match chance.choice(("create", "run", "run", "run", *commands)):
+        case "create" | "run" as command:
+            labels = chance.choice(({}, of_compose(f"s{number % 3}"), of_compose("job", oneoff="True")))
+            new = docker.create(f"c{number}", labels, chance.choice((BRIDGE, ("back",))))
+            if command == "run":
+                await start(docker, new)
+        case "start" if some and some.state in ("created", "exited"):
+            await start(docker, some)
+        case "stop" | "remove" as command if some and some.state != "paused":
+            some.exit_code = chance.choice((0, 1, 137)) if runs else some.exit_code
+            await docker.stop(some, remove=command == "remove")
+        case "rename" if some:
+            change(docker, some, "rename", name=f"renamed{number}")
+        case "pause" if on_bridge and some.state in ("running", "paused"):
+            change(docker, some, "pause" if runs else "unpause", state="paused" if runs else "running")
+        case "crash" if runs:
+            await docker.stop(some)
+            some.restarts += 1
+            await start(docker, some)
+        case "health" if runs:
+            change(docker, some, "health_status: new", health=chance.choice(("healthy", "unhealthy")))
+        case "agent":
+            host.restart_agent()
+        case "store":
+            host.set_cut(True)
+            await step(host, chance, number)
+            await asyncio.sleep(chance.choice((0.1, 20)))
+            host.set_cut(False)
+        case "dockerd":
+            await docker.restart_live()
+
+
+def docker_ps(docker):
+    def row(one):
+        project, service = (
+            "" if one.networks == BRIDGE else "default",
+            one.labels.get("com.docker.compose.service", ""),
+        )
+        health = one.health if one.state == "running" else ""
+        return one.id, project, service, one.state, health, one.exit_code, one.restarts, 0
+
+    return {one.name: row(one) for one in docker.containers.values() if one.labels or one.networks != BRIDGE}
+
+
+@pytest.mark.parametrize("seed", range(sized(300, quick=6)))
+@pytest.mark.ci
+def test_the_list_equals_dockers_within_five_seconds_and_rest_costs_nothing(seed):
+    fields = "id", "project", "service", "state", "health", "exit_code", "restarts", "unseen_since"
+
+    async def history():
+        chance = random.Random(seed)
+        async with docker_host(chance, VERSIONS[seed % len(VERSIONS)]) as host:
+            for number in range(30):
+                await step(host, chance, number)
+                await asyncio.sleep(pause_s := chance.choice((0.01, 1, WITHIN_S)))
+                if pause_s == WITHIN_S:
+                    rows = {
+                        name: tuple(getattr(one, f) for f in fields)
+                        for name, one in (await listed(host)).items()
+                    }
+                    assert rows == docker_ps(host.docker)
+            await asyncio.sleep(30)
+            await host.check_quiet()
+
+    rush(history())
+
+
+def commits_of_starts(seed):
+    """Return the commits of each of some starts, and of twenty together."""
+    counts = []
+
+    async def starts():
+        async with docker_host(random.Random(seed)) as host:
+            for turn, count in enumerate((1, 1, 1, 20)):
+                await asyncio.sleep(10)
+                before = await revision(host)
+                for number in range(count):
+                    new = host.docker.create(f"c{turn}-{number}", of_compose("web"), ("back",))
+                    host.docker.spawn(host.docker.start(new))
+                await asyncio.sleep(30)
+                counts.append((await revision(host) - before, len(await listed(host))))
+
+    rush(starts())
+    return counts
+
+
+@pytest.mark.ci
+def test_a_start_in_a_network_of_plaits_gains_no_commit(monkeypatch):
+    commits, rows = zip(*commits_of_starts(0), strict=True)
+    assert rows == (1, 2, 3, 23)
+    monkeypatch.setattr(reporting.ContainerRecords, "put", lambda *_: None)
+    assert commits_of_starts(0) == [(count, 0) for count in commits]
+
+
+@on_host
+async def test_crash_loops_write_at_a_bounded_rate(host, docker):
+    looping = [docker.create(f"c{number}", of_compose("web"), BRIDGE) for number in range(2)]
+    before = await revision(host)
+    for restarts in range(1, 101):
+        for container in looping:
+            change(docker, container, "start", state="running", restarts=restarts)
+        await asyncio.sleep(0.2)
+    await asyncio.sleep(WITHIN_S)
+    assert await revision(host) - before <= 20 / reporting.WAIT_S + 1
+    assert {record.restarts for record in (await listed(host)).values()} == {100}
+
+
+@on_host
+async def test_a_restarted_agent_writes_only_what_has_changed_meanwhile(host, docker):
+    paused, gone = (docker.create(name, of_compose(name), BRIDGE) for name in ("paused", "gone"))
+    change(docker, paused, "pause", state="paused")
+    await asyncio.sleep(WITHIN_S)
+    before = await listed(host)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: before["paused"].paused_at + 3600)
+        host.restart_agent()
+        del docker.containers[gone.id]
+        await asyncio.sleep(WITHIN_S)
+    assert await listed(host) == {"paused": before["paused"]}
+    written = [key for call, key in host.agent.link.asked if call == "commit" and "/container/" in key]
+    assert written == [keys.container("h1", gone.id)]
+
+
+@on_host
+async def test_records_say_since_when_docker_is_silent_and_then_end(host, docker):
+    await start(docker, docker.create("web", of_compose("web"), BRIDGE))
+    await asyncio.sleep(WITHIN_S)
+    clock, began = asyncio.get_running_loop().time, int(time.time())
+    offset = began - clock() + 0.5
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: clock() + offset)
+        patch.setattr(reporting, "UNSEEN_S", 60)
+
+        async def refuse(method, target):
+            raise ConnectionRefusedError("no Docker")
+            yield
+
+        await docker.restart_live()
+        patch.setattr(docker, "ask", refuse)
+        for _ in range(2):
+            host.restart_agent()
+            await asyncio.sleep(20)
+            assert (await listed(host))["web"].unseen_since == began
+        await asyncio.sleep(30)
+        assert await listed(host) == {}
+
+
+@on_host
+async def test_records_that_the_store_has_lost_return_when_the_host_registers_again(host, docker):
+    await start(docker, web := docker.create("web", {}, ("back",)))
+    await asyncio.sleep(WITHIN_S)
+    host.agent.own.containers.allow_writes(False)
+    await host.intent.store.commit([], [Delete(keys.container("h1", web.id))])
+    change(docker, web, "rename", name="new")
+    await asyncio.sleep(WITHIN_S)
+    assert await listed(host) == {}
+    change(docker, web, "rename", name="web")
+    host.agent.own.containers.allow_writes(True)
+    await asyncio.sleep(WITHIN_S)
+    assert (await listed(host)).keys() == {"web"}
+
+
+@on_host
+async def test_a_store_that_denies_the_records_still_takes_the_ports(host, docker):
+    link, faults = host.agent.link, host.agent.engine.faults
+    commit = link.commit
+
+    async def as_earlier_manager(compares, writes):
+        if any(write.key.startswith(keys.CONTAINER_RECORDS) for write in writes):
+            raise StoreDenied("permission denied")
+        return await commit(compares, writes)
+
+    link.commit = as_earlier_manager
+    await start(docker, docker.create("web", {}, ("back",)))
+    await asyncio.sleep(1)
+    assert [port.aliases for port in await host.intent.ports.list()] == [("web",)]
+    assert [notice.code for notice in faults.health().notices] == ["containers-unlisted"]
+    link.commit = commit
+    await asyncio.sleep(20)
+    assert ((await listed(host)).keys(), faults.health().notices) == ({"web"}, ())
+
+
+@on_host
+async def test_only_a_short_digest_of_the_configuration_is_stored(host, docker):
+    environments = ["A=1", "KEY=hunter2"], ["KEY=hunter2", "A=1"], ["A=1", "KEY=hunter3"]
+    for number, environment in enumerate(environments):
+        container = docker.create(f"c{number}", of_compose("web") | {"note": "hunter"}, BRIDGE)
+        container.config, container.error = {"Env": environment, "Cmd": ["hunter"]}, "hunter is missing"
+    await asyncio.sleep(WITHIN_S)
+    digests = [record.configuration for _, record in sorted((await listed(host)).items())]
+    assert digests[0] == digests[1] != digests[2]
+    assert Counter(map(len, digests)) == {4: 3}
+    assert not any(b"hunter" in item.value for item in (await host.intent.store.snapshot("")).items.values())
+
+
+@on_host
+async def test_a_guest_has_its_owners_project_and_a_stopped_container_follows_its_network(host, docker):
+    await start(docker, owner := docker.create("owner", {}, ("back",)))
+    docker.create_guest("guest", {}, owner)
+    docker.create("early", {}, ("later",))
+    await asyncio.sleep(WITHIN_S)
+    assert {name: one.project for name, one in (await listed(host)).items()} == {
+        "owner": "default",
+        "guest": "default",
+    }
+    await docker.create_network("later", "10.3.0.0/24", {"plait.project": "shop"})
+    await asyncio.sleep(WITHIN_S)
+    assert (await listed(host))["early"].project == "shop"
+
+
+@in_cluster()
+async def test_a_container_of_podman_is_listed_while_it_runs_also_after_the_agents_restart(intent, h1, h2):
+    async def stored():
+        await asyncio.sleep(WITHIN_S)
+        records = await read_below(intent.store, ContainerRecord, keys.CONTAINER_RECORDS)
+        return [(one.id, one.name, one.application, one.image, one.networks) for one in records]
+
+    def boot():
+        h1.tasks.append(asyncio.create_task(h1.own.containers.run()))
+
+    boot()
+    network, namespace = await intent.networks.get("web"), __file__
+    wanted = AttachmentSpec(port=PortSpec(network="web", aliases=("db",)))
+    settings = ContainerSettings(podman_id="4f3a", image="postgres", workload="shop/db")
+    with (
+        pytest.raises(OSError, match="no link"),
+        h1.reconciler.starting(namespace, wanted, network, settings),
+    ):
+        raise OSError("no link")
+    assert await stored() == []
+    with h1.reconciler.starting(namespace, wanted, network, settings):
+        port = await h1.own.create("default", PortSpec(network="web", host="h1", device="p0000-000000001"))
+    endpoint = ContainerEndpoint(port=port.id, project="default", network=network.id, options=settings)
+    members = (Member(name="db"),)
+    await h1.reconciler.put(
+        Container(id=namespace, namespace=namespace, members=members, endpoints=(endpoint,))
+    )
+    assert await stored() == [("4f3a", "db", "shop", "postgres", ("web",))]
+    await h1.halt()
+    h1.boot()
+    boot()
+    assert await stored() == [("4f3a", "db", "shop", "postgres", ("web",))]
+    h1.reconciler.forget_port(port.id)
+    assert await stored() == []
