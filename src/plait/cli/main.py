@@ -101,7 +101,7 @@ _CORE_HEADINGS = {
 }
 _FOR_DOCKER = (
     *("cluster", "host", "docker", "application", "network", "proxy", "http", "device"),
-    *("status", "ps", "doctor", "why", "observe", "suggest", "diff", "apply", "group", "rule"),
+    *("status", "ps", "doctor", "why", "suggest", "diff", "apply", "group", "rule"),
 )
 """The commands of `plait --help`, in the order in which a user of Docker needs them."""
 _OF_FEATURES = {

@@ -10,7 +10,6 @@ from typing import TypeVar
 
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.container_records import ContainerRecord
 from plait.model.entities import Endpoint, Entity, Health, LiveHost, PortStatus
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Item, KeyAt, Reader, Revision
@@ -82,8 +81,6 @@ def _own_key(record: Entity) -> str | None:
             return keys.health(record.host)
         case PortStatus():
             return keys.status(record.host, record.port)
-        case ContainerRecord():
-            return keys.container(record.host, record.id)
         case Endpoint():
             return keys.reach(record.network, record.port, record.host)
     return None

@@ -1,13 +1,13 @@
 """Reads the containers of all hosts, from the records that their agents write."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.store import keys, screened
 from plait.store.api import Reader
-from plait.store.reads import readable
+from plait.store.reads import Items, reported
 
 
 class Containers(NamedTuple):
@@ -40,10 +40,18 @@ async def read_containers(
     """
     known = {state.host.name: state for state in (await host_states(store) if hosts is None else hosts)}
     listing = {name for name, state in known.items() if not _is_earlier(state)}
-    records = readable(ContainerRecord, await screened.below(store, keys.CONTAINER_RECORDS))
+    records = _of_their_authors(await screened.below(store, keys.CONTAINER_RECORDS))
     return Containers(
         [record for record in records if record.host in listing and project in (None, record.project)], known
     )
+
+
+def _of_their_authors(items: Items) -> Iterator[ContainerRecord]:
+    """A host may write any bytes to its own keys, also a record about another host."""
+    for key, item in items.items():
+        record = reported(ContainerRecord, key, item.value)
+        if record is not None and key == keys.container(record.host, record.id):
+            yield record
 
 
 def _is_earlier(state: HostState) -> bool:
