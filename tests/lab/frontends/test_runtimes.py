@@ -11,6 +11,7 @@ from tests.lab.frontends.runtimes import Podman, configure, containerd, ctr, roo
 from tests.lab.frontends.test_plugging import nothing_is_left
 
 from plait.diagnose.status import overview
+from plait.intent.cluster.containers import read_containers
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action
@@ -59,6 +60,7 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         other = h2.run("--rm", "--network", "green", command="ping -c 3 -W 5 db")
         assert " 0% packet loss" in other.stdout, "it is found by each of its networks"
         assert "PING db (10.1.0." in other.stdout
+        wait_until(lambda: listed(lab) == [("h1", "db", db.stdout.strip(), 2)], "'plait ps' has only db")
 
         lab.frontend.run(lambda intent: intent.groups.create("closed", egress=Action.DENY))
         labelled = ("--network", "blue", "--label", "plait.groups=closed")
@@ -83,8 +85,14 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
             assert reason in refused.stderr
         assert not h1("rm", "--force", "--time", "0", "db").returncode
         wait_until(lambda: nothing_is_left(lab, net) and nothing_is_left(lab, second), "nothing is left")
+        wait_until(lambda: not listed(lab), "'plait ps' is empty")
     lab.frontend.run(lambda intent: intent.networks.delete(second, cascade=True))
     lab.frontend.run(lambda intent: intent.groups.delete("closed"))
+
+
+def listed(lab: Lab) -> list[tuple[str, str, str, int]]:
+    records = lab.frontend.run(lambda intent: read_containers(intent.store)).records
+    return [(record.host, record.name, record.id, len(record.networks)) for record in records]
 
 
 def ignored_labels(lab: Lab) -> list[str]:

@@ -12,6 +12,7 @@ from tests.lab.outside.ways import exit_of, external
 from tests.lab.pool.conftest import DRIVEN
 
 from plait.intent import audit
+from plait.intent.cluster.containers import read_containers
 from plait.lab.engine import start_engines
 from plait.lab.errors import CommandError
 from plait.lab.image import IMAGE
@@ -48,6 +49,11 @@ def ports(lab: Lab) -> set[str]:
     return {port.device for port in lab.frontend.run(lambda intent: intent.ports.list())}
 
 
+def listed(lab: Lab) -> set[tuple[str, str]]:
+    containers = lab.frontend.run(lambda intent: read_containers(intent.store))
+    return {(record.host, record.name) for record in filter(containers.is_current, containers.records)}
+
+
 def test_containers_of_two_hosts_meet_by_name_and_leave_nothing(lab: Lab, engines: Engines) -> None:
     before = ports(lab)
     start(engines["h1"], "web", "near")
@@ -55,7 +61,9 @@ def test_containers_of_two_hosts_meet_by_name_and_leave_nothing(lab: Lab, engine
         wait_until(lambda target=target: pings(engines, "near", target), f"near reaches {target}")
     (device,) = ports(lab) - before
     assert lab.host("h1").run("cat", f"/proc/sys/net/ipv4/conf/{device}/arp_ignore").strip() == "8"
+    wait_until(lambda: listed(lab) == {("h1", "near"), ("h2", "far")}, "'plait ps' has both")
     engines["h1"].docker("rm", "--force", "near")
+    wait_until(lambda: listed(lab) == {("h2", "far")}, "'plait ps' has the other")
     assert ports(lab) == before
     assert device not in lab.host("h1").run("ip", "link")
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
