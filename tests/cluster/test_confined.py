@@ -193,6 +193,7 @@ async def test_neither_etcd_nor_a_manager_writes_a_key_of_any_kind_for_it(cluste
             key
         )
     own = [keys.health("h2"), keys.epoch("h2"), keys.accepted("h2"), keys.standby("h2")]
+    own.append(keys.container("h2", "c"))
     assert await writable(shop.direct, *own) == own
     assert len(await writable(cluster.opened(await cluster.member("h3")), *every)) > len(every) / 2
 

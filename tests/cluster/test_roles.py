@@ -50,6 +50,7 @@ def records_of(host: str) -> list[str]:
         keys.status(host, "p"),
         keys.announced(host, "n", "p"),
         keys.report(host, "devices"),
+        keys.container(host, "c"),
     ]
 
 

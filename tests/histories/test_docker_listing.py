@@ -253,6 +253,37 @@ async def test_a_store_that_denies_the_records_still_takes_the_ports(host, docke
 
 
 @on_host
+async def test_a_host_with_too_many_containers_lists_those_that_run_and_the_newest(host, docker):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(reporting, "MAX_RECORDS", 2)
+        server, *jobs = (docker.create(name, of_compose(name), BRIDGE) for name in ("server", "old", "new"))
+        await start(docker, server)
+        for year, job in enumerate(jobs, 2100):
+            job.created = f"{year}-01-01T00:00:00Z"
+        await asyncio.sleep(WITHIN_S)
+        assert (await listed(host)).keys() == {"server", "new"}
+        assert [notice.code for notice in host.agent.engine.faults.health().notices] == [
+            "containers-too-many"
+        ]
+        await docker.stop(jobs[1], remove=True)
+        await asyncio.sleep(WITHIN_S)
+        assert ((await listed(host)).keys(), host.agent.engine.faults.health().notices) == (
+            {"server", "old"},
+            (),
+        )
+
+
+@on_host
+async def test_the_largest_records_fit_into_commits(host, docker):
+    long = "\x1b" * 1000
+    for number in range(40):
+        container = docker.create(f"c{number}{long}", of_compose(long), BRIDGE)
+        container.mounts = [{"Source": f"/{at}{long}", "Destination": f"/{at}{long}"} for at in range(40)]
+    await asyncio.sleep(WITHIN_S)
+    assert len(await listed(host)) == 40
+
+
+@on_host
 async def test_only_a_short_digest_of_the_configuration_is_stored(host, docker):
     environments = ["A=1", "KEY=hunter2"], ["KEY=hunter2", "A=1"], ["A=1", "KEY=hunter3"]
     for number, environment in enumerate(environments):

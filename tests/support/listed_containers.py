@@ -1,6 +1,7 @@
 """Records of containers, as agents write them."""
 
 import hashlib
+from typing import Any
 
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
@@ -11,7 +12,7 @@ from plait.store.api import Put
 CONTROLS = "a\x1b[2J\x1b]0;title\x07\u202e\nb"
 
 
-def container(name, host="h1", **fields) -> ContainerRecord:
+def container(name: str, host: str = "h1", **fields: Any) -> ContainerRecord:
     """Return a running container of the project `default`; one of Compose's if its name is like `a-b-1`."""
     application, service, _ = name.split("-") if name.count("-") == 2 else ("", "", "")
     usual = {"state": "running", "project": "default", "application": application, "service": service}
@@ -23,7 +24,7 @@ def stored(*records: ContainerRecord) -> list[Put]:
     return [Put(keys.container(record.host, record.id), encode(record)) for record in records]
 
 
-def with_agent(host: str, abilities=(LISTS_CONTAINERS,)) -> list[Put]:
+def with_agent(host: str, abilities: tuple[str, ...] = (LISTS_CONTAINERS,)) -> list[Put]:
     live = LiveHost(name=host, vtep="192.0.2.1", abilities=abilities)
     records = {keys.inventory: Host(name=host), keys.host: live, keys.health: Health(host=host)}
     return [Put(key(host), encode(record)) for key, record in records.items()]

@@ -218,6 +218,12 @@ CONTAINERS_UNLISTED = FaultKind(
     "upgrade all managers",
     is_notice=True,
 )
+CONTAINERS_TOO_MANY = FaultKind(
+    "containers-too-many",
+    "'plait ps' lacks its oldest containers, because it has more than {most}",
+    "remove those that have ended, for example by 'docker container prune'",
+    is_notice=True,
+)
 CHANGE_REFUSED = FaultKind(
     "container-change-refused",
     "the store refuses a change of this host's containers",

@@ -6,6 +6,8 @@ Rule 2: a stored record is removed when its engine has answered without its cont
 silent the record says since when, and it is removed after `UNSEEN_S`.
 Rule 3: the stored records are read again whenever they may differ from those that were written: after an
 error, and when the host has registered anew. Nothing watches them.
+Rule 4: a host has at most `MAX_RECORDS`, those that run and then the newest. Jobs that nobody removes would
+otherwise fill the store, and take a confined host over its quota.
 """
 
 import asyncio
@@ -31,6 +33,7 @@ from plait.tasks import wait_at_most
 log = structlog.get_logger("plait.report")
 
 WAIT_S = 2.5
+MAX_RECORDS = 2000
 UNSEEN_S = 7 * 24 * 3600
 _TOGETHER = 32
 """So many of the largest records fit into a commit."""
@@ -61,6 +64,7 @@ class ContainerRecords(Part):
         """None: the record is unreadable."""
         self._is_read = False
         self._dirty: set[str] = set()
+        self._left_out: set[str] = set()
         self._is_due, self._may_write = asyncio.Event(), asyncio.Event()
         self._may_write.set()
         self._is_due.set()
@@ -124,11 +128,13 @@ class ContainerRecords(Part):
         await self._may_write.wait()
         if not self._is_read:
             await self._read()
+        self._limit()
         if any(map(self._differs, self._dirty)):
             await self._replica.next_commit(WAIT_S)
         if not (self._is_read and self._may_write.is_set()):
             return
         self._is_due.clear()
+        self._limit()
         dirty, self._dirty = self._dirty, set()
         changes = [(id, self._desired(id)) for id in sorted(dirty) if self._differs(id)]
         for portion in portions(changes, _TOGETHER):
@@ -153,9 +159,21 @@ class ContainerRecords(Part):
             self._wanted[id] = record and record.after(self._stored.get(id))
         self._dirty.update(self._stored, self._wanted)
 
+    def _limit(self) -> None:
+        """Apply rule 4."""
+        if len(self._wanted) <= MAX_RECORDS and not self._left_out:
+            return
+        records = sorted(
+            filter(None, self._wanted.values()), key=lambda one: (one.has_process, one.since, one.id)
+        )
+        before, self._left_out = self._left_out, {record.id for record in records[:-MAX_RECORDS]}
+        self._dirty |= before ^ self._left_out
+        faults = [fault_kinds.CONTAINERS_TOO_MANY(most=MAX_RECORDS)] if self._left_out else []
+        self._faults.set("number of containers", *faults)
+
     def _desired(self, id: str) -> ContainerRecord | None:
         stored = self._stored.get(id)
-        if (record := self._wanted.get(id, stored)) is None:
+        if (record := self._wanted.get(id, stored)) is None or id in self._left_out:
             return None
         engine = self._engines.get(record.engine, _Engine())
         if engine.silent_since:

@@ -34,6 +34,7 @@ from plait.net.docker.containers import Binding, Container
 from plait.store import keys
 
 _DIGEST_BYTES = 2
+_LIST_BYTES = 2048
 _EVERYWHERE = ("0.0.0.0", "::")
 
 
@@ -153,7 +154,10 @@ def _seconds(moment: str) -> int:
 
 
 def _bounded(texts: Iterable[str]) -> tuple[str, ...]:
-    return tuple(sorted({text[:MAX_TEXT] for text in texts if text})[:MAX_ENTRIES])
+    kept = sorted({text[:MAX_TEXT] for text in texts if text})[:MAX_ENTRIES]
+    while len(msgspec.json.encode(kept)) > _LIST_BYTES:
+        kept.pop()
+    return tuple(kept)
 
 
 def _digest(container: Container) -> str:

@@ -28,7 +28,7 @@ _PORTS = re.compile(r"([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/(tcp|udp|sctp))?")
 
 def selected(records: Records, filters: Iterable[OwnFilter]) -> list[ContainerRecord]:
     """Return the records that pass the filters. Raises UsageError."""
-    wanted, excluded = defaultdict[object, list[Test]](list), []
+    wanted, excluded = defaultdict[object, list[Test]](list), list[Test]()
     for name, is_excluded, value in filters:
         test = _TESTS[name](value, records)
         # Docker's `publish` and `expose` together mean either.
