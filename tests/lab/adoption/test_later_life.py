@@ -91,6 +91,7 @@ def test_fifty_previews_run_in_a_pool_of_four_subnets_and_leave_nothing(h1: Serv
         prune(h1)
         assert not h1.networks()
     h1.expect("all is well")
+    wait_until(lambda: not any(key.startswith(keys.CONTAINER_RECORDS) for key in stored()), "none is listed")
     assert stored() - before == set()
 
 
