@@ -10,7 +10,8 @@ the command:  operations.py  its arguments (spec.py) and its output
 the API:      api.py         roles, limits, and the audit log
               target.py      a name as a port and its host
               callback.py    the request in the store (records.py), and the agent's connection
-each host:    agent.py       answers the requests, and connects to the endpoint as health checks do
+each host:    answering.py   follows the requests, and connects to their callers
+              agent.py       connects to the endpoint as health checks do
               flows.py       the path of the endpoint's replies (view.py)
 all three:    relay.py       the messages between them, with half-close, resets and back-pressure
 """

@@ -2,21 +2,17 @@
 
     forward/<host>/ --> connect to the caller --> flows for the replies --> connect to the endpoint --> relay
 
-Rule 1: the agent listens at no port. Without a request it has only the watch of an empty prefix.
-Rule 2: a host in the mesh connects only to addresses in the mesh, so no byte travels unencrypted.
-Rule 3: a connection ends with its path, because the next endpoint may get the same alias.
-Rule 4: a port that is an interface of the host itself (option host_networks) is refused.
+Rule 1: a connection ends with its path, because the next endpoint may get the same alias.
+Rule 2: a port that is an interface of the host itself (option host_networks) is refused.
 """
 
 import asyncio
-import hmac
 import os
 import socket
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, aclosing, closing, contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from ipaddress import ip_address
 
 import structlog
 
@@ -24,15 +20,14 @@ from plait.agent.driver import Driver
 from plait.agent.health.probing import open_socket
 from plait.agent.part import CachePart, Part
 from plait.agent.switch.host_services import HostServicesPlace
+from plait.features.forward.answering import answer_requests, called_back
 from plait.features.forward.flows import EndpointPath, endpoint_paths
 from plait.features.forward.records import (
-    CALLBACK_TIMEOUT_S,
     FORWARDS,
     ForwardRequest,
-    digest_of,
     request_key,
 )
-from plait.features.forward.relay import DATA, READY, Broken, Channel, Relay, StreamChannel, reset_on_close
+from plait.features.forward.relay import READY, Broken, Channel, Relay, reset_on_close
 from plait.features.forward.view import FORWARD_KEY, ForwardedPort
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -42,7 +37,6 @@ from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key
 from plait.net import links
 from plait.net.threads import to_its_end
-from plait.store.follow import Changes, Full, follow
 from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.forward")
@@ -79,16 +73,7 @@ class Forwarding(CachePart):
 
     async def run(self) -> None:
         """Run for ever."""
-        await self._engine.gate.opened()
-        prefix = request_key.prefix(self._engine.view.host)
-        async with asyncio.TaskGroup() as tasks, aclosing(follow(self._driver.store, prefix)) as events:
-            async for event in events:
-                records: Mapping[str, bytes | None] = event.items if isinstance(event, Full) else {}
-                if isinstance(event, Changes):
-                    records = {change.key: change.value for change in event.changes}
-                for key, record in records.items():
-                    if record is not None:
-                        tasks.create_task(self._answer(key.removeprefix(prefix), record))
+        await answer_requests(self._driver, request_key.prefix(self._engine.view.host), self._answer)
 
     def confirmed(self) -> None:
         _wake(self._switch_changed)
@@ -101,11 +86,7 @@ class Forwarding(CachePart):
         self._connections += 1
         try:
             request = decode(ForwardRequest, record)
-            with closing(await self._call_back(request)) as channel:
-                await channel.send(DATA, id.encode())
-                _, secret = await channel.receive()
-                if not hmac.compare_digest(digest_of(secret).encode(), request.digest.encode()):
-                    raise Broken("the caller does not know the request's secret")
+            async with called_back(self._driver, id, request) as channel:
                 reason = await self._serve(request, channel)
             if not request.is_check:
                 about = {"caller": request.caller, "port": request.port, "number": request.number}
@@ -116,17 +97,6 @@ class Forwarding(CachePart):
             log.exception("forwarded connection failed, the agent goes on")
         finally:
             self._connections -= 1
-
-    async def _call_back(self, request: ForwardRequest) -> StreamChannel:
-        """Connect to the caller from the address of the tunnels. Raises Broken, OSError."""
-        vtep, address = self._driver.vtep, request.callback_address
-        if vtep.address != vtep.outside and ip_address(address) not in self._driver.config.mesh:
-            raise Broken(f"the caller's address {address} is outside the mesh")
-        async with asyncio.timeout(CALLBACK_TIMEOUT_S):
-            streams = await asyncio.open_connection(
-                address, request.callback_port, local_addr=(vtep.address, 0)
-            )
-        return StreamChannel("the caller", *streams)
 
     async def _serve(self, request: ForwardRequest, channel: Channel) -> str:
         """Connect to the endpoint and relay, or send the refusal. Return the reason of the end."""

@@ -10,10 +10,17 @@ secret, because another program may have the port by the time that a stalled age
 import asyncio
 import secrets
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from functools import partial
 
-from plait.features.forward.records import CALLBACK_TIMEOUT_S, ForwardRequest, digest_of, request_key
+from plait.features.forward.records import (
+    CALLBACK_TIMEOUT_S,
+    CallbackRequest,
+    ForwardRequest,
+    digest_of,
+    request_key,
+)
 from plait.features.forward.relay import DATA, READY, Broken, Channel, StreamChannel, text_of
 from plait.features.forward.spec import ForwardSpec
 from plait.features.forward.target import Target, resolve
@@ -24,6 +31,7 @@ from plait.model.mesh import CALLBACK_PORTS
 from plait.net import sockets
 from plait.net.source_address import source_towards
 from plait.store.api import Put, Store
+from plait.store.keys import KeyPattern
 from plait.store.lease import LeaseKeeper
 
 _LEASE_S = 2 * CALLBACK_TIMEOUT_S
@@ -35,21 +43,27 @@ async def connect(store: Store, target: Target, *, caller: str, is_check: bool =
 
     With `is_check`, the agent only confirms that it would try.
     """
-    host, id, secret = target.host, secrets.token_hex(_RANDOM_BYTES), secrets.token_bytes(_RANDOM_BYTES)
+    request = partial(
+        ForwardRequest, port=target.port.id, number=target.number, caller=caller, is_check=is_check
+    )
+    channel, _ = await call(store, target.host, request_key, request)
+    return channel
+
+
+async def call(
+    store: Store, host: LiveHost, key: KeyPattern[str, str], request: Callable[..., CallbackRequest]
+) -> tuple[StreamChannel, bytes]:
+    """Return a channel to a host's agent, and the payload of its READY. Raises IntentError, StoreError.
+
+    `request` gets the fields of the callback.
+    """
+    id, secret = secrets.token_hex(_RANDOM_BYTES), secrets.token_bytes(_RANDOM_BYTES)
     with ExitStack() as on_failure:
         with _listen(host) as listener:
             address, number = listener.getsockname()[:2]
-            request = ForwardRequest(
-                port=target.port.id,
-                number=target.number,
-                caller=caller,
-                callback_address=address,
-                callback_port=number,
-                digest=digest_of(secret),
-                is_check=is_check,
-            )
+            record = encode(request(callback_address=address, callback_port=number, digest=digest_of(secret)))
             async with LeaseKeeper(store, _LEASE_S) as lease:
-                await store.commit([], [Put(request_key(host.name, id), encode(request), lease.id)])
+                await store.commit([], [Put(key(host.name, id), record, lease.id)])
                 channel = on_failure.enter_context(closing(await _accept(listener, host, id)))
         try:
             await channel.send(DATA, secret)
@@ -59,7 +73,7 @@ async def connect(store: Store, target: Target, *, caller: str, is_check: bool =
         if kind != READY:
             raise IntentError(text_of(payload) or "the agent has closed the connection", "")
         on_failure.pop_all()
-    return channel
+    return channel, payload
 
 
 def _listen(host: LiveHost) -> socket.socket:

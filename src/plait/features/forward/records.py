@@ -19,28 +19,38 @@ CALLBACK_TIMEOUT_S = 10.0
 request_key = KeyPattern[str, str]("forward/{host}/{id}")
 
 
-class ForwardRequest(Entity, frozen=True, kw_only=True, gc=False):
-    """A request for one connection to TCP port `number` of `port` (an id), for the user `caller`.
+class CallbackRequest(Entity, frozen=True, kw_only=True, gc=False):
+    """A request that an agent connect to `callback_port` at `callback_address`, for the user `caller`.
 
-    The agent connects to `callback_port` at `callback_address`, and sends the request's id. The caller
-    answers with the secret that has this `digest`. With `is_check` the agent stops short of the endpoint.
+    The agent sends the request's id. The caller answers with the secret that has this `digest`.
+    """
+
+    caller: str
+    callback_address: str
+    callback_port: int
+    digest: str
+
+    def __post_init__(self) -> None:
+        checks.address(self.callback_address)
+        checks.in_range(self.callback_port, 1, 65535, "TCP port")
+
+
+class ForwardRequest(CallbackRequest, frozen=True, kw_only=True, gc=False):
+    """A request for one connection to TCP port `number` of `port` (an id).
+
+    With `is_check` the agent stops short of the endpoint.
     """
 
     kind: ClassVar[str] = "forward request"
 
     port: str
     number: int
-    caller: str
-    callback_address: str
-    callback_port: int
-    digest: str
     is_check: bool = False
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         checks.name(self.port, "port id")
-        checks.address(self.callback_address)
-        for number in (self.number, self.callback_port):
-            checks.in_range(number, 1, 65535, "TCP port")
+        checks.in_range(self.number, 1, 65535, "TCP port")
 
 
 def digest_of(secret: bytes) -> str:
