@@ -27,14 +27,35 @@ is_here() { echo "$services" | grep -qxF "$1"; }
 
 health() { docker inspect -f '{{.State.Status}} {{.RestartCount}} {{.State.Health.Status}}' "$1"; }
 
-await() { # Wait until container $1 is healthy. Unlike for 'up --wait', a job may have ended with status 0.
+state() { # The name, status, exit code and health of container $1.
     format='{{.Name}} {{.State.Status}} {{.State.ExitCode}} {{with index .State "Health"}}{{.Status}}{{end}}'
+    docker inspect -f "$format" "$1" | cut -c 2-
+}
+
+fail() { # End with message $2, after the last lines of container $1.
+    docker logs --tail 50 "$1" >&2 || true
+    echo "${2% }: its last lines are above" >&2
+    exit 1
+}
+
+up() { # Run 'docker compose up -d'. If that fails, show the containers that have failed.
+    docker compose up -d "$@" && return
+    for container in $(docker compose ps -aq); do
+        case $(state "$container") in
+        *" running 0 unhealthy" | *" restarting "* | *" exited "[1-9]*)
+            (fail "$container" "container $(state "$container")") || true ;;
+        esac
+    done
+    exit 1
+}
+
+await() { # Wait until container $1 is healthy. Unlike for 'up --wait', a job may have ended with status 0.
     while :; do
-        state=$(docker inspect -f "$format" "$1")
+        state=$(state "$1")
         case ${state#* } in
         "running 0 starting") sleep 1 ;;
         "running 0 " | "running 0 healthy" | "exited 0 "*) return ;;
-        *) echo "container ${state#/}: see 'docker compose logs'" >&2 && exit 1 ;;
+        *) fail "$1" "container $state" ;;
         esac
     done
 }
@@ -42,13 +63,12 @@ await() { # Wait until container $1 is healthy. Unlike for 'up --wait', a job ma
 roll() { # Start a new container of service $1 beside the old ones, and stop those once it is healthy.
     old=$(docker compose ps -q "$1")
     docker compose rm -f "$1"
-    docker compose up -d --no-recreate --scale "$1=$(($(echo "$old" | wc -w) + 1))" "$1"
+    up --no-recreate --scale "$1=$(($(echo "$old" | wc -w) + 1))" "$1"
     new=$(docker compose ps -q "$1" | grep -vxF "$old")
     while [ "$(health "$new")" = "running 0 starting" ]; do sleep 1; done
     if [ "$(health "$new")" != "running 0 healthy" ]; then
         docker stop "$new"
-        echo "the new $1 is not healthy: see 'docker compose logs $1'" >&2
-        exit 1
+        fail "$new" "the new $1 is not healthy"
     fi
     echo "$old" | xargs -r docker stop | xargs -r docker rm
 }
@@ -59,7 +79,7 @@ echo "$services" | xargs docker compose build "$job"
 
 for service in $needed; do
     if is_here "$service" && [ -z "$(docker compose ps -q "$service")" ]; then
-        docker compose up -d --wait --no-recreate "$service"
+        up --wait --no-recreate "$service"
     fi
 done
 docker rm -f "$kept" 2>/dev/null
@@ -69,6 +89,6 @@ docker rm "$kept"
 for service in $rolling; do
     if is_here "$service"; then roll "$service"; fi
 done
-docker compose up -d
+up
 deployed=$(docker ps -aq --no-trunc --filter label=com.docker.compose.oneoff=False)
 for container in $(echo "$services" | xargs docker compose ps -aq | grep -xF "$deployed"); do await "$container"; done

@@ -150,6 +150,35 @@ def test_a_user_in_docker_s_group_deploys_with_the_guide_s_line_for_sudo(folders
         assert (h1.drivers(), (h1.path / "compose.plait.yaml").owner()) == ({"plait"}, "nobody")
 
 
+def test_a_failed_release_prints_the_last_lines_of_its_container(folders):
+    h1, job = folders[0], {"image": "lab", "command": ["sleep", "0"], "profiles": ["jobs"]}
+
+    def deploy(code, broken=None, **more):
+        """`broken` prints its reason and exits. The others serve."""
+        check = {"test": ["CMD", "cat", "/ready"], "interval": "1s"}
+        scripts = dict.fromkeys(("api", "worker", "db"), "echo >/ready; exec sleep 600")
+        scripts |= {broken: f"echo {broken} lacks a key >&2; exit 3"} if broken else {}
+        services = {
+            name: {
+                "image": "lab",
+                "command": ["sh", "-c", script],
+                "healthcheck": check,
+                "stop_signal": "KILL",
+            }
+            for name, script in scripts.items()
+        }
+        services["worker"] |= more
+        h1.write({"compose.yaml": json.dumps({"services": {**services, "migrate": job}})})
+        return h1.run("sh", str(EXAMPLE / "deploy.sh"), code=code)
+
+    deploy(0)
+    assert "api lacks a key\nthe new api is not healthy" in deploy(1, "api")
+    assert re.search(r"worker lacks a key\ncontainer \S+worker-1 exited 3", deploy(1, "worker"))
+    assert "db lacks a key\ncontainer " in deploy(
+        1, "db", depends_on={"db": {"condition": "service_healthy"}}
+    )
+
+
 def test_the_first_move_changes_no_container_and_the_next_one_deploys(notes):
     notes.compose("up", "-d", "debug")
     notes.compose("stop", "debug", "sidecar")
@@ -418,7 +447,9 @@ def test_a_failed_deployment_names_what_is_down_and_keeps_the_log(notes):
     job = {"image": "lab", "command": ["sh", "-c", "echo no such table; exit 2"]}
     app = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
     notes.write({"compose.override.yaml": json.dumps({"services": {"migrate": job, "app": app}})})
-    assert "running here: db; not running: app, migrate, sidecar" in notes.move(code=1)
+    output = notes.move(code=1)
+    assert "running here: db; not running: app, migrate, sidecar" in output
+    assert re.search(r"^migrate-1 +\| no such table$", output, re.MULTILINE)
     assert set(notes.running()) == {"db"}
     assert "no such table" in notes.compose("logs", "migrate")
 

@@ -26,6 +26,8 @@ from plait.model.service_data import ServiceData
 from plait.net.docker.engine import DockerEngine
 from plait.store.api import StoreError
 
+_LAST_LINES = 50
+
 
 @dataclass(frozen=True, slots=True)
 class Executor:
@@ -133,7 +135,23 @@ class Executor:
             up = sorted(reading.read_running(self.project, self.clients))
             down = [service for service in step.services if service not in up]
             state = f"running here: {', '.join(up) or 'none'}; not running: {', '.join(down) or 'none'}"
+            with suppress(Invalid):
+                self._show_last_lines()
             raise Invalid(f"{error} ({state})", "see 'docker compose logs', and run this again") from None
+
+    def _show_last_lines(self) -> None:
+        """Print the end of the logs of the services that have failed, because a CI job keeps only this."""
+        failed = {
+            container.origin.service
+            for container in self.clients.docker(DockerEngine.inspect)
+            if container.origin.project == self.project.config.name
+            and container.origin.service in self.project.config.services
+            and (container.state.exit_code or (container.state.running and not container.state.is_healthy))
+        }
+        if failed:
+            text = self.clients.compose.run("logs", "--no-color", f"--tail={_LAST_LINES}", *sorted(failed))
+            for line in text.replace("\x1b[2K", "").splitlines():  # Compose 2.26 clears each line.
+                self.clients.caller.remark(line.expandtabs())
 
     def _up(self, step: steps.Start | steps.Recreate, *flags: str) -> None:
         compose, folder = self.clients.compose, self.project.files.folder

@@ -60,6 +60,8 @@ class Caller(Protocol):
 
     def warn(self, text: str) -> None: ...
 
+    def remark(self, line: str) -> None: ...
+
 
 @dataclass(frozen=True, slots=True)
 class Clients:
