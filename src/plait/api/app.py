@@ -34,6 +34,7 @@ from plait.api.resources import RESOURCES, ROOT
 from plait.api.rest import handlers, openapi
 from plait.api.rest.operations import RestOperation
 from plait.api.running.job import OperationRunner, Terminals
+from plait.api.streams import FEATURE_STREAMS
 from plait.api.websocket import FEATURE_WEBSOCKETS, SocketEndpoint, refuse_plain_request
 from plait.intent.errors import NotFound
 from plait.operations.operation import Context
@@ -66,6 +67,7 @@ class Api:
         self._live = LiveTopology(store)
         self._operations = [RestOperation(each) for each in RESOURCES]
         self._websockets = [handler(settings, store, audit) for handler in FEATURE_WEBSOCKETS]
+        self._streams = [handler(store, audit) for handler in FEATURE_STREAMS]
 
     async def run(self) -> None:
         """Follow the store, for ever."""
@@ -85,6 +87,7 @@ class Api:
         paths[f"{ROOT}/topology"] = {"GET": self._topology}
         paths[f"{ROOT}/problems"] = {"GET": self._problems}
         paths[f"{ROOT}/events"] = {"GET": self._events}
+        paths.update({each.path: {"GET": each.respond} for each in self._streams})
         paths.update({each.path: {"GET": refuse_plain_request} for each in self._websockets})
         routes: list[BaseRoute] = [
             _Route(path, PathEndpoint(methods, self._authenticator, anonymous, self.stopping))

@@ -16,7 +16,7 @@ PRESENTING = ("output_option", "timeout_s", "grace_s", "log_level", "log_format"
 CHANGING_NO_OBJECT = (
     *("agent", "api", "controller", "docker plugin", "docker relay", "docker override", "cni config"),
     *("doctor", "bundle", "validate", "schema", "config show", "cluster status", "store dump", "forward"),
-    *("connectivity-test", "lab up", "lab demo", "lab env", "lab exec", "lab list"),
+    *("logs", "connectivity-test", "lab up", "lab demo", "lab env", "lab exec", "lab list"),
 )
 """The commands of rule 2, besides those that the API declares as safe."""
 

@@ -84,6 +84,8 @@ API = HookPath("operations:API")
 """REST resources, and the changes that only admins may make."""
 WEBSOCKETS = HookPath("api:HANDLER")
 """A path of the API that takes WebSockets."""
+STREAMS = HookPath("api:STREAM")
+"""A path of the API with events that are made only as fast as the client takes them."""
 MANIFEST = HookPath("manifest:KINDS")
 """Kinds of objects in the files of `plait apply`."""
 PORT_FIELDS = HookPath("manifest:PORT_FIELD")
@@ -192,6 +194,11 @@ FEATURES = (
                 before_in_heading="floating",
             ),
         ),
+    ),
+    Feature(
+        "logs",
+        (RECORDS, PARTS, OPTIONS, STREAMS),
+        (Command("logs", "The logs of containers or services on any host.", _CHECKS, "doctor", "doctor"),),
     ),
     Feature(
         "border",

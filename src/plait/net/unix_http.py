@@ -16,6 +16,7 @@ MAX_BODY_BYTES = 1 << 20
 """Limit of a request."""
 MAX_ANSWER_BYTES = 64 << 20
 """Limit of an answer that is read whole."""
+_PORTION_BYTES = 1 << 16
 
 
 class HttpError(Exception):
@@ -95,3 +96,37 @@ async def listen(
         writer.close()
         with suppress(OSError):
             await writer.wait_closed()
+
+
+async def download(peer: Path, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
+    """As `listen`, for a long answer to a request without a body. A portion has at most 64 KiB.
+
+    Nothing is read ahead. The request is one of HTTP/1.0, so that the answer has no chunks: Docker makes one
+    of each line of a log, and each would cost as much as a whole portion. So a cut answer looks complete.
+    """
+    assert not body
+    loop, protocol = asyncio.get_running_loop(), h11.Connection(h11.CLIENT)
+    request = protocol.send(h11.Request(method=method, target=target, headers=[("Host", "engine")])) or b""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.setblocking(False)
+        await loop.sock_connect(connection, str(peer))
+        await loop.sock_sendall(connection, request.replace(b" HTTP/1.1\r\n", b" HTTP/1.0\r\n", 1))
+
+        async def receive() -> object:
+            try:
+                while (event := protocol.next_event()) is h11.NEED_DATA:
+                    protocol.receive_data(await loop.sock_recv(connection, _PORTION_BYTES))
+            except h11.ProtocolError as error:
+                raise HttpError(0, f"what answers at {peer} speaks no HTTP: {error}") from None
+            return bytes(event.data) if isinstance(event, h11.Data) else event
+
+        if not isinstance(head := await receive(), h11.Response):
+            raise HttpError(0, f"no answer to {target}")
+        if head.status_code >= 400:
+            reason = b""
+            while len(reason) < _PORTION_BYTES and isinstance(portion := await receive(), bytes):
+                reason += portion
+            raise HttpError(head.status_code, reason.decode(errors="replace"))
+        yield b""
+        while isinstance(portion := await receive(), bytes):
+            yield portion

@@ -24,6 +24,7 @@ import { Containers } from "./views/containers.js";
 import { Endpoints } from "./views/endpoints.js";
 import { Events } from "./views/events.js";
 import { Header, Health } from "./views/header.js";
+import { LogScreen } from "./views/logs.js";
 import { NetworkMap } from "./views/map.js";
 import { Rules } from "./views/rules.js";
 import { SignIn } from "./views/sign-in.js";
@@ -40,6 +41,7 @@ const TABS = [
   { name: "traffic", label: "Traffic", Screen: TrafficScreen },
   { name: "containers", label: "Containers", View: Containers },
 ];
+const LOGS = { name: "logs", Screen: LogScreen };
 
 function Page() {
   const session = useSession();
@@ -62,7 +64,7 @@ function Workspace({ session }) {
   const shown = address.parts ? cluster : folded;
   const first = useMemo(() => TABS[hasApplications(cluster) ? 0 : 1], [!live.rows]);
   const problems = useMemo(() => problemsOf(cluster, verdict.value), [cluster]);
-  const tab = TABS.find((each) => each.name === address.view) ?? first;
+  const tab = [...TABS, LOGS].find((each) => each.name === address.view) ?? first;
   const matches = matcher(address);
   const watcher = useWatcher(watchedProject(folded), cluster, tab.name === "traffic");
   const shared = { address, cluster, folded, history, live, matches, problems, session, shown, tab, verdict, watcher };

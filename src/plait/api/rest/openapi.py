@@ -15,6 +15,7 @@ from plait.api.live import Topology, Verdict
 from plait.api.protocol import Call
 from plait.api.resources import ROOT
 from plait.api.rest.operations import RestOperation
+from plait.api.streams import FEATURE_STREAMS, StreamHandler
 
 Json = dict[str, Any]
 
@@ -27,7 +28,7 @@ _ERRORS = {status: {"$ref": "#/components/responses/Problem"} for status in ("4X
 def document(operations: Iterable[RestOperation]) -> Json:
     """Return the description of these operations, and of the server's own."""
     types = _Schemas()
-    paths = _own_paths(types)
+    paths = _own_paths(types) | dict(map(_stream, FEATURE_STREAMS))
     for each in operations:
         path = each.resource.path.replace(":path", "")
         paths.setdefault(path, {})[each.resource.method.lower()] = _operation(each, types)
@@ -127,6 +128,15 @@ def _parameters(operation: RestOperation) -> Iterator[Json]:
     if operation.resource.collection is not None and not operation.resource.is_safe:
         about = "Refuse with 412 unless the object still has this ETag."
         yield {"name": "If-Match", "in": "header", "description": about, "schema": _TEXT}
+
+
+def _stream(handler: type[StreamHandler]) -> tuple[str, Json]:
+    path = handler.path.removeprefix(ROOT)
+    parameters = [
+        {"name": name, "in": "query", "required": name in handler.required, "schema": schema}
+        for name, schema in handler.fields.items()
+    ]
+    return path, {"get": _described(path[1:], handler.summary, _EVENTS) | {"parameters": parameters}}
 
 
 def _own_paths(types: _Schemas) -> dict[str, Json]:

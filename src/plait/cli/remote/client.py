@@ -115,7 +115,7 @@ def send(call: Call) -> Iterator[Output | Exit]:
         raise click.UsageError(f"{error.object!r} is not UTF-8: correct it") from None
     url = server_url()
     headers = {"Content-Type": "application/json", **authorization()}
-    with closing(_connect(url)) as connection:
+    with closing(connect(url)) as connection:
         try:
             # A server that refuses a large request closes early; its response has the reason.
             with suppress(BrokenPipeError):
@@ -170,7 +170,8 @@ def uses_tls(url: SplitResult) -> bool:
     return url.scheme in ("", "https")
 
 
-def _connect(url: SplitResult) -> HTTPConnection:
+def connect(url: SplitResult) -> HTTPConnection:
+    """Return an open connection to the server. Raises ClickException."""
     host, port = address_of(url)
     with connecting():
         if uses_tls(url):

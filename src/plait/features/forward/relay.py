@@ -79,6 +79,12 @@ class Channel(ABC):
             raise self._malformed()
         return message[:1], message[1:]
 
+    async def beat(self) -> None:
+        """Send heartbeats until cancelled. Raises Broken."""
+        while True:
+            await asyncio.sleep(HEARTBEAT_S)
+            await self.send(HEARTBEAT)
+
     async def end(self, reason: str) -> str:
         """Send END, and wait for the peer's. Return `reason`, or else the peer's."""
         if self._is_silent:
@@ -155,7 +161,7 @@ class Relay:
             with suppress(OSError):
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             try:
-                await until_one_ends(self._read_socket(), self._write_socket(), self._beat(), *guards)
+                await until_one_ends(self._read_socket(), self._write_socket(), self._channel.beat(), *guards)
                 reason = self._peers_reason or self._missing()
             except Broken as error:
                 reason = str(error)
@@ -226,8 +232,3 @@ class Relay:
             if not is_connected:
                 raise ConnectionResetError
             await asyncio.sleep(_POLL_S)
-
-    async def _beat(self) -> None:
-        while True:
-            await asyncio.sleep(HEARTBEAT_S)
-            await self._channel.send(HEARTBEAT)

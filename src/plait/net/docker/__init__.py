@@ -4,6 +4,7 @@ engine      the requests
 api_version the version that they name
 containers  a container, as it is inspected and as it is listed
 saved       a container, as Docker's files have it
+logs        a container's log
 networks    a network
 swarm       a swarm's nodes, services and tasks; plugins
 objects     the other answers: the installation, images, events

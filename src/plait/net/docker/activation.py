@@ -6,7 +6,7 @@ dockerd has the listener open. Source: systemd.socket(5); proc(5), /proc/net/uni
 """
 
 import os
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import aclosing, suppress
 from pathlib import Path
 
@@ -19,10 +19,13 @@ _LISTENS = "00010000"
 
 
 class EngineSocket:
-    """The socket of this machine's Docker."""
+    """The socket of this machine's Docker. `send`: `unix_http.listen`, or a function like it."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(
+        self, path: Path, send: Callable[[Path, str, str, bytes], AsyncGenerator[bytes, None]] = listen
+    ) -> None:
         self._path = path
+        self._transport = send
         self._held: tuple[Path, str] | None = None
         """dockerd's descriptor of the listener, and the target of that link."""
         self._api = VersionedApi(self._send)
@@ -36,7 +39,7 @@ class EngineSocket:
             raise ConnectionRefusedError(
                 f"Docker is stopped, and a connection to {self._path} would start it"
             )
-        async with aclosing(listen(self._path, method, target, body)) as portions:
+        async with aclosing(self._transport(self._path, method, target, body)) as portions:
             async for portion in portions:
                 yield portion
 

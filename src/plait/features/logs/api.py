@@ -1,0 +1,104 @@
+"""The API's part: one stream of server-sent events (events.py) for each request.
+
+Rule 1: logs can hold secrets, so they need the role that `plait forward` needs.
+Rule 2: the audit log has one line for each request, at its end, also for a refused one.
+"""
+
+import json
+import time
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, contextmanager
+
+from starlette.datastructures import QueryParams
+
+from plait.api.access.audit import AuditEntry, AuditLog
+from plait.api.access.tokens import Caller
+from plait.api.http import AdmittedRequest
+from plait.api.problems import Malformed, TooMany, Unavailable
+from plait.api.rest.handlers import refuse_misplaced
+from plait.api.rights import check_writer
+from plait.api.streams import StreamHandler
+from plait.features.logs.query import PATH, LogQuery, since_ns, tail_of
+from plait.features.logs.reading import Reading
+from plait.features.logs.target import select
+from plait.model import checks
+from plait.store.api import Store, StoreError
+
+MAX_REQUESTS_OF_TOKEN = 8
+MAX_REQUESTS = 64
+_TEXT, _FLAG = {"type": "string"}, {"type": "boolean"}
+
+
+class LogHandler(StreamHandler):
+    path = PATH
+    summary = "Read the logs of containers or services, as `plait logs` does."
+    fields = {  # noqa: RUF012
+        "name": {"type": "array", "items": _TEXT, "minItems": 1},
+        **dict.fromkeys(("project", "tail", "since"), _TEXT),
+        **dict.fromkeys(("follow", "timestamps"), _FLAG),
+    }
+    required = ("name",)
+
+    def __init__(self, store: Store, audit: AuditLog) -> None:
+        super().__init__(store, audit)
+        self._open = Counter[str]()
+
+    async def events(self, admitted: AdmittedRequest) -> AsyncGenerator[bytes, None]:
+        refuse_misplaced(admitted, query=self.fields)
+        caller, fields = admitted.caller, admitted.request.query_params
+        query, project = _query(fields), fields.get("project", caller.project)
+        if project is not None:
+            checks.name(project, "project")
+        options = [f"--{name}={value}" for name, value in fields.items() if name not in ("name", "project")]
+        entry = AuditEntry(caller, admitted.address, project, ["logs", *options, *query.names])
+        entry.details["logs"] = []
+        with self.audit.recording(entry), self._counted(caller):
+            check_writer(caller, project)
+            try:
+                selection = await select(self.store, query.names, project)
+            except StoreError:
+                if caller.project is None:
+                    raise
+                # Its text has the store's address, which a project may not see.
+                raise Unavailable("the store can't be read", "contact the cluster's operator") from None
+            reading = Reading(self.store, query, selection, caller.name)
+            entry.details["logs"] = reading.logs
+            async with aclosing(reading.events()) as events:
+                async for event in events:
+                    frame = ":" if event is None else f"event: {event['type']}\ndata: {json.dumps(event)}"
+                    yield f"{frame}\n\n".encode()
+
+    @contextmanager
+    def _counted(self, caller: Caller) -> Iterator[None]:
+        """Count a request as open inside the block. Raises TooMany."""
+        if self._open[caller.name] >= MAX_REQUESTS_OF_TOKEN:
+            raise TooMany(f"{caller.name!r} has {MAX_REQUESTS_OF_TOKEN} requests for logs open", "close some")
+        if self._open.total() >= MAX_REQUESTS:
+            raise TooMany(f"the server has {MAX_REQUESTS} requests for logs open", "try again")
+        self._open[caller.name] += 1
+        try:
+            yield
+        finally:
+            self._open -= Counter([caller.name])
+
+
+def _query(fields: QueryParams) -> LogQuery:
+    """Raises Malformed, Invalid."""
+    if "name" not in fields:
+        raise Malformed("field 'name' is missing", "name a container or a service, like ?name=api")
+    for name in fields:
+        if name != "name" and len(fields.getlist(name)) > 1:
+            raise Malformed(f"field {name!r} is given twice", "give it once")
+        if name in ("follow", "timestamps") and fields[name] not in ("true", "false"):
+            raise Malformed(f"field {name!r} is {fields[name][:40]!r}", "write true or false")
+    return LogQuery(
+        names=tuple(fields.getlist("name")),
+        follows=fields.get("follow") == "true",
+        tail=tail_of(fields.get("tail", "all")),
+        since_ns=since_ns(fields.get("since", "0"), now_ns=time.time_ns()),
+        has_timestamps=fields.get("timestamps") == "true",
+    )
+
+
+STREAM = LogHandler

@@ -1,0 +1,38 @@
+"""The events of a request for logs. The API sends each as JSON, under its `type`."""
+
+from typing import Literal, TypedDict
+
+Stream = Literal["stdout", "stderr"]
+
+
+class Start(TypedDict):
+    """The first event. `is_single`: the request has named one container, and no service."""
+
+    type: Literal["start"]
+    is_single: bool
+
+
+class Text(TypedDict):
+    """Whole lines, or a part of a long or unfinished one. A byte that is not UTF-8 is U+DC80 to U+DCFF."""
+
+    type: Literal["text"]
+    host: str
+    container: str
+    stream: Stream
+    text: str
+
+
+class Failure(TypedDict):
+    """A log is missing or incomplete, and the others go on. `detail` has the problem and the remedy."""
+
+    type: Literal["failure"]
+    detail: str
+
+
+class End(TypedDict):
+    """The last event. A stream without it was cut."""
+
+    type: Literal["end"]
+
+
+Event = Start | Text | Failure | End

@@ -1,0 +1,191 @@
+"""Names as containers, by the records that `plait ps` lists. The first of these meanings that exists counts:
+
+    CONTAINER             all containers with that name; there may be one on each host
+    SERVICE               its containers, except those of `docker compose run`
+    APPLICATION/SERVICE   the same, if several applications have such a service
+    APPLICATION           all its services
+    ID                    the container whose id begins like that
+
+NAME@HOST leaves out other hosts. A project's token selects only among that project's records, so neither a
+result nor an error shows another container.
+"""
+
+import asyncio
+import re
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import aclosing, suppress
+from typing import NamedTuple
+
+from plait.features.logs.records import SENDS_LOGS
+from plait.intent.cluster.containers import read_containers
+from plait.intent.cluster.host_states import read_hosts
+from plait.intent.errors import Ambiguous, NotFound, NotUp, some
+from plait.model.checks import Invalid
+from plait.model.codec import decode
+from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.entities import LiveHost
+from plait.model.typos import misspelt
+from plait.store import keys
+from plait.store.api import Change, Reader, Store, StoreError
+from plait.store.follow import Changes, Unavailable, follow
+
+_ID = re.compile(r"[0-9a-f]{4,64}")
+_REST_S = 0.5
+"""The pause between two readings of all records."""
+
+
+class Source(NamedTuple):
+    """A container. `run` changes with each start and each end."""
+
+    host: str
+    id: str
+    name: str
+    engine: str
+    run: tuple[str, int, int, int]
+
+    def __str__(self) -> str:
+        return f"container {self.name!r} on host {self.host!r}"
+
+
+class _Wanted(NamedTuple):
+    """The containers with these `ids`, or else those of a service. None: any.
+
+    A container of the service that is in no network of Plait's has no `project`, and counts.
+    """
+
+    ids: frozenset[str] = frozenset()
+    host: str | None = None
+    project: str | None = None
+    application: str | None = None
+    service: str | None = None
+
+    def has(self, record: ContainerRecord) -> bool:
+        if self.host not in (None, record.host):
+            return False
+        if self.ids:
+            return record.id in self.ids
+        return (
+            bool(record.service)
+            and not record.is_one_off
+            and (self.project is None or record.project in ("", self.project))
+            and self.application in (None, record.application)
+            and self.service in (None, record.service)
+        )
+
+
+class Selection:
+    """The containers that some names mean in a project; with None in the whole cluster."""
+
+    def __init__(self, names: Iterable[str], records: Sequence[ContainerRecord], project: str | None) -> None:
+        """Raises NotFound, Ambiguous."""
+        self._project = project
+        self._wanted = [_meaning(name, records, project) for name in names]
+        self.sources = self._among(records)
+        self.has_service = not all(wanted.ids for wanted in self._wanted)
+        self.is_single = len(self.sources) == 1 and not self.has_service
+
+    async def changes(self, store: Store) -> AsyncGenerator[list[Source], None]:
+        """Yield the containers now, and whenever they may have changed. An outage changes nothing."""
+        sources, is_outdated = self.sources, False
+        yield sources
+        async with aclosing(follow(store, keys.CONTAINER_RECORDS)) as updates:
+            async for update in updates:
+                if isinstance(update, Changes):
+                    known = {keys.container(source.host, source.id) for source in sources}
+                    is_outdated |= any(each.key in known or self._is_wanted(each) for each in update.changes)
+                else:
+                    is_outdated = not isinstance(update, Unavailable)
+                # The watch is only a hint, because it has the unscreened records of confined hosts.
+                while is_outdated:
+                    with suppress(StoreError):
+                        sources = self._among((await read_containers(store, project=self._project)).records)
+                        is_outdated = False
+                        yield sources
+                    await asyncio.sleep(_REST_S)
+
+    def _is_wanted(self, change: Change) -> bool:
+        with suppress(Invalid):
+            return change.value is not None and bool(self._among([decode(ContainerRecord, change.value)]))
+        return False
+
+    def _among(self, records: Iterable[ContainerRecord]) -> list[Source]:
+        chosen = (record for record in records if any(wanted.has(record) for wanted in self._wanted))
+        return [
+            Source(each.host, each.id, each.name, each.engine, _run_of(each))
+            for each in sorted(chosen, key=lambda record: (record.name, record.host))
+        ]
+
+
+def _run_of(record: ContainerRecord) -> tuple[str, int, int, int]:
+    return record.state, record.started_at, record.finished_at, record.restarts
+
+
+async def select(store: Reader, names: Iterable[str], project: str | None) -> Selection:
+    """Raises NotFound, Ambiguous, StoreError."""
+    containers = await read_containers(store, project=project)
+    try:
+        return Selection(names, containers.records, project)
+    except NotFound as error:
+        if not containers.unlisted_hosts:
+            raise
+        older = f"upgrade the agents of {some('host', containers.unlisted_hosts)}, which list no containers"
+        raise NotFound(error.problem, f"{error.way_out}, or {older}") from None
+
+
+def _meaning(text: str, records: Sequence[ContainerRecord], project: str | None) -> _Wanted:
+    """Raises NotFound, Ambiguous."""
+    name, at, given = text.partition("@")
+    host = given if at else None
+    records = [record for record in records if host in (None, record.host)]
+    application, slash, service = name.partition("/")
+    services = [_Wanted(application=application, service=service)]
+    if not slash:
+        services = [_Wanted(service=name), _Wanted(application=name)]
+    if found := [record for record in records if record.name == name]:
+        _project_of(found, name)
+        return _Wanted(frozenset(record.id for record in found), host)
+    for wanted in services if name else ():
+        if found := list(filter(wanted.has, records)):
+            applications = sorted({record.application for record in found})
+            if len(applications) > 1:
+                raise Ambiguous(
+                    f"{name!r} is a service of {some('application', applications)}",
+                    f"write APPLICATION/{name}",
+                )
+            return wanted._replace(host=host, project=_project_of(found, name), application=applications[0])
+    if found := [record for record in records if _ID.fullmatch(name) and record.id.startswith(name)]:
+        if len(found) > 1:
+            raise Ambiguous(f"the ids of {len(found)} containers begin with {name!r}", "write more digits")
+        return _Wanted(frozenset([found[0].id]), found[0].host)
+    known = {each for record in records for each in (record.name, record.service, record.application) if each}
+    where = (f" on host {given[:64]!r}" if at else "") + (f" in project {project!r}" if project else "")
+    meant = next(iter(misspelt(name[:64], known)), None)
+    raise NotFound(
+        f"there is no container or service {name[:64]!r}{where}",
+        f"write {meant!r}, or see 'plait ps'" if meant else "see 'plait ps'",
+    )
+
+
+def _project_of(records: Iterable[ContainerRecord], name: str) -> str | None:
+    """Return the one project of these containers; None if they have none. Raises Ambiguous."""
+    projects = sorted({record.project for record in records} - {""})
+    if len(projects) > 1:
+        raise Ambiguous(f"{name!r} is a name in {some('project', projects)}", "choose one by --project")
+    return next(iter(projects), None)
+
+
+async def sending_host(store: Reader, name: str) -> LiveHost:
+    """Return a host that sends logs now. Raises NotUp, StoreError."""
+    host = next((state for state, _ in await read_hosts(store, [name])), None)
+    if host is not None and host.agentless is not None:
+        raise NotUp(f"host {name!r} has no agent that could send logs", "use 'docker logs' there")
+    if host is None or host.live is None or host.health is None:
+        raise NotUp(f"the agent on host {name!r} is not running, so its logs are missing", "start it")
+    if LISTS_CONTAINERS not in host.live.abilities:
+        raise NotUp(f"the agent on host {name!r} is too old to send logs", "upgrade it")
+    if SENDS_LOGS not in host.live.abilities:
+        raise NotUp(
+            f"host {name!r} does not send its containers' logs",
+            "set remote_logs = true in /etc/plait/plait.toml there, and restart its agent",
+        )
+    return host.live

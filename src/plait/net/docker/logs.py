@@ -1,0 +1,71 @@
+"""Containers' logs, as the bytes that Docker sends. Source: Docker Engine API, ContainerLogs."""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from http import HTTPStatus
+from pathlib import Path
+from urllib.parse import quote, urlencode
+
+import msgspec
+
+from plait.net.docker.activation import EngineSocket
+from plait.net.docker.objects import EngineObject
+from plait.net.unix_http import HttpError, download, whole
+
+_PING_S = 10.0
+
+
+class _Config(EngineObject, frozen=True, kw_only=True):
+    tty: bool = False
+
+
+class _Inspection(EngineObject, frozen=True, kw_only=True):
+    config: _Config
+
+
+class DockerLogs:
+    """The logs of the Docker at a socket of this machine. Every method raises `engine.TROUBLE`."""
+
+    def __init__(self, path: Path) -> None:
+        self._socket = EngineSocket(path, download)
+
+    async def has_tty(self, id: str) -> bool:
+        """Whether a container has a terminal. Its log then has no frames."""
+        target = f"/containers/{quote(id)}/json"
+        answer = await whole(self._socket.listen("GET", target), target)
+        return msgspec.json.decode(answer, type=_Inspection).config.tty
+
+    async def read(
+        self, id: str, *, follows: bool, tail: int | None, since_ns: int, has_timestamps: bool
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield both streams of a log in portions: first an empty one, when the answer has begun."""
+        query = {
+            "stdout": 1,
+            "stderr": 1,
+            "follow": int(follows),
+            "timestamps": int(has_timestamps),
+            "tail": "all" if tail is None else tail,
+            "since": "{}.{:09}".format(*divmod(since_ns, 10**9)) if since_ns else 0,
+        }
+        target = f"/containers/{quote(id)}/logs?{urlencode(query)}"
+        async with aclosing(self._socket.listen("GET", target)) as portions:
+            async for portion in portions:
+                yield portion
+        # The death of dockerd ends a download as the end of the log does.
+        async with asyncio.timeout(_PING_S):
+            await whole(self._socket.listen("GET", "/_ping"), "/_ping")
+
+
+def refusal_of(error: Exception) -> str:
+    """Return the problem and the remedy for an error of `DockerLogs`."""
+    if not isinstance(error, HttpError) or not error.status:
+        return "Docker does not answer: see 'systemctl status docker' on that host"
+    if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+        return "it was removed, and its log with it: see 'plait ps'"
+    if error.status == HTTPStatus.NOT_IMPLEMENTED:
+        return "its logging driver does not support reading: create it with the driver json-file or local"
+    reason = str(error)
+    with suppress(msgspec.DecodeError, KeyError):
+        reason = msgspec.json.decode(reason, type=dict[str, str])["message"]
+    return f"Docker has refused ({' '.join(reason.split())[:300]}): try 'docker logs' on that host"

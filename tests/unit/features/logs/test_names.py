@@ -1,0 +1,70 @@
+"""The containers that a name means."""
+
+import pytest
+
+from plait.features.logs.target import Selection
+from plait.intent.errors import IntentError
+from plait.model.container_records import ContainerRecord
+
+
+def record(id, name, host="h1", project="default", **fields):
+    application, _, service = name.rpartition("-")[0].partition("-")
+    fields = {"application": application, "service": service, **fields}
+    return ContainerRecord(host=host, id=id * 16, name=name, state="running", project=project, **fields)
+
+
+RECORDS = [
+    record("aaaa", "shop-api-1"),
+    record("aaab", "shop-api-1", "h2"),
+    record("cccc", "shop-api-2", "h2", project=""),
+    record("dddd", "shop-api-run", is_one_off=True),
+    record("eeee", "shop-db-1"),
+    record("ffff", "blog-db-1"),
+    record("1111", "tool"),
+    record("2222", "tool", "h2", project="other"),
+    record("3333", "task.1.x", application="", service="task"),
+]
+API = "shop-api-1@h1 shop-api-1@h2 shop-api-2@h2"
+
+
+@pytest.mark.parametrize(
+    ("names", "containers", "has_service"),
+    [
+        ("shop-db-1", "shop-db-1@h1", False),
+        ("shop-api-1", "shop-api-1@h1 shop-api-1@h2", False),
+        ("shop-api-1@h2", "shop-api-1@h2", False),
+        ("shop-api-run", "shop-api-run@h1", False),
+        ("aaab", "shop-api-1@h2", False),
+        ("api", API, True),
+        ("api@h1", "shop-api-1@h1", True),
+        ("blog/db", "blog-db-1@h1", True),
+        ("shop", f"{API} shop-db-1@h1", True),
+        ("task", "task.1.x@h1", True),
+        ("tool@h1 api shop-api-2", f"{API} tool@h1", True),
+    ],
+)
+def test_a_name_means_containers(names, containers, has_service):
+    selection = Selection(names.split(), RECORDS, None)
+    assert [f"{source.name}@{source.host}" for source in selection.sources] == containers.split()
+    assert (selection.has_service, selection.is_single) == (
+        has_service,
+        not has_service and " " not in containers,
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "says"),
+    [
+        ("db", "'db' is a service of 2 applications (blog, shop): write APPLICATION/db"),
+        ("tool", "'tool' is a name in 2 projects (default, other): choose one by --project"),
+        ("shop-db1", "there is no container or service 'shop-db1': write 'shop-db-1'"),
+        ("db@h2", "there is no container or service 'db' on host 'h2'"),
+        ("", "there is no container or service ''"),
+        ("/", "there is no container or service '/'"),
+        ("api@", "there is no container or service 'api' on host ''"),
+    ],
+)
+def test_an_unclear_name_is_refused_with_a_remedy(name, says):
+    with pytest.raises(IntentError) as refusal:
+        Selection([name], RECORDS, None)
+    assert str(refusal.value).startswith(says)
