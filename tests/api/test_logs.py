@@ -9,6 +9,7 @@ import sys
 from contextlib import ExitStack
 
 import pytest
+from structlog.testing import capture_logs
 from tests.api.client import events
 from tests.support.log_hosts import ERR, OUT, frame, log_hosts
 
@@ -45,7 +46,8 @@ def logs(served, hosts, monkeypatch, capsys):
         monkeypatch.delenv("PLAIT_STORE", raising=False)
         for name, value in laptop(served, client).items():
             monkeypatch.setenv(name, value)
-        return run(["logs", *words]), *capsys.readouterr()
+        with capture_logs():  # The agents run in this process, and would print their own log.
+            return run(["logs", *words]), *capsys.readouterr()
 
     return of
 

@@ -68,7 +68,8 @@ def test_a_long_log_and_an_endless_line_are_cut_also_on_a_phone(site, add, visit
     page.get_by_label("Search").fill("xxx")
     size = page.viewport_size
     page.set_viewport_size({"width": 360, "height": 740})
-    assert not overflows(page, "main") and not overflows(page, ".log")
+    expect(page.locator(".log samp")).to_contain_text("xxx")
+    assert [overflows(page, box) for box in ("main", ".log")] == [False, False]
     page.set_viewport_size(size)
 
 

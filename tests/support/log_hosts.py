@@ -9,7 +9,7 @@ import json
 import struct
 import tempfile
 import threading
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -17,6 +17,7 @@ from fractions import Fraction
 from pathlib import Path
 from time import time_ns
 from types import SimpleNamespace
+from typing import Any
 from unittest.mock import patch
 from urllib.parse import parse_qsl, urlsplit
 
@@ -71,7 +72,7 @@ class LogHost:
         self.containers: dict[str, FakeContainer] = {}
         self.sent_bytes = self.open_logs = 0
 
-    async def add(self, name: str, **fields) -> FakeContainer:
+    async def add(self, name: str, **fields: Any) -> FakeContainer:
         """Create a container, by default a stopped one of the project `shop`."""
         id = hashlib.sha256(f"{name}@{self.name}".encode()).hexdigest()
         record = ContainerRecord(host=self.name, id=id, name=name, state="exited", project="shop")
@@ -79,7 +80,7 @@ class LogHost:
         await self.change(container, **fields)
         return container
 
-    async def change(self, container: FakeContainer, **fields) -> None:
+    async def change(self, container: FakeContainer, **fields: Any) -> None:
         container.record = record = replace(container.record, **fields)
         container.is_running = record.state == "running"
         await self.store.commit([], [Put(keys.container(self.name, record.id), encode(record))])
@@ -98,12 +99,14 @@ class LogHost:
                 self.open_logs += 1
                 try:
                     log = self._write_log(self.containers[id], dict(parse_qsl(url.query)), writer)
-                    await until_one_ends(log, reader.read())
+                    await until_one_ends(log, _until_closed(reader))
                 finally:
                     self.open_logs -= 1
         writer.close()
 
-    async def _write_log(self, container: FakeContainer, query: dict, writer: asyncio.StreamWriter) -> None:
+    async def _write_log(
+        self, container: FakeContainer, query: dict[str, str], writer: asyncio.StreamWriter
+    ) -> None:
         messages, since_ns = container.messages, Fraction(query["since"]) * 10**9
         position = 0 if query["tail"] == "all" else max(0, len(messages) - int(query["tail"]))
         while True:
@@ -120,6 +123,10 @@ class LogHost:
             self.sent_bytes += len(part)
 
 
+async def _until_closed(reader: asyncio.StreamReader) -> None:
+    await reader.read()
+
+
 @asynccontextmanager
 async def log_host(store: Store, name: str, *, remote_logs: bool = True) -> AsyncIterator[LogHost]:
     """Lend a live host."""
@@ -130,7 +137,7 @@ async def log_host(store: Store, name: str, *, remote_logs: bool = True) -> Asyn
         socket = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "docker.sock"
         stack.callback((await asyncio.start_unix_server(host.as_docker, socket)).close)
         options = LogOptions(remote_logs=True) if remote_logs else LogOptions()
-        driver = SimpleNamespace(
+        driver: Any = SimpleNamespace(
             store=store,
             config=SimpleNamespace(host=name, docker_engine=socket, of=lambda _: options),
             engine=SimpleNamespace(gate=SimpleNamespace(opened=lambda: asyncio.sleep(0))),
@@ -144,13 +151,13 @@ async def log_host(store: Store, name: str, *, remote_logs: bool = True) -> Asyn
             keys.health(name): Health(host=name),
         }
         await store.commit([], [Put(key, encode(record)) for key, record in records.items()])
-        host.agent = asyncio.gather(*(part.run() for part in parts), return_exceptions=True)
+        running = asyncio.gather(*(part.run() for part in parts), return_exceptions=True)
         try:
             yield host
         finally:
-            host.agent.cancel()
+            running.cancel()
             with suppress(asyncio.CancelledError):
-                await host.agent
+                await running
 
 
 @contextmanager
@@ -159,7 +166,7 @@ def log_hosts(store_url: str, **options: bool) -> Iterator[SimpleNamespace]:
     loop, stack = asyncio.new_event_loop(), AsyncExitStack()
     (thread := threading.Thread(target=loop.run_forever, daemon=True)).start()
 
-    def call(work):
+    def call(work: Coroutine[Any, Any, Any]) -> Any:
         return asyncio.run_coroutine_threadsafe(work, loop).result()
 
     async def start() -> dict[str, LogHost]:

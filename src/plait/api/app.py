@@ -67,7 +67,7 @@ class Api:
         self._live = LiveTopology(store)
         self._operations = [RestOperation(each) for each in RESOURCES]
         self._websockets = [handler(settings, store, audit) for handler in FEATURE_WEBSOCKETS]
-        self._streams = [handler(store, audit) for handler in FEATURE_STREAMS]
+        self._streams = [handler(settings, store, audit) for handler in FEATURE_STREAMS]
 
     async def run(self) -> None:
         """Follow the store, for ever."""

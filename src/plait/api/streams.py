@@ -13,6 +13,7 @@ from starlette.responses import Response, StreamingResponse
 from plait.api.access.audit import AuditLog
 from plait.api.http import AdmittedRequest
 from plait.features import STREAMS, Hook
+from plait.operations.operation import Context
 from plait.store.api import Store
 
 
@@ -24,7 +25,9 @@ class StreamHandler(ABC):
     fields: ClassVar[Mapping[str, Mapping[str, Any]]]
     required: ClassVar[tuple[str, ...]]
 
-    def __init__(self, store: Store, audit: AuditLog) -> None:
+    def __init__(self, settings: Context, store: Store, audit: AuditLog) -> None:
+        """`settings` are those of `plait api` itself."""
+        self.settings = settings
         self.store = store
         self.audit = audit
 

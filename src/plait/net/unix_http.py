@@ -16,7 +16,7 @@ MAX_BODY_BYTES = 1 << 20
 """Limit of a request."""
 MAX_ANSWER_BYTES = 64 << 20
 """Limit of an answer that is read whole."""
-_PORTION_BYTES = 1 << 16
+_PORTION_BYTES = 1 << 15
 
 
 class HttpError(Exception):
@@ -99,7 +99,7 @@ async def listen(
 
 
 async def download(peer: Path, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
-    """As `listen`, for a long answer to a request without a body. A portion has at most 64 KiB.
+    """As `listen`, for a long answer to a request without a body. A portion has at most 32 KiB.
 
     Nothing is read ahead. The request is one of HTTP/1.0, so that the answer has no chunks: Docker makes one
     of each line of a log, and each would cost as much as a whole portion. So a cut answer looks complete.

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 from tests.lab.forward.laptop import PATIENCE_S
+from tests.lab.logs.conftest import Operator
 
-from plait.features.logs.agent import MAX_LOGS_OF_CALLER
+from plait.features.logs.agent import MAX_LOGS
 from plait.lab.image import IMAGE
 from plait.lab.waiting import wait_until
 
@@ -45,8 +46,8 @@ def test_an_endless_line_of_a_gigabyte_costs_the_agent_little(lab, operator, eng
     engines["h2"].docker("rm", "endless")
 
 
-def test_a_container_starts_while_a_reader_of_many_logs_stalls(lab, operator, engines):
-    engine, host, names = engines["h2"], lab.host("h2"), [f"loud-{n}" for n in range(MAX_LOGS_OF_CALLER // 4)]
+def test_a_container_starts_while_all_readers_of_its_host_stall(lab, operator, engines):
+    engine, host, names = engines["h2"], lab.host("h2"), [f"loud-{n}" for n in range(MAX_LOGS // 6)]
     script = "busybox yes $(busybox seq -s, 300) | busybox head -c 30000000; sleep 600"
     for name in names:
         engine.docker("run", "-d", f"--name={name}", "--network=web", IMAGE, "sh", "-c", script)
@@ -58,11 +59,11 @@ def test_a_container_starts_while_a_reader_of_many_logs_stalls(lab, operator, en
 
     memory = Memory(host)
     with ExitStack() as stack:
-        for _ in range(4):
-            stack.enter_context(operator.running("--follow", *names))
-        wait_until(lambda: stalled() == MAX_LOGS_OF_CALLER, "all logs stall", timeout_s=3 * PATIENCE_S)
-        memory.assert_bounded(f"{MAX_LOGS_OF_CALLER} stalled logs")
-        assert f"reads {MAX_LOGS_OF_CALLER} logs of this host" in operator.logs("loud-0").stderr.decode()
+        for _ in range(6):
+            stack.enter_context(Operator(operator.site).running("--follow", *names))
+        wait_until(lambda: stalled() == MAX_LOGS, "all logs stall", timeout_s=3 * PATIENCE_S)
+        memory.assert_bounded(f"{MAX_LOGS} stalled logs")
+        assert f"sends {MAX_LOGS} logs already" in operator.logs("loud-0").stderr.decode()
         assert engine.docker("run", "--rm", "--network=web", IMAGE, "echo", "started") == "started"
     wait_until(
         lambda: operator.logs("loud-0", "-n1").returncode == 0, "places are free", timeout_s=PATIENCE_S

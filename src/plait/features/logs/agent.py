@@ -31,8 +31,8 @@ from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.logs")
 
-MAX_LOGS = 64
-"""Logs of one host that are open at one time."""
+MAX_LOGS = 48
+"""Logs of one host that are open at one time. If all of them stall, they take less than 10 MB."""
 MAX_LOGS_OF_CALLER = 32
 PAUSE_S = 0.002
 """In this time Docker also collects many lines for one portion."""

@@ -13,16 +13,17 @@ from contextlib import aclosing, contextmanager
 from starlette.datastructures import QueryParams
 
 from plait.api.access.audit import AuditEntry, AuditLog
-from plait.api.access.tokens import Caller
+from plait.api.access.tokens import Caller, Role
 from plait.api.http import AdmittedRequest
 from plait.api.problems import Malformed, TooMany, Unavailable
 from plait.api.rest.handlers import refuse_misplaced
 from plait.api.rights import check_writer
 from plait.api.streams import StreamHandler
 from plait.features.logs.query import PATH, LogQuery, since_ns, tail_of
-from plait.features.logs.reading import Reading
-from plait.features.logs.target import select
-from plait.model import checks
+from plait.features.logs.reading import MAX_CONTAINERS, Reading
+from plait.features.logs.target import Scope, select
+from plait.model.checks import Invalid
+from plait.operations.operation import Context
 from plait.store.api import Store, StoreError
 
 MAX_REQUESTS_OF_TOKEN = 8
@@ -40,23 +41,21 @@ class LogHandler(StreamHandler):
     }
     required = ("name",)
 
-    def __init__(self, store: Store, audit: AuditLog) -> None:
-        super().__init__(store, audit)
+    def __init__(self, settings: Context, store: Store, audit: AuditLog) -> None:
+        super().__init__(settings, store, audit)
         self._open = Counter[str]()
 
     async def events(self, admitted: AdmittedRequest) -> AsyncGenerator[bytes, None]:
         refuse_misplaced(admitted, query=self.fields)
         caller, fields = admitted.caller, admitted.request.query_params
-        query, project = _query(fields), fields.get("project", caller.project)
-        if project is not None:
-            checks.name(project, "project")
+        query, project = _query(fields), fields.get("project") or caller.project or self.settings.project
         options = [f"--{name}={value}" for name, value in fields.items() if name not in ("name", "project")]
         entry = AuditEntry(caller, admitted.address, project, ["logs", *options, *query.names])
         entry.details["logs"] = []
         with self.audit.recording(entry), self._counted(caller):
             check_writer(caller, project)
             try:
-                selection = await select(self.store, query.names, project)
+                selection = await select(self.store, query.names, Scope(project, caller.role is Role.ADMIN))
             except StoreError:
                 if caller.project is None:
                     raise
@@ -87,6 +86,8 @@ def _query(fields: QueryParams) -> LogQuery:
     """Raises Malformed, Invalid."""
     if "name" not in fields:
         raise Malformed("field 'name' is missing", "name a container or a service, like ?name=api")
+    if len(fields.getlist("name")) > MAX_CONTAINERS:
+        raise Invalid(f"the request has more than {MAX_CONTAINERS} names", "name their services")
     for name in fields:
         if name != "name" and len(fields.getlist(name)) > 1:
             raise Malformed(f"field {name!r} is given twice", "give it once")

@@ -107,11 +107,11 @@ def _events(session: Session, query: LogQuery) -> Generator[Event, None, None]:
 
 async def _by_store(session: Session, query: LogQuery) -> AsyncGenerator[Event | None, None]:
     from plait.features.logs.reading import Reading
-    from plait.features.logs.target import select
+    from plait.features.logs.target import Scope, select
     from plait.tasks import closed_after
 
     async with closed_after(session.store) as store:
-        selection = await select(store, query.names, session.chosen_project)
+        selection = await select(store, query.names, Scope(session.project, is_admin=True))
         async with aclosing(Reading(store, query, selection, f"(uid {os.getuid()})").events()) as events:
             async for event in events:
                 yield event

@@ -14,7 +14,7 @@ class LogOptions(FeatureOptions):
         bool,
         Option(
             "Let `plait logs` and the web UI read the logs of this host's Docker containers. Logs can hold "
-            "secrets: see [who can then read them](security.md#logs-of-containers).",
+            "secrets: see [who can then read them](security.md#remote-logs).",
         ),
     ] = False
 

@@ -7,6 +7,7 @@ Rule 3: to follow a service is also to follow its restarts and its new container
 """
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing, closing, suppress
 from dataclasses import dataclass
@@ -34,6 +35,7 @@ FIRST_RETRY_S, LAST_RETRY_S = 2.0, 60.0
 _AT_ONCE = 8
 """Channels that are being opened; without --follow, channels that are open."""
 _WAITING_EVENTS = 4
+_CLOCKS_DIFFER_S = 60
 
 
 @dataclass(slots=True)
@@ -118,7 +120,7 @@ class Reading:
     async def _follow_services(self) -> None:
         present: dict[str, Source] = {}
         changes: dict[str, asyncio.Event] = {}
-        first = {source.id for source in self._selection.sources}
+        first, began_at = {source.id for source in self._selection.sources}, time.time()
 
         async def keep_reading(source: Source, position: _Position) -> None:
             entry, pause_s = self._noted(source), FIRST_RETRY_S
@@ -143,9 +145,9 @@ class Reading:
                         await self._fail("", f"only {MAX_CONTAINERS} containers are followed: name fewer")
                         break
                     changes[source.id] = asyncio.Event()
-                    position = _Position(
-                        self._query.tail if source.id in first else None, self._query.since_ns
-                    )
+                    # An old container is listed late if its network is adopted, or its host is upgraded.
+                    is_new = source.id not in first and source.created_at > began_at - _CLOCKS_DIFFER_S
+                    position = _Position(None if is_new else self._query.tail, self._query.since_ns)
                     tasks.create_task(keep_reading(source, position))
 
     def _noted(self, source: Source) -> ReadLog:
@@ -199,7 +201,7 @@ class Reading:
     ) -> tuple[StreamChannel, bytes]:
         """Raises IntentError, Invalid, StoreError."""
         if source.engine != DOCKER:
-            raise IntentError("Plait reads only Docker's logs", "use 'podman logs' on that host")
+            raise IntentError("Plait reads only Docker's logs", "use 'podman logs' or 'kubectl logs'")
         request = partial(
             LogRequest,
             caller=self._caller,

@@ -6,8 +6,8 @@
     APPLICATION           all its services
     ID                    the container whose id begins like that
 
-NAME@HOST leaves out other hosts. A project's token selects only among that project's records, so neither a
-result nor an error shows another container.
+NAME@HOST leaves out other hosts. Only the records of the caller's `Scope` count, so neither a result nor an
+error shows another container.
 """
 
 import asyncio
@@ -20,11 +20,13 @@ from plait.features.logs.records import SENDS_LOGS
 from plait.intent.cluster.containers import read_containers
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, NotFound, NotUp, some
+from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.typos import misspelt
+from plait.operations.operation import DEFAULT_PROJECT
 from plait.store import keys
 from plait.store.api import Change, Reader, Store, StoreError
 from plait.store.follow import Changes, Unavailable, follow
@@ -41,21 +43,30 @@ class Source(NamedTuple):
     id: str
     name: str
     engine: str
+    created_at: int
     run: tuple[str, int, int, int]
 
     def __str__(self) -> str:
         return f"container {self.name!r} on host {self.host!r}"
 
 
-class _Wanted(NamedTuple):
-    """The containers with these `ids`, or else those of a service. None: any.
+class Scope(NamedTuple):
+    """The containers that `plait ps` shows to a caller in a project."""
 
-    A container of the service that is in no network of Plait's has no `project`, and counts.
-    """
+    project: str
+    is_admin: bool
+
+    def has(self, record: ContainerRecord) -> bool:
+        if record.project:
+            return record.project == self.project
+        return self.is_admin and self.project == DEFAULT_PROJECT
+
+
+class _Wanted(NamedTuple):
+    """The containers with these `ids`, or else those of a service. None: any."""
 
     ids: frozenset[str] = frozenset()
     host: str | None = None
-    project: str | None = None
     application: str | None = None
     service: str | None = None
 
@@ -67,19 +78,18 @@ class _Wanted(NamedTuple):
         return (
             bool(record.service)
             and not record.is_one_off
-            and (self.project is None or record.project in ("", self.project))
             and self.application in (None, record.application)
             and self.service in (None, record.service)
         )
 
 
 class Selection:
-    """The containers that some names mean in a project; with None in the whole cluster."""
+    """The containers that some names mean."""
 
-    def __init__(self, names: Iterable[str], records: Sequence[ContainerRecord], project: str | None) -> None:
+    def __init__(self, names: Iterable[str], records: Iterable[ContainerRecord], scope: Scope) -> None:
         """Raises NotFound, Ambiguous."""
-        self._project = project
-        self._wanted = [_meaning(name, records, project) for name in names]
+        self._scope, records = scope, list(filter(scope.has, records))
+        self._wanted = [_meaning(name, records, scope.project) for name in names]
         self.sources = self._among(records)
         self.has_service = not all(wanted.ids for wanted in self._wanted)
         self.is_single = len(self.sources) == 1 and not self.has_service
@@ -98,7 +108,7 @@ class Selection:
                 # The watch is only a hint, because it has the unscreened records of confined hosts.
                 while is_outdated:
                     with suppress(StoreError):
-                        sources = self._among((await read_containers(store, project=self._project)).records)
+                        sources = self._among((await read_containers(store)).records)
                         is_outdated = False
                         yield sources
                     await asyncio.sleep(_REST_S)
@@ -109,9 +119,13 @@ class Selection:
         return False
 
     def _among(self, records: Iterable[ContainerRecord]) -> list[Source]:
-        chosen = (record for record in records if any(wanted.has(record) for wanted in self._wanted))
+        chosen = (
+            record
+            for record in filter(self._scope.has, records)
+            if any(wanted.has(record) for wanted in self._wanted)
+        )
         return [
-            Source(each.host, each.id, each.name, each.engine, _run_of(each))
+            Source(each.host, each.id, each.name, each.engine, each.created_at, _run_of(each))
             for each in sorted(chosen, key=lambda record: (record.name, record.host))
         ]
 
@@ -120,19 +134,13 @@ def _run_of(record: ContainerRecord) -> tuple[str, int, int, int]:
     return record.state, record.started_at, record.finished_at, record.restarts
 
 
-async def select(store: Reader, names: Iterable[str], project: str | None) -> Selection:
-    """Raises NotFound, Ambiguous, StoreError."""
-    containers = await read_containers(store, project=project)
-    try:
-        return Selection(names, containers.records, project)
-    except NotFound as error:
-        if not containers.unlisted_hosts:
-            raise
-        older = f"upgrade the agents of {some('host', containers.unlisted_hosts)}, which list no containers"
-        raise NotFound(error.problem, f"{error.way_out}, or {older}") from None
+async def select(store: Reader, names: Iterable[str], scope: Scope) -> Selection:
+    """Raises NotFound, Ambiguous, Invalid, StoreError."""
+    checks.name(scope.project, "project")
+    return Selection(names, (await read_containers(store)).records, scope)
 
 
-def _meaning(text: str, records: Sequence[ContainerRecord], project: str | None) -> _Wanted:
+def _meaning(text: str, records: Sequence[ContainerRecord], project: str) -> _Wanted:
     """Raises NotFound, Ambiguous."""
     name, at, given = text.partition("@")
     host = given if at else None
@@ -142,7 +150,6 @@ def _meaning(text: str, records: Sequence[ContainerRecord], project: str | None)
     if not slash:
         services = [_Wanted(service=name), _Wanted(application=name)]
     if found := [record for record in records if record.name == name]:
-        _project_of(found, name)
         return _Wanted(frozenset(record.id for record in found), host)
     for wanted in services if name else ():
         if found := list(filter(wanted.has, records)):
@@ -152,26 +159,18 @@ def _meaning(text: str, records: Sequence[ContainerRecord], project: str | None)
                     f"{name!r} is a service of {some('application', applications)}",
                     f"write APPLICATION/{name}",
                 )
-            return wanted._replace(host=host, project=_project_of(found, name), application=applications[0])
+            return wanted._replace(host=host, application=applications[0])
     if found := [record for record in records if _ID.fullmatch(name) and record.id.startswith(name)]:
         if len(found) > 1:
             raise Ambiguous(f"the ids of {len(found)} containers begin with {name!r}", "write more digits")
         return _Wanted(frozenset([found[0].id]), found[0].host)
     known = {each for record in records for each in (record.name, record.service, record.application) if each}
-    where = (f" on host {given[:64]!r}" if at else "") + (f" in project {project!r}" if project else "")
+    where = (f" on host {given[:64]!r}" if at else "") + f" in project {project!r}"
     meant = next(iter(misspelt(name[:64], known)), None)
     raise NotFound(
         f"there is no container or service {name[:64]!r}{where}",
         f"write {meant!r}, or see 'plait ps'" if meant else "see 'plait ps'",
     )
-
-
-def _project_of(records: Iterable[ContainerRecord], name: str) -> str | None:
-    """Return the one project of these containers; None if they have none. Raises Ambiguous."""
-    projects = sorted({record.project for record in records} - {""})
-    if len(projects) > 1:
-        raise Ambiguous(f"{name!r} is a name in {some('project', projects)}", "choose one by --project")
-    return next(iter(projects), None)
 
 
 async def sending_host(store: Reader, name: str) -> LiveHost:

@@ -1,10 +1,14 @@
 """The containers that a name means."""
 
+from itertools import product
+from types import SimpleNamespace
+
 import pytest
 
-from plait.features.logs.target import Selection
+from plait.features.logs.target import Scope, Selection
 from plait.intent.errors import IntentError
 from plait.model.container_records import ContainerRecord
+from plait.operations.project.containers import is_visible
 
 
 def record(id, name, host="h1", project="default", **fields):
@@ -24,6 +28,7 @@ RECORDS = [
     record("2222", "tool", "h2", project="other"),
     record("3333", "task.1.x", application="", service="task"),
 ]
+ADMIN = Scope("default", is_admin=True)
 API = "shop-api-1@h1 shop-api-1@h2 shop-api-2@h2"
 
 
@@ -44,7 +49,7 @@ API = "shop-api-1@h1 shop-api-1@h2 shop-api-2@h2"
     ],
 )
 def test_a_name_means_containers(names, containers, has_service):
-    selection = Selection(names.split(), RECORDS, None)
+    selection = Selection(names.split(), RECORDS, ADMIN)
     assert [f"{source.name}@{source.host}" for source in selection.sources] == containers.split()
     assert (selection.has_service, selection.is_single) == (
         has_service,
@@ -56,8 +61,8 @@ def test_a_name_means_containers(names, containers, has_service):
     ("name", "says"),
     [
         ("db", "'db' is a service of 2 applications (blog, shop): write APPLICATION/db"),
-        ("tool", "'tool' is a name in 2 projects (default, other): choose one by --project"),
-        ("shop-db1", "there is no container or service 'shop-db1': write 'shop-db-1'"),
+        ("tool@h2", "there is no container or service 'tool' on host 'h2' in project 'default'"),
+        ("shop-db1", "there is no container or service 'shop-db1' in project 'default': write 'shop-db-1'"),
         ("db@h2", "there is no container or service 'db' on host 'h2'"),
         ("", "there is no container or service ''"),
         ("/", "there is no container or service '/'"),
@@ -66,5 +71,16 @@ def test_a_name_means_containers(names, containers, has_service):
 )
 def test_an_unclear_name_is_refused_with_a_remedy(name, says):
     with pytest.raises(IntentError) as refusal:
-        Selection([name], RECORDS, None)
+        Selection([name], RECORDS, ADMIN)
     assert str(refusal.value).startswith(says)
+
+
+def test_a_member_s_service_has_only_the_containers_of_its_project():
+    selection = Selection(["api", "tool"], RECORDS, Scope("default", is_admin=False))
+    assert [source.id[:4] for source in selection.sources] == ["aaaa", "aaab", "1111"]
+
+
+def test_a_caller_has_the_logs_of_the_containers_that_ps_shows_to_it():
+    for one, project, is_admin in product(RECORDS, ("default", "other"), (False, True)):
+        context = SimpleNamespace(project=project, is_admin=is_admin)
+        assert Scope(project, is_admin).has(one) == is_visible(one, context)

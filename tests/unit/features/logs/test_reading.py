@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import time
 import tracemalloc
 from contextlib import AsyncExitStack, aclosing, closing
 from functools import partial
@@ -17,7 +18,7 @@ from plait.features.logs import agent, reading
 from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
 from plait.features.logs.records import SENDS_LOGS, LogRequest, request_key
-from plait.features.logs.target import select, sending_host
+from plait.features.logs.target import Scope, select, sending_host
 from plait.intent.errors import NotGranted
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS
@@ -41,8 +42,8 @@ async def start(h1):
     """Return the events of a request, after the first."""
     async with AsyncExitStack() as stack:
 
-        async def start(*names, project=None, caller="ana", **options):
-            selection = await select(h1.store, names, project)
+        async def start(*names, caller="ana", **options):
+            selection = await select(h1.store, names, Scope("shop", is_admin=False))
             events = Reading(h1.store, LogQuery(names, **options), selection, caller).events()
             await anext(await stack.enter_async_context(aclosing(events)))
             return events
@@ -137,15 +138,16 @@ async def test_following_a_container_ends_when_it_stops(h1, start):
 @pytest.mark.parametrize("tail", [0, 1])
 async def test_following_a_service_has_each_line_of_restarts_and_new_containers_once(h1, start, tail):
     first = (await h1.add("a", state="running", **API)).say(b"old\n", b"last\n")
-    events = await start("api", project="shop", follows=True, tail=tail)
-    reading_ = asyncio.create_task(lines(events, tail + 4))
+    events = await start("api", follows=True, tail=tail)
+    reading_ = asyncio.create_task(lines(events, 2 * tail + 4))
     await until(lambda: h1.open_logs)
     first.is_running = False
     await until(lambda: not h1.open_logs)
     await h1.change(first.say(b"run 2\n", b"run 3\n"), restarts=2)
+    (await h1.add("adopted", **API)).say(b"history\n", b"last\n")
     (await h1.add("foreign", **API, project="")).say(b"only for admins\n")
-    (await h1.add("new", **API)).say(b"new 1\n", b"new 2\n")
-    assert sorted(await reading_) == [*["last"] * tail, "new 1", "new 2", "run 2", "run 3"]
+    (await h1.add("new", **API, created_at=int(time.time()))).say(b"new 1\n", b"new 2\n")
+    assert sorted(await reading_) == [*["last"] * 2 * tail, "new 1", "new 2", "run 2", "run 3"]
     first.say(b"fence\n")
     assert await lines(events, 1) == ["fence"]
     await events.aclose()
@@ -179,6 +181,7 @@ async def test_the_agent_bounds_its_readers_and_frees_their_places(h1, start, mo
     assert await lines(await start("db")) == ["works"]
 
 
+@pytest.mark.ci
 async def test_more_containers_than_places_are_all_read(h1, start):
     for number in range(agent.MAX_LOGS_OF_CALLER + 3):
         (await h1.add(f"api-{number}", **API)).say(b"works\n")

@@ -26,7 +26,7 @@ class Lines {
   #unfinished = new Map();
 
   add({ container, host, stream, text }) {
-    const source = `${container}@${host}`;
+    const source = asText(`${container}@${host}`);
     for (const line of text.match(/[^\n]*\n|[^\n]+/g) ?? []) {
       const [stamp = "", time = ""] = line.match(STAMP) ?? [];
       const begun = this.#unfinished.get(source + stream);

@@ -3,6 +3,7 @@
 import { useMemo } from "../vendor/hooks.js";
 import { projectPath, useResource, useTicks } from "../data/api.js";
 import { Card, Empty, Failure, Mark, Message, NoMatch, counted, dated, duration, html, joined } from "../parts.js";
+import { logsOf } from "./logs.js";
 
 const INTERVAL_MS = 4000;
 const DAY_MS = 86_400_000;
@@ -31,10 +32,15 @@ const textOf = (row) => [row.name, row.host, row.project, serviceOf(row), stateO
 const note = (text) => text && html`<p class="quiet">${text}</p>`;
 const variant = (row, what) => row.differs[what] && html`<p><span class="tag">${what} ${row.differs[what]}</span></p>`;
 
+function LogLink({ row, name, text }) {
+  const label = html`<${Name} text=${text} />`;
+  return name ? html`<a href=${logsOf(name, row.project || "default")} title="Show the logs">${label}</a>` : label;
+}
+
 const cells = (row) => [
-  html`<b><${Name} text=${row.name} /></b>`,
+  html`<b><${LogLink} row=${row} name="${row.name}@${row.host}" text=${row.name} /></b>`,
   row.host,
-  row.service && html`<div><${Name} text=${serviceOf(row)} />${variant(row, "configuration")}</div>`,
+  row.service && html`<div><${LogLink} row=${row} name=${!row.is_one_off && serviceOf(row)} text=${serviceOf(row)} />${variant(row, "configuration")}</div>`,
   html`<div><span class="named"><${Mark} state=${markOf(row)} /><${Name} text=${stateOf(row)} /></span>
     ${note(!row.is_current && (row.as_of ? `as of ${age(row.as_of)}` : "may be outdated"))}</div>`,
   row.since && html`<span title=${dated(row.since)}>${age(row.since)}</span>`,

@@ -1,15 +1,15 @@
 // The log of a container or a service, which follows new lines. The search box filters them.
 
 import { useLayoutEffect, useRef } from "../vendor/hooks.js";
-import { go } from "../data/address.js";
+import { go, href } from "../data/address.js";
 import { useLogs } from "../data/logs.js";
 import { Failure, counted, dated, html, joined } from "../parts.js";
 
 const TAIL = "200";
 const NEAR_END_PX = 40;
 
-/** Return the change of the address that shows the log of a name, as `plait logs` takes it. */
-export const logsOf = (name, project) => ({ view: "logs", logs: name, in: project, q: null, select: null });
+/** Return the address that shows the log of a name, as `plait logs` takes it. */
+export const logsOf = (name, project) => href({ view: "logs", logs: name, in: project, q: null, select: null });
 
 export function LogScreen({ address, cluster }) {
   const { logs: name, tail = TAIL, since } = address;
@@ -20,14 +20,14 @@ export function LogScreen({ address, cluster }) {
   function submit(event) {
     event.preventDefault();
     const fields = Object.fromEntries([...new FormData(event.target)].map(([field, text]) => [field, text.trim()]));
-    go({ ...fields, in: fields.logs === name ? address.in : null });
+    go(fields);
   }
 
   return html`<main class="view-logs">
     <form class="card question" key=${joined(name, tail, since)} onSubmit=${submit}>
       <label>Logs of <input name="logs" required defaultValue=${name} placeholder="container or service" /></label>
       <label>Last <input name="tail" class="short" defaultValue=${tail} /></label>
-      <label>Since <input name="since" defaultValue=${since} placeholder="10m or 2027-01-02T13:00Z" /></label>
+      <label>Since <input name="since" defaultValue=${since} placeholder="10m, or a date" /></label>
       <button class="primary">Show</button>
     </form>
     <${Failure} error=${log.error} />
