@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 from tests.cluster.conftest import until
 from tests.cluster.test_roles import writable
+from tests.support.log_hosts import log_host
 
 from plait.cluster.admission import admission, joining
 from plait.cluster.admission.join_protocol import (
@@ -25,6 +26,9 @@ from plait.diagnose.status import overview
 from plait.docker.compose.grants import of_labels
 from plait.features.https.label import LABEL
 from plait.features.https.model import ABILITY, OPTIONS_ABILITY
+from plait.features.logs.query import LogQuery
+from plait.features.logs.reading import Reading
+from plait.features.logs.target import Scope, select
 from plait.frontends.engines import labels, serving
 from plait.intent import Intent, IntentError, PortSpec, audit, egress
 from plait.intent.commit import spares
@@ -196,6 +200,21 @@ async def test_neither_etcd_nor_a_manager_writes_a_key_of_any_kind_for_it(cluste
     own.append(keys.container("h2", "c"))
     assert await writable(shop.direct, *own) == own
     assert len(await writable(cluster.opened(await cluster.member("h3")), *every)) > len(every) / 2
+
+
+async def test_it_reads_another_host_s_log_only_once_it_is_released(cluster, shop):
+    async def read(store):
+        selection = await select(store, ["db"], Scope("shop", is_admin=True))
+        events = Reading(store, LogQuery(("db",)), selection, "root").events()
+        return "".join([event.get("text") or event.get("detail", "") async for event in events])
+
+    async with log_host(shop.store, "m1") as m1:
+        (await m1.add("db")).say(b"secret\n")
+        for store in (shop.direct, shop.own.store):
+            assert (await read(store)).startswith("this host may not ask for logs")
+        await confining.release(shop.store, "h2")
+        await cluster.until_roles("h2", "member", "host:h2")
+        assert await read(shop.direct) == "secret\n"
 
 
 async def test_a_member_is_confined_to_what_it_runs_and_can_start_that_again(shop):

@@ -25,8 +25,7 @@ _VERBS = {
 _COMMANDS = {
     "backup": "store dump",
     "restore": "store load",
-    "logs": "events",
-    "log": "events",
+    "log": "logs",
     "ui": "api",
     "web": "api",
     "dashboard": "api",

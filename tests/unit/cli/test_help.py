@@ -95,7 +95,7 @@ def test_commands_have_the_names_of_other_tools_too(written, meant) -> None:
         ("rename port a b", "port set --name"),
         ("group add g p", "group member add"),
         ("group add g --isolated", "group create"),
-        ("logs", "events"),
+        ("log", "logs"),
         ("endpoint list", "port"),
         ("backup", "store dump"),
         ("ui", "api"),
