@@ -63,8 +63,9 @@ await() { # Wait until container $1 is healthy. Unlike for 'up --wait', a job ma
 roll() { # Start a new container of service $1 beside the old ones, and stop those once it is healthy.
     old=$(docker compose ps -q "$1")
     docker compose rm -f "$1"
+    before=$(docker compose ps -aq "$1")
     up --no-recreate --scale "$1=$(($(echo "$old" | wc -w) + 1))" "$1"
-    new=$(docker compose ps -q "$1" | grep -vxF "$old")
+    new=$(docker compose ps -aq "$1" | grep -vxF "$before") # It may have exited already.
     while [ "$(health "$new")" = "running 0 starting" ]; do sleep 1; done
     if [ "$(health "$new")" != "running 0 healthy" ]; then
         docker stop "$new"
