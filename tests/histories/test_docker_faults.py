@@ -42,7 +42,7 @@ async def test_containers_get_their_names_while_the_status_names_those_that_hang
         await run(docker, f"c{number}")
     assert {"c0", "c1", "c2"} <= {port.name for port in await host.intent.ports.list()}
     await asyncio.sleep(60)
-    assert "container 'hung0' can't be inspected (it hangs)" in host.status()
+    assert "'hung0' can't be inspected, so its names and labels are not applied (it hangs)" in host.status()
     await host.check_quiet()
     docker.release()
     await host.check_settled()
@@ -115,7 +115,8 @@ async def test_a_refusal_without_a_note_is_recognized_by_its_text(host, docker):
         "old-agent": "remote: no memory; Plait tries again, if it is to restart",
         "absent": 'plugin "plait" not found',
         "silent": "dial unix /run/docker/plugins/plait.sock: connect: connection refused",
-        "wrong": "remote: " + refusal("/NetworkDriver.Join", "its option is wrong")["Err"],
+        "wrong": "remote: " + refusal("/NetworkDriver.Join", "its option is wrong")["Err"] + "\npass=Sesame",
+        "command": 'exec: "[plait] Sesame": not found',
         "foreign": "network shop_plait: remote: another plugin refuses",
     }
     containers = [docker.create(name, {}, ("back",), 0) for name in errors]
@@ -125,6 +126,7 @@ async def test_a_refusal_without_a_note_is_recognized_by_its_text(host, docker):
     await asyncio.sleep(10)
     assert [container.name for container in containers if container.state != "running"] == [
         "wrong",
+        "command",
         "foreign",
     ]
     assert host.status() == "container 'wrong' could not start, because its option is wrong"

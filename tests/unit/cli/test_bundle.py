@@ -13,6 +13,8 @@ import pytest
 from plait.cli.diagnose import bundle
 from plait.cluster.admission.tokens import Token
 from plait.diagnose.bundle import archive
+from plait.diagnose.bundle.redaction import Redactor
+from plait.features.alerts.records import JOURNAL
 from plait.features.metadata.records import METADATA
 from plait.model.codec import encode
 from plait.model.entities import Health
@@ -20,6 +22,7 @@ from plait.model.membership import Admission, StoredJoinToken
 from plait.reach.gossip.key_ring import KeyRing
 from plait.store import keys
 from plait.store.api import Put
+from plait.store.kinds import BUNDLED, kinds_with
 
 from .conftest import Cli
 from .test_trace import world
@@ -215,3 +218,24 @@ def test_damage_gets_an_answer_or_one_line(world: Cli, made: Path, seed: int) ->
         answer = world("--store", f"bundle:{made}", *chance.choice(QUESTIONS))
         assert answer.err.count("\n") <= 1
         assert answer.out or answer.err.startswith("plait: ")
+
+
+OF_VERSION_0_4 = (
+    "service 'db' has failed on h1 (it can't start: me=ana,Sesame (1): see 'docker logs x): refused): see "
+    "'docker logs shop-db-1' there",
+    "service 'db' has failed on h1 (it can't start: cut off behind Sesame",
+    "container 'db' can't be inspected (Sesame), so its names and labels are not applied: check that",
+    "network 'a' is missing (container 'db' can't be connected: Sesame): the agent keeps trying; ",
+)
+
+
+def test_every_record_is_redacted_and_a_short_password_spoils_no_name() -> None:
+    texts = [*OF_VERSION_0_4, "mount -o pass=Sesame", "the password is web", "a-long-known-Sesame"]
+    value = json.dumps({"name": "web", "incidents": [{"problem": {"text": text}} for text in texts]}).encode()
+    stored = {kind.key("1", "2", "3"): value for kind in kinds_with(BUNDLED)}
+    kept, _ = Redactor(["web", "a-long-known-Sesame"]).records(stored)
+    assert kept.keys() == stored.keys() >= {JOURNAL}
+    (redacted,) = {*kept.values()}
+    assert ("Sesame" in redacted, redacted.count("web")) == (False, 1)
+    assert "(it can't start): see 'docker logs shop-db-1' there" in redacted
+    assert "Sesame" not in Redactor(()).text("\n".join(OF_VERSION_0_4))

@@ -75,7 +75,9 @@ async def test_a_failed_inspection_is_reported_and_repeated_until_it_succeeds(
     dockerd: Dockerd, failure: bytes | Exception
 ) -> None:
     dockerd.answers.put_nowait(failure)
-    assert f"container {ID[:12]} can't be inspected" in await dockerd.next_state()
+    state = await dockerd.next_state()
+    assert f"container {ID[:12]} can't be inspected" in state
+    assert "layer" not in state, "Docker's text may have a password"
     dockerd.answers.put_nowait(json.dumps(STOPPED).encode())
     assert await dockerd.next_state() == "ok"
 
@@ -87,3 +89,11 @@ async def test_a_failed_inspection_is_no_problem_of_its_container_once_docker_ha
     assert "(reset)" in await dockerd.next_state()
     dockerd.has_ended.set()
     assert await dockerd.next_state() == "ok"
+
+
+async def test_a_container_is_inspected_again_until_its_first_check_after_a_pause(dockerd: Dockerd) -> None:
+    state = {"Running": True, "Status": "running", "Health": {"Status": "unhealthy", "FailingStreak": 0}}
+    dockerd.answers.put_nowait(json.dumps(STOPPED | {"State": state}).encode())
+    dockerd.answers.put_nowait(ConnectionResetError("asked again"))
+    while "asked again" not in await dockerd.next_state():
+        pass

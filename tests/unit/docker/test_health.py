@@ -10,7 +10,15 @@ import pytest
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
 from plait.docker.containers.describing import member_of
-from plait.docker.containers.failures import DEPLOY_S, Events, Observed, fault_of, observed, state_of
+from plait.docker.containers.failures import (
+    DEPLOY_S,
+    Events,
+    Observed,
+    fault_of,
+    may_change_silently,
+    observed,
+    state_of,
+)
 from plait.docker.containers.health import ApplicationHealth
 from plait.frontends.engines.identity import Identity
 from plait.model.services import Readiness
@@ -119,7 +127,7 @@ async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(m
         ({"ExitCode": 1, "OOMKilled": True}, DIED, "ended", "(exit code 1; earlier"),
         ({"ExitCode": 0, "OOMKilled": True}, DIED, "ended", None),
         ({"ExitCode": 143, "OOMKilled": True}, Events(), "stopped", None),
-        ({"ExitCode": 128, "Error": "no such file"}, Events(stopped_at=20), "ended", "no such file"),
+        ({"ExitCode": 128, "Error": "no such file"}, Events(stopped_at=20), "ended", "(it can't start)"),
         ({"ExitCode": 0}, Events(stopped_at=20, is_interrupted=True), "ended", "was not restarted"),
         ({"ExitCode": 137, "Status": "removing"}, DIED, "stopped", None),
         ({"ExitCode": 143}, Events(), "stopped", None),
@@ -224,3 +232,26 @@ def test_a_grace_period_has_dockers_default_and_an_end(stop_timeout, due_at) -> 
     config = msgspec.structs.replace(inspected().config, stop_timeout=stop_timeout)
     container = msgspec.structs.replace(inspected(), config=config)
     assert Observed(container, 0).signalled(15, 20).stop_due_at == due_at
+
+
+def test_dockers_error_stays_on_its_host_and_the_remedy_shows_it() -> None:
+    (host := Host()).sees(inspected("created", ExitCode=128, Error="mount: pass=Sesame"), "die")
+    (problem,) = host.faults.reported
+    assert b"Sesame" not in msgspec.json.encode(host.faults.health())
+    assert problem.remedy.startswith("see 'docker inspect -f {{.State.Error}} shop-db-1' there")
+
+
+@pytest.mark.parametrize(
+    ("status", "health", "streak", "expected"),
+    [
+        ("running", "unhealthy", 0, True),
+        ("running", "unhealthy", 1, False),
+        ("running", "healthy", 0, False),
+        ("paused", "unhealthy", 0, False),
+        ("exited", "unhealthy", 0, False),
+        ("restarting", "none", 0, True),
+    ],
+)
+def test_only_a_state_that_ends_without_an_event_is_inspected_again(status, health, streak, expected) -> None:
+    container = inspected(status, Health={"Status": health, "FailingStreak": streak})
+    assert may_change_silently(container) == expected

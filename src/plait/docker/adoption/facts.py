@@ -24,7 +24,7 @@ from plait.model.host_uplink import DEVICE
 from plait.model.messages import Message
 from plait.net import dockerd, inventory, links, namespaces
 from plait.net.docker.containers import Container
-from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.selection import agents_engine
 from plait.net.host_uplink import link
@@ -202,7 +202,7 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         if with_defaults:
             defaults = await engine.default_bridge(f"plait-trial-{secrets.token_hex(4)}")
     except TROUBLE as error:
-        raise Invalid(f"Docker does not answer at {state.engine} ({error})", "start it") from None
+        raise Invalid(f"Docker does not answer at {state.engine} ({in_full(error)})", "start it") from None
     networks.pop(RESERVATION, None)
     bridges = {network.device for network in networks.values() if network.definition.driver == BRIDGE}
     return Server(

@@ -56,7 +56,7 @@ from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
 from plait.model.topology import span
 from plait.model.view.screening import confined_hosts
-from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.unix_http import HttpError
 from plait.retry import Retry
@@ -198,7 +198,7 @@ class AdoptedNetworks(Part):
             try:
                 await self._swap_or_return(adoption.name)
             except (*TROUBLE, *_REFUSALS) as error:
-                fault = fault_kinds.ADOPTION_UNFINISHED(network=adoption.name, reason=error)
+                fault = fault_kinds.ADOPTION_UNFINISHED(network=adoption.name, reason=in_full(error))
                 raise NotNow(fault.text) from None
             finally:
                 self._is_used.set()
@@ -264,7 +264,7 @@ class AdoptedNetworks(Part):
             try:
                 await self._swap_or_return(name)
             except NotNow as error:
-                log.info("adoption given up", reason=str(error))
+                log.info("adoption given up", network=name, reason=str(error.__cause__))
             except _REFUSALS as error:
                 failures.append(fault_kinds.ADOPTION_UNFINISHED(network=name, reason=error))
         try:
@@ -373,7 +373,7 @@ class AdoptedNetworks(Part):
             back = Swap(former=replace(failed, swap=None), members=swap.members, is_final=True)
             self._adoptions.put(name, swap.former and replace(swap.former, swap=back))
             await (self._release(failed) if swap.former is None else self._swap(name))
-            raise NotNow(f"network {name!r} is as it was, because {error}") from None
+            raise NotNow(f"network {name!r} is as it was, because {in_full(error)}") from error
 
     def _under_way(self, name: str) -> tuple[Adoption, Swap]:
         adoption = self._adoptions.by_name[name]

@@ -20,7 +20,7 @@ from plait.docker.driver.networks import DockerNetworks
 from plait.model.docker import DRIVER, AddressPool, NetworkDefinition
 from plait.model.topology import span
 from plait.net.docker.containers import Container
-from plait.net.docker.engine import DockerEngine
+from plait.net.docker.engine import ContainerError, DockerEngine
 from plait.net.docker.networks import GAP, PresentNetwork
 from plait.net.unix_http import HttpError
 
@@ -197,8 +197,9 @@ class NetworkSwap:
             try:
                 await self._engine.connect(self._name, member.id, settings)
                 refusal = None
-            except HttpError as error:
-                refusal = HttpError(error.status, f"container {member.name!r} can't be connected: {error}")
+            except ContainerError as error:
+                effect = f"container {member.name!r} can't be connected"
+                refusal = ContainerError(error.status, error.text, effect=effect)
         if refusal is not None:
             raise refusal
 

@@ -32,7 +32,7 @@ from plait.model.docker import (
 )
 from plait.model.volumes import with_holders
 from plait.net.docker.containers import Container
-from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
@@ -79,7 +79,7 @@ class Clients:
         try:
             return self.caller.wait(work(self.engine()))
         except HttpError as error:
-            raise Invalid(str(error)) from None
+            raise Invalid(in_full(error)) from None
         except TROUBLE as error:
             raise Invalid(f"Docker does not answer ({error})", "check that 'docker ps' works") from None
 

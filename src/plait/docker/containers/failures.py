@@ -11,6 +11,7 @@ Rule 5: Compose replaces all containers before it starts the first, so a new one
 Rule 6: a container may fail its health check within its grace period after a stop signal, while it drains.
 Rule 7: a container has run out of memory only if SIGKILL has ended it. Docker's `OOMKilled` also stays set
 for the whole run after the kernel has killed any other of its processes (moby, daemon/monitor.go).
+Rule 8: no fault quotes Docker's error, because that may have a password, such as one in a mount's options.
 """
 
 from collections.abc import Sequence
@@ -33,7 +34,10 @@ _USUAL_GRACE_S, _UNLIMITED_GRACE_S = 10, 600
 _SIGNALLED = 128
 """A process that a signal ends has this exit code, plus the signal's number."""
 _KILLED = _SIGNALLED + 9
-_ERROR_SHOWN = 200
+_NO_START = (
+    "see 'docker inspect -f {{{{.State.Error}}}} {container}' there, fix the cause, and run "
+    "'docker start {container}'"
+)
 
 
 class Events(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -131,8 +135,24 @@ def fault_of(replicas: Sequence[Observed], host: str, now: float) -> Fault | Non
             return fault_kinds.SERVICE_UNHEALTHY(container=container.name, **named)
     for replica in replicas:
         if (reason := _failure(replica, now)) and not _has_successor(replica.container, replicas):
-            return fault_kinds.SERVICE_FAILED(container=replica.container.name, reason=reason, **named)
+            name = replica.container.name
+            fault = fault_kinds.SERVICE_FAILED(container=name, reason=reason, **named)
+            has_no_log = replica.container.has_failed_start
+            return fault.with_remedy(_NO_START.format(container=name)) if has_no_log else fault
     return None
+
+
+def may_change_silently(container: Container) -> bool:
+    """Whether a container is in a state that Docker may end without an event.
+
+    Docker may give up a restart. And it sends `health_status` only for a new status, which is "unhealthy"
+    already after a pause (moby, daemon/health.go).
+    """
+    state = container.state
+    is_unchecked = (
+        state.health is not None and state.health.status == "unhealthy" and not _is_unhealthy(container)
+    )
+    return state.status == "restarting" or (state.status == "running" and is_unchecked)
 
 
 def _is_unhealthy(container: Container) -> bool:
@@ -173,7 +193,7 @@ def _failure(replica: Observed, now: float) -> str:
     if replica.events is None or _state(replica, now) is not RunState.ENDED:
         return ""
     if state.error:
-        return f"it can't start: {' '.join(state.error.split())[-_ERROR_SHOWN:]}"
+        return "it can't start"
     if replica.events.is_interrupted:
         return "it ended with Docker or its host, and was not restarted"
     if _is_out_of_memory(replica.container):

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.containers.describing import Describer, lacks_default_route, member_of
 from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.failures import may_change_silently
 from plait.docker.containers.guests import Guest, Guests
 from plait.docker.containers.health import ApplicationHealth
 from plait.docker.containers.identities import Identities, Inspected
@@ -422,8 +423,7 @@ class ContainerFollower:
         self._queue.report(id, self._inspect, problems)
         if container is None:
             self._titles.pop(id, None)
-        # If Docker gives up a restart, it sends no event.
-        return container is None or container.state.status != "restarting"
+        return container is None or not may_change_silently(container)
 
     async def _list_created(self, id: str) -> bool:
         """List a container that has not started. Its names and labels have no effect yet."""
@@ -453,7 +453,7 @@ class ContainerFollower:
     def _failure(self, id: str, reason: str) -> str:
         name = repr(self._titles[id]) if id in self._titles else id[:12]
         return (
-            f"container {name} can't be inspected ({reason}), so its names and labels are not applied: "
+            f"container {name} can't be inspected, so its names and labels are not applied ({reason}): "
             f"check that 'docker inspect {id[:12]}' works"
         )
 

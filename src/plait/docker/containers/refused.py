@@ -9,8 +9,10 @@ Rule 3: Docker 29 removes the network from a container that is refused after `Cr
 remembers that until the container has the network again. Source: moby, daemon/container_operations.go.
 Rule 4: the error's text is enough for rules 1 and 2, because a relay notes nothing, and a controller loses
 its notes.
+Rule 5: a problem quotes only the plugin's words, because Docker's may have a password.
 """
 
+import re
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
@@ -31,6 +33,8 @@ from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
 
+_MARKED = re.compile(rf"(?:^|: ){re.escape(MARK)}(.*)")
+"""The plugin's own words. Docker puts its text before them, and further errors on further lines."""
 _OF_OLD_RELAYS = "no controller serves Docker on this host"
 """The refusal of a relay before version 0.4, which has neither the mark nor the promise."""
 _WITHOUT_PLUGIN = (SOCKET, 'plugin "plait" not found')
@@ -106,9 +110,11 @@ class RefusedStarts:
         error = "" if container is None or container.state.running else container.state.error
         if noted := [refusal for refusal in self._refusals if refusal.reason in error]:
             return max(noted, key=lambda refusal: len(refusal.reason))
-        marked = error.partition(MARK)[2]
-        if PROMISE in error or _OF_OLD_RELAYS in error:
-            return _Refusal(reason=marked or error)
+        marked = found[1] if (found := _MARKED.search(error)) else ""
+        if _OF_OLD_RELAYS in error:
+            return _Refusal(reason=marked or _OF_OLD_RELAYS)
+        if PROMISE in error:
+            return _Refusal(reason=marked or "an earlier agent has refused it")
         if marked:
             return _Refusal(reason=marked, is_lasting=True)
         if any(text in error for text in _WITHOUT_PLUGIN):

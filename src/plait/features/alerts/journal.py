@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from plait.features.alerts.faults import OVERFLOW
 from plait.features.alerts.model import Incident, Stage
 from plait.model.accepted_problems import identity_of
+from plait.model.engine_texts import without_engine_text
 from plait.model.entities import Problem
 
 RECORD_S = 10.0
@@ -219,7 +220,7 @@ def _bounded(problem: Problem) -> Problem:
         code=one_line(problem.code, _NAME_BYTES),
         subject=one_line(problem.subject, _NAME_BYTES),
         seen_by=one_line(problem.seen_by, _NAME_BYTES),
-        text=one_line(problem.text, _TEXT_BYTES),
+        text=one_line(without_engine_text(problem.text), _TEXT_BYTES),
         remedy=one_line(problem.remedy, _TEXT_BYTES),
         is_warning=problem.is_warning,
         is_planned=problem.is_planned,

@@ -131,7 +131,7 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
     if JOURNAL not in items:
         context.warn("no agent has kept a history yet: that needs a 'plait cluster', or 'plait notify set'")
     earliest = time.time() - (MAX_AGE_S if since_s is None else since_s)
-    incidents = [incident for record in readable(JournalRecord, items) for incident in record.incidents]
+    incidents = [incident for record in readable(JournalRecord, items) for incident in record.unquoted]
     incidents.sort(key=lambda incident: incident.started)
     rows = [incident_row(past) for past in incidents if past.ended is None or past.ended >= earliest]
     columns = Columns(("started", "ended", "code", "object"), if_any=("maintenance",), wide=("text",))

@@ -82,7 +82,7 @@ class Watcher:
         self._host, self._store, self._receivers = host, host.store, receivers
         self._delivery = Delivery(host.name, receivers, host.faults, host.send)
         noted = host.disk.notes(_OUTAGES, JournalRecord).get("", JournalRecord())
-        self._outages = Journal(noted.incidents)
+        self._outages = Journal(noted.unquoted)
         self._journal = Journal()
         """Empty unless this host judges."""
         self._is_judge = False
@@ -174,7 +174,7 @@ class Watcher:
         # The journal in memory is ahead of the stored one, unless another host has written that since.
         revision = as_read(items, JOURNAL).revision
         if not self._is_judge or (record.host not in ("", self._host.name) and revision != self._loaded_at):
-            self._journal.incidents = list(record.incidents)
+            self._journal.incidents = record.unquoted
             self._is_judge, self._loaded_at = True, revision
         await self._observe_verdict()
         self._announce(self._journal)

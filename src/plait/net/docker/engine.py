@@ -1,6 +1,7 @@
 """The requests that Plait sends to Docker. None of them removes a volume."""
 
 import asyncio
+import re
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
 from contextlib import aclosing, contextmanager, nullcontext, suppress
 from pathlib import Path
@@ -31,6 +32,7 @@ _EVENTS = quote('{"type":["container","network","service","node","plugin"]}')
 _ALL_TASKS = quote('{"runtime":["container","attachment",""]}')
 _NETWORK_EVENTS = quote('{"type":["network"],"event":["create","destroy"]}')
 _STOPPED = quote('{"status":["created","restarting","exited"]}')
+_OF_CONTAINERS = re.compile(r"/(containers|images|volumes)/|/networks/.*/(dis)?connect$")
 _MAX_EVENT_BYTES = 1 << 20
 _AT_ONCE = 64
 _FORBIDDEN, _NOT_FOUND, _CONFLICT, _NO_MANAGER = 403, 404, 409, 503
@@ -39,6 +41,23 @@ _FORBIDDEN, _NOT_FOUND, _CONFLICT, _NO_MANAGER = 403, 404, 409, 503
 class Transport(Protocol):
     def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
         """As `unix_http.listen`."""
+
+
+class ContainerError(HttpError):
+    """Docker's refusal of a request about containers, images or volumes.
+
+    Docker's `text` may quote a password, so `str` lacks it. Only a command on the same host may show it.
+    """
+
+    def __init__(self, status: int, text: str, *, effect: str = "") -> None:
+        answer = f"Docker answers with status {status}"
+        super().__init__(status, f"{effect}, because {answer}" if effect else answer)
+        self.text = text
+
+
+def in_full(error: Exception) -> str:
+    """Return an error with Docker's own text. It must not reach a fault, the log or the store."""
+    return f"{error}: {error.text}" if isinstance(error, ContainerError) else str(error)
 
 
 class _Created(EngineObject, frozen=True, kw_only=True):
@@ -309,7 +328,8 @@ class DockerEngine:
                 raise ConnectionResetError(reason) from None
             with suppress(msgspec.DecodeError, KeyError):
                 reason = msgspec.json.decode(reason, type=dict[str, str])["message"]
-            raise HttpError(error.status, " ".join(reason.split())) from None
+            kind = ContainerError if _OF_CONTAINERS.match(target) else HttpError
+            raise kind(error.status, " ".join(reason.split())) from None
 
 
 def _path_of(network: str) -> str:

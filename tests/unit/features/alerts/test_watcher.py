@@ -11,7 +11,7 @@ from tests.support.stores import FaultyStore
 
 from plait.agent.faults import Faults
 from plait.agent.replica.records import ReplicaRecords
-from plait.features.alerts.model import JournalRecord, Receivers
+from plait.features.alerts.model import Incident, JournalRecord, Receivers, Stage
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.features.alerts.watcher import Watcher, WatchingHost
 from plait.features.alerts.webhook import Request, Undelivered
@@ -284,3 +284,19 @@ async def test_a_manager_from_a_snapshot_sends_the_line_of_the_status(cluster: C
     cluster.store.lose()
     assert await cluster.within() == [{"+store-not-accepted h1"}]
     assert "run 'plait cluster recover' on h2" in cluster.last
+
+
+@scenario()
+async def test_dockers_text_from_an_earlier_version_is_neither_sent_nor_kept(cluster: Cluster) -> None:
+    def failed(service: str):
+        reason = "it can't start: pass=Sesame"
+        fault = fault_kinds.SERVICE_FAILED(service=service, host="h2", container="c", reason=reason)
+        return fault.of("application", "shop", "default", seen_by="h2")
+
+    await cluster.stop("h1")
+    sent = Incident(problem=failed("web"), started=T0, due=Stage.START, sent=Stage.START)
+    await cluster.put(JOURNAL, JournalRecord(host="h1", incidents=(sent,)))
+    await cluster.put(keys.health("h2"), Health(host="h2", problems=(failed("db"),)))
+    (message,) = await cluster.within()
+    assert {"+application-service-failed shop:db@h2", "-application-service-failed shop:web@h2"} <= message
+    assert "Sesame" not in cluster.last + str((await cluster.data.get([JOURNAL])).items)
