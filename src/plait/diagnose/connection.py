@@ -179,6 +179,14 @@ class ConnectionCheck:
                 return f"its answer does not come back: {reason}" if is_answer else reason
         return ""
 
+    def has_deny_rule(self, sender: Port, receiver: Port, attempt: Attempt) -> bool:
+        """Whether a rule at either end denies a connection, and not only the default of a group."""
+        ends = ((sender, Direction.EGRESS, receiver), (receiver, Direction.INGRESS, sender))
+        judgements = (
+            self._judge_port(port, way, attempt, is_outside=True, peer=peer) for port, way, peer in ends
+        )
+        return any(judgement.rule is not None and not judgement.is_allowed for judgement in judgements)
+
     def lookup_denial(self, sender: Port, name: str) -> str:
         """Return why a port may not resolve an outside name; "" if it may."""
         groups, rules = self._groups_and_rules(sender)

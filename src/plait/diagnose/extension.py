@@ -20,17 +20,13 @@ if TYPE_CHECKING:
 
 
 class ObjectOverview(NamedTuple):
-    """The state of a feature's object, for `plait status`; each of its `problems` enters the verdict.
-
-    `notices` are shown beside the verdict, and leave it well.
-    """
+    """The state of a feature's object, for `plait status`; its `problems` may also be notices."""
 
     kind: str
     name: str
     project: str
     condition: str
     problems: tuple["Fault", ...]
-    notices: tuple[str, ...] = ()
 
 
 class Detour(NamedTuple):

@@ -23,6 +23,7 @@ from plait.model import causes, fault_kinds
 from plait.model.accepted_problems import Acceptance, object_of
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.containers import lasting_name
 from plait.model.entities import (
     DEFAULT_PROJECT,
     NO_INTERFACE,
@@ -209,7 +210,8 @@ def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> F
         kind = fault_kinds.PORT_ERROR if status.state is PortState.ERROR else fault_kinds.PORT_DOWN
         state, fault = status.state.value, kind(host=host, reason=status.reason)
     fault = fault.caused_by(causes.at_port(port))
-    return FaultyPort(state, fault.of("port", port.name, port.project, seen_by=host))
+    problem, alias = fault.of("port", port.name, port.project, seen_by=host), lasting_name(port)
+    return FaultyPort(state, problem if alias == port.name else replace(problem, alias=alias))
 
 
 async def service_problems(

@@ -95,7 +95,8 @@ class HostOverview(msgspec.Struct, frozen=True, kw_only=True):
     def condition(self) -> Literal["ok", "degraded", "held", "dead"]:
         """The host's state in one word."""
         is_dead = self.state.lost_by or (not self.state.alive and self.state.health is None)
-        return "held" if self.held else "dead" if is_dead else "degraded" if self.problems else "ok"
+        is_degraded = self.port_counts or not all(problem.spares_host for problem in self.unaccepted)
+        return "held" if self.held else "dead" if is_dead else "degraded" if is_degraded else "ok"
 
     @property
     def slower_because(self) -> str | None:
@@ -264,7 +265,6 @@ class Overview(msgspec.Struct, frozen=True):
         maintenance = (entry for entry in self.acceptances if entry.is_maintenance)
         return [
             *(f"{entry.title} is in maintenance until {utc_text(entry.until)}" for entry in maintenance),
-            *(notice for feature_object in self.of_features for notice in feature_object.notices),
             *(f"notice: {line_of(notice)}" for notice in unaccepted),
         ]
 

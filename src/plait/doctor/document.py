@@ -23,7 +23,7 @@ problems by code. `explained_by` lists the codes of present problems that are li
 `plait doctor -o json` has the same codes. Some faults are found only by the doctor, because it sends probes.
 
 With a warning the object still works, at least in part. The code `other` can have either severity.
-A notice is no problem: it changes no exit code, and sends no notification.
+A notice is no problem: it changes no exit code, and only `group-drops-connection` sends a notification.
 Many problems quote an error, and then have its more exact text and remedy. The two codes
 `container-no-route` and `container-no-names` serve `plait why`; the status shows them as part of
 `containers` and `container-names`.

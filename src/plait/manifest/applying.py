@@ -1,12 +1,13 @@
 """Validating, planning and applying files.
 
 Rule 1: the whole change is rehearsed on a copy of the store, so a file that is refused changes nothing.
-Rule 2: nothing is remembered between two runs, so an interrupted one is finished by repeating it.
+Rule 2: no run depends on an earlier one, so an interrupted one is finished by repeating it.
 Rule 3: a plan ends at its first pause for the hosts, or when subnets have grown. The rest is planned anew.
-Rule 4: expectations are checked on the end of the rehearsal, before the first commit.
+Rule 4: expectations are checked on the end of the rehearsal, before the first commit. The connections
+that must never pass are stored after the last one, so that their drops send no notification.
 """
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.policy.barriers import confirming_hosts, not_confirmed, wait_all_in_force, wait_for_members
+from plait.intent.policy.expected_drops import restate
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
 from plait.manifest.kinds.project import StoredProject
@@ -38,6 +40,7 @@ from plait.manifest.text.reading import BlankKey, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_VNI, Port
+from plait.model.expected_drops import MAX_EXPECTED, ExpectedDrop
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store
 from plait.store.memory import MemoryStore
@@ -76,6 +79,7 @@ class ApplyPlan(NamedTuple):
     commits: Sequence[MergedCommit] = ()
     snapshot: Snapshot = Snapshot(ABSENT, {})
     pause: HostPause | None = None
+    expected_drops: Mapping[str, Sequence[ExpectedDrop]] = {}
 
     def after(self) -> Entities:
         """Return the project as the whole change leaves it."""
@@ -141,7 +145,7 @@ class Applier:
             if first is None or not first["commits"]:
                 plan = await self.plan()
                 plan.refuse_unexpected()
-                before = plan.before
+                before, expected_drops = plan.before, plan.expected_drops
             else:
                 plan = await self._changes()
             if not force:
@@ -154,6 +158,7 @@ class Applier:
             if done < len(plan.commits):
                 continue
             if plan.pause is None:
+                first["warnings"] += await self._store_expected(expected_drops)
                 if wait_s is not None:
                     await self._wait_in_force(before, wait_s)
                 return first
@@ -161,6 +166,17 @@ class Applier:
         raise Stale(
             f"other clients changed the same objects during {ATTEMPTS} attempts", "apply the files again"
         )
+
+    async def _store_expected(self, drops: Mapping[str, Sequence[ExpectedDrop]]) -> list[str]:
+        """Return a warning if some have no room."""
+        is_whole = self.prune is Prune.PROJECT
+        if not (drops or is_whole):
+            return []
+        excess = await restate(self.intent.store, self.intent.project, drops, is_whole=is_whole)
+        lack = (
+            f"only {MAX_EXPECTED} expectations with 'never' are kept, so drops of {excess} more send alerts"
+        )
+        return [f"{lack}: name groups instead of their members"] if excess else []
 
     async def _commit(self, plan: ApplyPlan, earlier: int, count: Callable[[int, int], None]) -> int:
         planned = earlier + len(plan.commits) + (plan.pause is not None)
@@ -180,6 +196,7 @@ class Applier:
             judge = ProjectJudge(plan.after())
             plan.report["expectations"] = list(expectations.checked(self.statements, judge))
             plan.report["warnings"] += expectations.warnings(self.statements, judge)
+            return plan._replace(expected_drops=expectations.expected_drops(self.statements, judge))
         return plan
 
     async def _changes(self) -> ApplyPlan:

@@ -20,7 +20,7 @@ MAX_PAST = 100
 
 def object_of(problem: Problem) -> str:
     """Return a problem's object as `[PROJECT/]NAME[,PEER][:PART]`, like "h1:8080/tcp" or "shop:db@h1"."""
-    text = problem.name or problem.kind
+    text = problem.alias or problem.name or problem.kind
     if problem.project not in (None, DEFAULT_PROJECT):
         text = f"{problem.project}/{text}"
     if problem.peer:

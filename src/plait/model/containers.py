@@ -9,6 +9,7 @@ A port that is not named after a container keeps its name to itself, even if a c
 So does a device, whose name means its ports in all its networks.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable
 from enum import IntEnum
@@ -17,6 +18,7 @@ from plait.model.entities import Network, Port, Subnet
 from plait.model.routers import Router
 
 PORT, CONTAINER = "port:", "container:"
+_PROVISIONAL = re.compile(r"docker-[0-9a-f]{8,}")
 
 
 def container_key(port: Port) -> tuple[str | None, str]:
@@ -43,6 +45,12 @@ def listed_name(port: Port) -> str:
     """Return a port's name; CONTAINER@HOST if a namesake on another host has left it the provisional one."""
     is_provisional = port.name.startswith("docker-") and port.container_name not in (None, port.name)
     return f"{port.container_name}@{port.host}" if is_provisional else port.name
+
+
+def lasting_name(port: Port) -> str:
+    """As `listed_name`, but also without the provisional name of a container that is not inspected yet."""
+    is_unnamed = _PROVISIONAL.fullmatch(port.name) and port.container_name in (None, port.name)
+    return f"new-container@{port.host}" if is_unnamed else listed_name(port)
 
 
 def names_container(name: str, port: Port) -> bool:

@@ -854,7 +854,9 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     `seen_by`: for an object of a project, the host whose agent has to run for the problem to show.
     `is_notice`: nobody has to fix it, so it changes no exit code and sends nothing.
     `is_planned`: it is usually a step of an operator's work, so it is sent late. `causes`: see `causes.py`.
-    `service`: the id of a load balancer whose backends are its causes.
+    `service`: the id of a load balancer whose backends are its causes. `is_news`: it is a notice that is
+    sent once. `spares_host`: its host only sees it, and is not degraded. `alias`: the name that stands for a
+    `name` that is only an id.
     """
 
     kind: str
@@ -873,6 +875,9 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults
     is_planned: bool = False
     causes: tuple[tuple[str, ...], ...] = ()
     service: str = ""
+    is_news: bool = False
+    spares_host: bool = False
+    alias: str = ""
 
 
 class RunState(StrEnum):

@@ -21,6 +21,7 @@ class Fault:
     subject: str = ""
     causes: tuple[Cause, ...] = ()
     service: str = ""
+    is_news: bool = False
 
     def __str__(self) -> str:
         return self.text
@@ -57,6 +58,8 @@ class Fault:
             is_planned=self.kind.is_planned,
             causes=self.causes,
             service=self.service,
+            is_news=self.is_news,
+            spares_host=self.kind.spares_host,
         )
 
 
@@ -68,7 +71,7 @@ class FaultKind:
     `subject`: a template for the part of the object that has the fault. It distinguishes faults of one
     kind on one object, for `plait why`, for acceptances and for notifications.
     `is_notice`: it is a state that its owner chose, or a limit of Plait's, and no part of the verdict.
-    `is_planned`: see `Problem`.
+    `is_planned` and `spares_host`: see `Problem`.
     """
 
     code: str
@@ -78,6 +81,7 @@ class FaultKind:
     is_warning: bool = False
     is_notice: bool = False
     is_planned: bool = False
+    spares_host: bool = False
     explained_by: tuple[str, ...] = ()
     check: str = ""
     subject: str = ""

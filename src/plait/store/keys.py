@@ -302,6 +302,9 @@ ACCEPTANCES = ROOT + "accepted-problems/"
 ACCEPTED_PROBLEMS = ACCEPTANCES + "all"
 """The problems that are no part of the verdict of health."""
 
+expected = KeyPattern[str]("expected/{project}")
+"""The connections that a project's applied files expect never to pass."""
+
 mesh_host = KeyPattern[str]("mesh/{name}")
 """A host's part in the mesh: public keys, endpoints and address. It lasts as long as the host is known."""
 MESH = mesh_host.prefix()

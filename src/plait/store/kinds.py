@@ -275,6 +275,7 @@ _CORE = (
     RecordKind(keys.elected.pattern, LOCAL | BUNDLED),
     RecordKind(keys.observation.pattern, LOCAL),
     RecordKind(keys.ACCEPTED_PROBLEMS, BUNDLED),
+    RecordKind(keys.expected.pattern, BUNDLED),
     RecordKind(keys.rekey.pattern, BUNDLED),
     RecordKind(keys.leftover.pattern, BUNDLED),
     RecordKind(keys.swarm("{pool}", "{address}"), BUNDLED),

@@ -111,6 +111,7 @@ def test_a_drained_backend_keeps_its_websocket_and_gets_no_request(lab, stage: S
             # A neighbour's restart deletes its route and its service, and creates both again.
             stage.engines["h2"].docker("stop", "neighbour")
             wait_until(lambda: stage.browser.request(other, stage.h1).status == 502, "the neighbour is gone")
+            assert "not available" in stage.browser.request(other, stage.h1).body
             stage.engines["h2"].docker("start", "neighbour")
             stage.browser.soon(other, stage.h1)
             assert echoes(opened)

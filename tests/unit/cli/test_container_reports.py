@@ -212,3 +212,14 @@ def test_maintenance_needs_a_clear_name_and_an_end(plait, refused) -> None:
     refused("maintenance", "start", "h2", "--for", "0", code=2, says="can't last 0 s")
     refused("maintenance", "end", "h2", says="is not in maintenance")
     assert "check the name" in plait("maintenance", "start", "application:gone").err
+
+
+@pytest.mark.parametrize(
+    ("workload", "aliases", "expected"),
+    [(None, (), "new-container@h1"), ("blog/web", ("blog-web-1",), "blog-web-1@h1")],
+)
+def test_the_problem_of_a_containers_port_is_not_listed_by_an_id(plait, workload, aliases, expected) -> None:
+    port = replace(port_of(plait, "a"), name="docker-0123456789ab", workload=workload, aliases=aliases)
+    down = PortStatus(port=port.id, host="h1", state=PortState.DOWN, reason="no link")
+    plait.put(Put(keys.bound("h1", port.id), encode(port)), Put(keys.status("h1", port.id), encode(down)))
+    assert expected in [row["object"] for row in plait.ok("problem", "list", "-o", "json").json]

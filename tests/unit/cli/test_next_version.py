@@ -6,14 +6,18 @@ import time
 import pytest
 from msgspec.structs import replace
 
+from plait.diagnose.status import overview
 from plait.features.suggest.edges import Kind, Member, Node
 from plait.features.suggest.recorder import record
 from plait.features.suggest.recording import Endpoint, merged
 from plait.features.suggest.records import MAX_OF_SENDER, RECENT_S, REPORT, Drop, DropEnd, HostDrops, latest
 from plait.features.suggest.rules import Suggestion
+from plait.features.suggest.states import DROPPED
 from plait.intent import Intent
+from plait.model.accepted_problems import object_of
 from plait.model.applications import Mode
 from plait.model.codec import encode
+from plait.store import keys
 from plait.store.api import Put
 
 from .test_containers import ask, on_store, shop, world
@@ -87,7 +91,7 @@ def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) ->
     closed.put(Put(REPORT.key("h1"), encode(HostDrops(host="h1", drops=drops))))
     status = ask(closed, "status")
     assert status["problems"] == before["problems"]
-    assert [notice.split(": ")[1] for notice in status["notices"]] == [
+    assert [notice.split(": ")[3] for notice in status["notices"]] == [
         "shop/migrate -> shop/sql tcp 5432",
         "shop/api -> shop/sql tcp 5432",
     ]
@@ -106,6 +110,34 @@ def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) ->
     for question in ("api shop/sql:22", "api a.example:1", "sql shop/migrate:1"):
         assert not ask(closed, f"why shop/{question}")["passes"]
     assert "groups: {}" in closed("suggest", "--drops").out
+
+
+@pytest.mark.ci
+def test_a_drop_is_news_unless_a_deny_rule_or_an_expectation_intends_it(closed, tmp_path) -> None:
+    def news(*expectations: str, options: tuple[str, ...] = ()) -> set[str]:
+        if expectations or options:
+            text = closed.ok("export").out + f"expect: [{', '.join(expectations)}]\n"
+            (file := tmp_path / "expect.yaml").write_text(text)
+            closed.ok("apply", "-f", str(file), *options)
+        notices = on_store(closed, overview).coded_notices
+        assert len([notice for notice in notices if notice.code == DROPPED.code]) == len(drops)
+        return {object_of(notice).removeprefix("shop:") for notice in notices if notice.is_news}
+
+    network = ask(closed, "network show inner")["id"]
+    attempts = ("shop/api", 22), ("shop/api", 23), ("shop/api", 5432), ("shop/web", 22)
+    drops = tuple(drop_of(sender, number, time.time(), network) for sender, number in attempts)
+    closed.put(Put(REPORT.key("h1"), encode(HostDrops(host="h1", drops=drops))))
+    ssh, database, of_web = "api,sql:22/tcp", "api,sql:5432/tcp", "web,sql:22/tcp"
+    assert news() == {ssh, "api,sql:23/tcp", database, of_web}
+    ask(closed, "rule add shop-sql --protocol tcp --port 23 --deny")
+    assert news() == {ssh, database, of_web}
+    assert news('{from: "group:shop-api", never: ["shop/sql:22", "shop/sql:5432/udp"]}') == {database, of_web}
+    assert news("{from: shop/web, never: 10.9.0.0/24}") == {database}, "another file keeps its expectations"
+    before = closed.stored()
+    assert (news("{from: shop/web, never: 10.9.0.0/24}"), closed.stored()) == ({database}, before)
+    assert news('{from: "group:shop-api", never: "shop/sql:5000-6000"}') == {ssh}
+    assert news(options=("--prune", "--yes")) == {ssh, database, of_web}
+    assert keys.expected("default") not in closed.stored()
 
 
 def test_a_port_scan_displaces_no_drop_of_another_service() -> None:

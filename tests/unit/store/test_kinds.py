@@ -28,7 +28,7 @@ from plait.store.kinds import (
 
 OF_MEMBERS = {
     *("cursor", "elected", "exit", "gossip", "inventory", "leftover", "listed", "problems", "store"),
-    *("swarm-catalog", "logs"),
+    *("swarm-catalog", "logs", "expected"),
     *("swarm", "swarm-labels", "spare", "forward", "reserved", "foreign", "accepted-problems", "alerts"),
 }
 """The folders besides intent in which every member of a cluster may write (`cluster/etcd/roles.py`)."""

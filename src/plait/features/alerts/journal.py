@@ -7,6 +7,8 @@ Rule 4: a problem does not end while the host that has reported it is silent.
 Rule 5: beyond `MAX_OPEN` incidents, muted ones give way. If that is not enough, one more incident says so.
 Rule 6: a planned problem is due after `PLANNED_S`, unless it has outlasted maintenance. If a problem that is
 planned or in maintenance gets another cause, that has to last `HOLD_S`, too.
+Rule 7: news, such as a dropped connection, has a start but no end. It is new again after `FAMILIAR_S` without
+it, so a nightly or weekly job sends one message. It takes no room from the open problems.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Set
@@ -29,16 +31,33 @@ END_HOLDS_S = (HOLD_S, HOLD_S, 3600.0, 6 * 3600.0)
 BRIEF_WINDOW_S, BRIEF_SUM_S = 900.0, 450.0
 """A problem that never lasts `HOLD_S` is due once it has filled this much of that window."""
 MAX_INCIDENTS, MAX_OPEN, MAX_AGE_S = 200, 100, 90 * DAY_S
+MAX_NEWS, FAMILIAR_S = 64, 8 * DAY_S
 _TEXT_BYTES, _NAME_BYTES = 600, 150
 """With these limits a journal fits into one commit."""
 _OVERFLOW = OVERFLOW(count=MAX_OPEN).of("cluster", "")
 
 
 class Journal:
-    """`incidents`: the oldest first."""
+    """`incidents` and `news`: the oldest first."""
 
     def __init__(self, incidents: Iterable[Incident] = ()) -> None:
         self.incidents = list(incidents)
+        self.news: list[Incident] = []
+
+    def observe_news(self, notices: Iterable[Problem], now: float) -> None:
+        """Apply rule 7 to the present news. Call it before `observe`, which makes room in the record."""
+        present = {identity_of(notice): notice for notice in map(_bounded, notices)}
+        known = []
+        for incident in self.news:
+            if present.pop(identity_of(incident.problem), None):
+                known.append(replace(incident, started=min(now, incident.started), ended=None))
+            elif incident.due is Stage.START and now - (incident.ended or now) < FAMILIAR_S:
+                known.append(replace(incident, ended=incident.ended or now))
+        past = [incident for incident in known if incident.ended and incident.sent is Stage.START]
+        displaced = past[: max(0, len(known) + len(present) - MAX_NEWS)]
+        self.news = [incident for incident in known if incident not in displaced]
+        self.news += [Incident(problem=notice, started=now) for notice in present.values()]
+        del self.news[MAX_NEWS:]
 
     def observe(
         self,
@@ -77,32 +96,35 @@ class Journal:
     def announce(self, now: float, is_muted: Callable[[Problem], bool]) -> None:
         """Make events due by rules 1 to 3. A muted problem has no start, but a due start gets its end."""
         waits_s: dict[int, float] = {}
-        for index, incident in enumerate(self.incidents):
+        both = [*self.incidents, *self.news]
+        for index, incident in enumerate(both):
             if incident.ended is None and incident.due is Stage.NONE and not is_muted(incident.problem):
                 waits_s[index] = self._start_due_at(incident, now) - now
-            elif incident.ended is not None and incident.due is Stage.START:
+            elif incident.ended is not None and incident.due is Stage.START and index < len(self.incidents):
                 waits_s[index] = incident.ended + self._end_hold_s(incident) - now
         if all(wait_s > 0 for wait_s in waits_s.values()):
             return
         for index, wait_s in waits_s.items():
             if wait_s <= HOLD_S / 2:
-                incident = self.incidents[index]
-                self.incidents[index] = replace(incident, due=Stage(incident.due + 1))
+                both[index] = replace(both[index], due=Stage(both[index].due + 1))
+        self.incidents, self.news = both[: len(self.incidents)], both[len(self.incidents) :]
 
     def unsent(self) -> list[Incident]:
         """Return the incidents of the next message."""
-        return [incident for incident in self.incidents if incident.sent < incident.due]
+        return [incident for incident in (*self.incidents, *self.news) if incident.sent < incident.due]
 
     def mark_sent(self, sent: Iterable[Incident]) -> None:
         """Note that the receiver has a result of `unsent`. More may have become due since."""
         stages = {(identity_of(incident.problem), incident.started): incident.due for incident in sent}
-        for index, incident in enumerate(self.incidents):
-            if stage := stages.get((identity_of(incident.problem), incident.started)):
-                self.incidents[index] = replace(incident, sent=stage, due=max(stage, incident.due))
+        for incidents in (self.incidents, self.news):
+            for index, incident in enumerate(incidents):
+                if stage := stages.get((identity_of(incident.problem), incident.started)):
+                    incidents[index] = replace(incident, sent=stage, due=max(stage, incident.due))
 
     def withdraw(self) -> None:
         """Forget all messages, because there is no receiver. A later one gets the problems of its time."""
-        self.incidents = [replace(incident, due=Stage.NONE, sent=Stage.NONE) for incident in self.incidents]
+        for incidents in (self.incidents, self.news):
+            incidents[:] = (replace(incident, due=Stage.NONE, sent=Stage.NONE) for incident in incidents)
 
     def recorded(self, now: float) -> tuple[Incident, ...]:
         """Return the incidents that are worth saving. Their causes may be many, and each verdict has them."""
@@ -111,7 +133,7 @@ class Journal:
 
     def is_settled(self, now: float) -> bool:
         """Whether the last start or end is so old that rule 1 has decided on it."""
-        events = (incident.ended or incident.worsened or incident.started for incident in self.incidents)
+        events = (one.ended or one.worsened or one.started for one in (*self.incidents, *self.news))
         return all(abs(now - event) > 2 * HOLD_S for event in events)
 
     @property
@@ -167,9 +189,27 @@ class Journal:
         dropped = {old for old in closed if _is_brief(old, now) or now - (old.ended or now) > MAX_AGE_S}
         # The oldest go first, but those that the receiver still lacks go last.
         for incident in sorted(closed, key=lambda old: old.sent < old.due):
-            if len(self.incidents) - len(dropped) > MAX_INCIDENTS:
+            if len(self.incidents) + len(self.news) - len(dropped) > MAX_INCIDENTS:
                 dropped.add(incident)
         self.incidents = [incident for incident in self.incidents if incident not in dropped]
+
+
+def joined_outages(incidents: Iterable[Incident]) -> list[Incident]:
+    """Return the incidents of several hosts' journals; those of one problem that overlap become one."""
+    joined: list[Incident] = []
+    last: dict[tuple[str, str], int] = {}
+    for incident in sorted(incidents, key=lambda incident: incident.started):
+        index = last.setdefault(identity_of(incident.problem), len(joined))
+        earlier = joined[index] if index < len(joined) else None
+        if earlier is None or (earlier.ended is not None and earlier.ended + RECORD_S < incident.started):
+            last[identity_of(incident.problem)] = len(joined)
+            joined.append(incident)
+        else:
+            ended = earlier.ended and incident.ended and max(earlier.ended, incident.ended)
+            joined[index] = replace(
+                earlier, ended=ended, maintenance=earlier.maintenance or incident.maintenance
+            )
+    return joined
 
 
 def _is_closed(incident: Incident) -> bool:
@@ -216,6 +256,7 @@ def _bounded(problem: Problem) -> Problem:
         kind=one_line(problem.kind, _NAME_BYTES),
         name=one_line(problem.name, _NAME_BYTES),
         project=problem.project and one_line(problem.project, _NAME_BYTES),
+        alias="" if problem.peer else one_line(problem.alias, _NAME_BYTES),  # Both would exceed a commit.
         peer=one_line(problem.peer, _NAME_BYTES),
         code=one_line(problem.code, _NAME_BYTES),
         subject=one_line(problem.subject, _NAME_BYTES),

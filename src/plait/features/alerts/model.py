@@ -64,12 +64,16 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class JournalRecord(Entity, frozen=True, kw_only=True, gc=False):
-    """The incidents, the oldest first, and the host that keeps them."""
+    """The incidents, the oldest first, and the host that keeps them.
+
+    `news` is a field of its own, because an earlier version would send the end of an unknown incident.
+    """
 
     kind: ClassVar[str] = "journal of problems"
 
     host: str = ""
     incidents: tuple[Incident, ...] = ()
+    news: tuple[Incident, ...] = ()
 
     @property
     def unquoted(self) -> list[Incident]:

@@ -12,7 +12,7 @@ from plait.diagnose.problems import line_of
 from plait.diagnose.status import overview, settled_overview
 from plait.features.alerts import commands
 from plait.features.alerts.acceptances import LONGEST_MAINTENANCE_S, InForce, change, check_texts
-from plait.features.alerts.journal import MAX_AGE_S
+from plait.features.alerts.journal import MAX_AGE_S, joined_outages
 from plait.features.alerts.maintenance import maintenance
 from plait.features.alerts.messages import IncidentRow, incident_row
 from plait.features.alerts.model import JournalRecord
@@ -26,7 +26,7 @@ from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
 from plait.store import keys
-from plait.store.reads import read_all, readable
+from plait.store.reads import below, read_all, readable
 
 _LONGEST_S = 3650 * 86400
 _SEE_LIST = "'plait problem list' shows the codes and objects"
@@ -131,7 +131,10 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
     if JOURNAL not in items:
         context.warn("no agent has kept a history yet: that needs a 'plait cluster', or 'plait notify set'")
     earliest = time.time() - (MAX_AGE_S if since_s is None else since_s)
-    incidents = [incident for record in readable(JournalRecord, items) for incident in record.unquoted]
+    verdict = next(readable(JournalRecord, below(items, JOURNAL)), JournalRecord())
+    of_hosts = readable(JournalRecord, {key: item for key, item in items.items() if key != JOURNAL})
+    outages = joined_outages(incident for record in of_hosts for incident in record.unquoted)
+    incidents = [*verdict.unquoted, *verdict.news, *outages]
     incidents.sort(key=lambda incident: incident.started)
     rows = [incident_row(past) for past in incidents if past.ended is None or past.ended >= earliest]
     columns = Columns(("started", "ended", "code", "object"), if_any=("maintenance",), wide=("text",))

@@ -174,7 +174,7 @@ class Watcher:
         # The journal in memory is ahead of the stored one, unless another host has written that since.
         revision = as_read(items, JOURNAL).revision
         if not self._is_judge or (record.host not in ("", self._host.name) and revision != self._loaded_at):
-            self._journal.incidents = record.unquoted
+            self._journal.incidents, self._journal.news = record.unquoted, list(record.news)
             self._is_judge, self._loaded_at = True, revision
         await self._observe_verdict()
         self._announce(self._journal)
@@ -188,7 +188,7 @@ class Watcher:
 
     def _resign(self) -> None:
         self._is_judge = False
-        self._journal.incidents = []
+        self._journal.incidents, self._journal.news = [], []
 
     async def _observe_verdict(self) -> None:
         try:
@@ -199,6 +199,7 @@ class Watcher:
             return
         states = [host.state for host in seen.hosts]
         silent = {state.host.name for state in states if state.health is None or state.lost_by}
+        self._journal.observe_news((one for one in seen.coded_notices if one.is_news), self._host.now())
         self._observe(self._journal, seen.present, silent)
 
     # -- outages
@@ -290,7 +291,9 @@ class Watcher:
             journal.withdraw()
 
     def _record_of(self, journal: Journal) -> JournalRecord:
-        return JournalRecord(host=self._host.name, incidents=journal.recorded(self._host.now()))
+        return JournalRecord(
+            host=self._host.name, incidents=journal.recorded(self._host.now()), news=tuple(journal.news)
+        )
 
     async def _save(self, journal: Journal, key: str, items: Items) -> bool:
         """Write a journal if it differs. Return False if another host has written it since `items`."""

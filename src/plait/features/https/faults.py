@@ -24,7 +24,10 @@ DENIED = FaultKind(
     "allow group plait-proxy by a rule, and see 'plait why {question}'",
 )
 ORDERING = FaultKind(
-    "certificate-pending", "{site} has no certificate yet", f"wait a moment, or see {JOURNAL}"
+    "certificate-pending",
+    "{site} has no certificate yet",
+    f"wait a moment, or see {JOURNAL}",
+    spares_host=True,
 )
 ORDER_FAILED = FaultKind(
     "certificate-failed",
@@ -32,12 +35,14 @@ ORDER_FAILED = FaultKind(
     "let all its DNS records name hosts with a proxy, open port 80 to the CA, and run "
     "'systemctl restart plait-proxy'",
     explained_by=(PROXY_LOST.code,),
+    spares_host=True,
 )
 RATE_LIMITED = FaultKind(
     "certificate-rate-limited",
     "{site} {state} ({reason})",
     "wait for the time that the CA names, because a restart does not help, and take this host out of the "
     "name's DNS records until then",
+    spares_host=True,
 )
 OWN_EXPIRES = FaultKind(
     "certificate-expires", "{site} {state}", "renew {file}, which the proxy then reads again"
@@ -64,17 +69,20 @@ BACKEND_SILENT = FaultKind(
     "name the port at which the server listens, like plait.http={host}:3000, and bind it to all addresses",
     explained_by=(DENIED.code, "service-dead"),
     subject="{site}",
+    spares_host=True,
 )
 BACKEND_NO_TLS = FaultKind(
     "site-backend-no-tls",
     "{site} answers 502, because its backends speak no TLS at port {port}",
     "name their port for TLS, or remove plait.http.backend=https",
+    spares_host=True,
 )
 BACKEND_NO_HTTP = FaultKind(
     "site-backend-no-http",
     "{site} answers 502, because its backends speak no plain HTTP at port {port}",
     "name their port for HTTP, or add plait.http.backend=https or grpc",
     is_warning=True,
+    spares_host=True,
 )
 SCHEME_HTTP = FaultKind(
     "site-scheme-http",

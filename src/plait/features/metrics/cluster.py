@@ -37,4 +37,4 @@ async def cluster_samples(store: Store) -> list[Sample]:
 def _state(host: HostOverview) -> str:
     if host.state.health is None or host.state.lost_by:
         return "resting" if host.state.alive else "dead"
-    return "degraded" if host.unaccepted else "ok"
+    return "ok" if all(problem.spares_host for problem in host.unaccepted) else "degraded"

@@ -75,7 +75,7 @@ async def recent_drops(intent: Intent) -> Recording:
     drops, groups = await lasting_drops(intent.store, intent.project), await intent.groups.list()
     # The other ports tell whether a group has further members.
     ports = [port for port in await intent.ports.list() if has_lasting_name(port)]
-    ports += (port for _, *ends in drops for port in ends)
+    ports += (port for lasting in drops for port in (lasting.sender, lasting.receiver))
     members = members_of(ports, {group.id: group.name for group in groups}, {})
     networks = {node_of(port): port.network for port in ports}
     now = time.time()
@@ -93,7 +93,7 @@ async def recent_drops(intent: Intent) -> Recording:
                 last=drop.last,
                 is_dropped=True,
             )
-            for drop, sender, receiver in drops
+            for drop, sender, receiver, _ in drops
         ],
     )
 

@@ -1,4 +1,4 @@
-"""Expectations: connections that must pass, or must not, once the files are applied. No store has them."""
+"""Expectations: connections that must pass, or must not, once the files are applied."""
 
 import re
 from dataclasses import dataclass

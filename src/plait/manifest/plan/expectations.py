@@ -20,6 +20,7 @@ from plait.manifest.text.reading import BlankKey, Statement, suggestion
 from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.containers import container_key
+from plait.model.expected_drops import ExpectedDrop, NamedEnd
 from plait.model.policy import Protocol
 from plait.model.services import ANY_PORT, Backend, Service
 from plait.model.sites import Site
@@ -69,6 +70,37 @@ def warnings(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) ->
             for source, target in product(stated.from_, stated.never):
                 for site in _exposing(judge, parse_end(source), parse_end(target)):
                     yield f"{statement.place}: {source} reaches {target} through the site {site.name}"
+
+
+def expected_drops(
+    statements: Sequence[Statement | BlankKey], judge: ProjectJudge
+) -> dict[str, list[ExpectedDrop]]:
+    """Return the connections within the project that must never pass, by source. `checked` comes first."""
+    drops: dict[str, list[ExpectedDrop]] = {}
+    for statement in statements:
+        if isinstance(statement, Statement) and isinstance(stated := statement.object, ExpectationObject):
+            for source in stated.from_:
+                drops.setdefault(source, []).extend(
+                    ExpectedDrop(source, sender, receiver, protocol, ports)
+                    for sender, _, _ in _named_inside(judge, parse_end(source))
+                    for target in map(parse_end, stated.never)
+                    for receiver, protocol, ports in _named_inside(judge, target)
+                )
+    return drops
+
+
+def _named_inside(
+    judge: ProjectJudge, end: ExpectedEnd
+) -> Iterator[tuple[NamedEnd, Protocol, tuple[int, int] | None]]:
+    """A name also stands for later members. A service stands for its present backends, at their ports."""
+    if end.name == INTERNET or _site(judge, end):
+        return
+    if end.kind != "service":
+        yield NamedEnd(end.name, end.kind), end.protocol, end.ports
+    for service in judge.entities.own(Service):
+        if service.name == end.name and end.kind in ("", "service"):
+            for party, protocol, ports in _backends(judge, service, end):
+                yield NamedEnd(party.name), protocol, ports
 
 
 def _exposing(judge: ProjectJudge, source: ExpectedEnd, target: ExpectedEnd) -> Iterator[Site]:

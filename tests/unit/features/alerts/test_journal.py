@@ -5,8 +5,16 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from plait.features.alerts.journal import DAY_S, MAX_AGE_S, MAX_INCIDENTS, MAX_OPEN, Journal
-from plait.features.alerts.model import JournalRecord, Stage
+from plait.features.alerts.journal import (
+    DAY_S,
+    MAX_AGE_S,
+    MAX_INCIDENTS,
+    MAX_NEWS,
+    MAX_OPEN,
+    Journal,
+    joined_outages,
+)
+from plait.features.alerts.model import Incident, JournalRecord, Stage
 from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Problem
@@ -25,6 +33,8 @@ def messages(verdict: Callable[[int], list[Problem]], until_s: float, step_s: in
     journal, sent = Journal(), {}
     for time_s in range(0, int(until_s), step_s):
         problems = verdict(time_s)
+        journal.observe_news((problem for problem in problems if problem.is_news), T0 + time_s)
+        problems = [problem for problem in problems if not problem.is_news]
         journal.observe(problems, T0 + time_s, silent={"h1"} if DEAD in problems else set())
         journal.announce(T0 + time_s, lambda problem: False)
         if unsent := journal.unsent():
@@ -90,9 +100,11 @@ def test_the_journal_is_bounded_in_number_size_and_age() -> None:
     fields = dict.fromkeys(("kind", "text", "remedy", "project", "peer", "code", "subject", "seen_by"), long)
     for turn in range(4):
         problems = [Problem(name=f"{turn}-{number}{long}", **fields) for number in range(MAX_OPEN + 5)]
+        journal.observe_news(problems, T0 + 20 * turn)
         journal.observe(problems, T0 + 20 * turn)
-    assert len(journal.incidents) == MAX_INCIDENTS
-    assert len(encode(JournalRecord(incidents=tuple(journal.incidents)))) < MAX_COMMIT_BYTES
+    assert (len(journal.incidents), len(journal.news)) == (MAX_INCIDENTS - MAX_NEWS, MAX_NEWS)
+    record = JournalRecord(incidents=tuple(journal.incidents), news=tuple(journal.news))
+    assert len(encode(record)) < MAX_COMMIT_BYTES
     journal.observe([], T0 + 100)
     journal.observe([], T0 + 101 + MAX_AGE_S)
     assert journal.incidents == []
@@ -114,3 +126,30 @@ def test_accepted_problems_give_way() -> None:
         journal.announce(T0 + time_s, is_muted)
     assert [incident.problem.name for incident in journal.unsent()] == ["db"]
     assert len(journal.incidents) == MAX_OPEN
+
+
+DROP = Problem(kind="application", name="drop", text="dropped", is_notice=True, is_news=True)
+
+
+def test_news_is_sent_once_without_an_end_until_it_was_absent_for_eight_days() -> None:
+    nights = [(DROP, int(day * DAY_S), int((day + 0.5) * DAY_S)) for day in (0, 1, 2, 9, 18)]
+    assert messages(during(*nights), 20 * DAY_S, 3600) == {3600: "+drop", 18 * DAY_S + 3600: "+drop"}
+    assert messages(during((DROP, 0, 50)), 900) == {}, "a rule has allowed it in time"
+
+
+def test_a_flood_of_news_is_one_message_and_delays_no_problem() -> None:
+    flood = [replace(DROP, subject=str(number)) for number in range(2 * MAX_OPEN)]
+    sent = messages(lambda time_s: flood + [DB] * (time_s >= 120), 300, 60)
+    assert sent == {60: " ".join(["+drop"] * MAX_NEWS), 180: "+db"}
+
+
+def test_past_news_makes_room_for_new() -> None:
+    past = [replace(DROP, subject=str(number)) for number in range(MAX_NEWS)]
+    assert messages(lambda time_s: past if time_s < 120 else [DROP], 300, 60)[180] == "+drop"
+
+
+def test_the_outages_that_two_hosts_have_seen_at_once_are_one() -> None:
+    spans = (0, 40), (20, 90), (95, 100), (500, 600)
+    outages = [Incident(problem=DEAD, started=T0 + start, ended=T0 + end) for start, end in spans]
+    joined = joined_outages([*outages, Incident(problem=DB, started=T0 + 30, ended=T0 + 35)])
+    assert [(one.started - T0, one.ended - T0) for one in joined] == [(0, 100), (30, 35), (500, 600)]

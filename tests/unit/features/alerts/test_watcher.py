@@ -300,3 +300,15 @@ async def test_dockers_text_from_an_earlier_version_is_neither_sent_nor_kept(clu
     (message,) = await cluster.within()
     assert {"+application-service-failed shop:db@h2", "-application-service-failed shop:web@h2"} <= message
     assert "Sesame" not in cluster.last + str((await cluster.data.get([JOURNAL])).items)
+
+
+@scenario()
+async def test_news_is_sent_once_although_the_judge_changes(cluster: Cluster) -> None:
+    notice = replace(fault_kinds.STALE_NAT(error="").of("host", "h2"), is_notice=True)
+    news = replace(notice, code="news", is_news=True)
+    await cluster.put(keys.health("h2"), Health(host="h2", notices=(notice, news)))
+    assert await cluster.within() == [{"+news h2"}]
+    await cluster.stop("h1")
+    assert await cluster.within() == [{"+host-dead h1"}]
+    await cluster.repair()
+    assert await cluster.within(200) == []

@@ -9,7 +9,8 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from plait.diagnose.bundle.redaction import Redactor
-from plait.features.https import label
+from plait.diagnose.status import HostOverview, Overview
+from plait.features.https import faults, label
 from plait.features.https.model import PLAIN, HttpRoute, RouteOptions
 from plait.features.https.proxy import caddy, proxy
 from plait.features.https.proxy.addresses import dialled_ports
@@ -19,9 +20,11 @@ from plait.features.https.settings import ProxySettings
 from plait.features.https.syntax import MAX_NAME, host_name, route_name
 from plait.frontends.engines.labels import OPTIONS
 from plait.intent import Intent, Taken
+from plait.intent.cluster.host_states import HostState
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import decode
+from plait.model.entities import Health, Host, LiveHost
 from plait.store.memory import MemoryStore
 
 NAME = "shop.example.com"
@@ -233,3 +236,14 @@ def test_options_take_lists_and_each_mistake_has_its_own_remedy(plait, refused) 
         (f"--user={USER.replace('$', '$$')}", "only in a Compose file"),
     ):
         refused("http", "set", NAME, option, says=says)
+
+
+def test_a_name_without_dns_has_a_short_reason_and_does_not_degrade_its_host() -> None:
+    url = f"http://{NAME}/.well-known/acme-challenge/{'aZ_-' * 11}"
+    fault = proxy._certificate_fault(NAME, None, f'Get "{url}": could not resolve URL "{url}"', ())
+    assert fault.problem == f'{NAME} has no certificate (could not resolve URL "http://{NAME}")'
+    for problem, condition in ((fault, "ok"), (faults.LEFTOVERS(error=""), "degraded")):
+        health = Health(host="h1", problems=(problem.of("host", "h1"),))
+        state = HostState(host=Host(name="h1"), live=LiveHost(name="h1", vtep="192.0.2.1"), health=health)
+        seen = Overview((HostOverview(state=state),))
+        assert (seen.hosts[0].condition, seen.is_well) == (condition, False)

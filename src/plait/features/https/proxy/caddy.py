@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
@@ -30,6 +31,9 @@ _ANSWERS_WITHIN_S = 20.0
 _HANDSHAKE_S = 2.0
 _LOG_TAIL_BYTES = 256 * 1024
 _LONGEST_REASON = 300
+_CHALLENGE = re.compile(r"/\.well-known/acme-challenge/[\w-]*")
+_REQUEST = re.compile(r'Get "[^"]*/\.well-known/acme-challenge/[\w-]*": ')
+"""Go's HTTP client puts this before each of its errors."""
 _LONGEST_NOTICE = timedelta(days=23)
 """A quarter of Let's Encrypt's lifetime. An own certificate may last for years."""
 _USES = {
@@ -209,6 +213,11 @@ def failures(settings: ProxySettings) -> dict[str, str]:
                     failure.error if RATE_LIMITED in failure.error else detail or failure.error
                 )
     return found
+
+
+def without_challenge(reason: str) -> str:
+    """Return a CA's reason without the challenge's path, which is long and new in each order."""
+    return _CHALLENGE.sub("", _REQUEST.sub("", reason))
 
 
 def printable(reason: str) -> str:

@@ -27,11 +27,24 @@ STREAMS_OUTLIVE_RELOAD = "stream_close_delay"
 """A field that Caddy knows since 2.7. Without it, each reload closes all WebSockets."""
 FINDS_CLIENTS = "trusted_proxies_strict"
 """A field that Caddy knows since 2.8. Without it, a client behind a trusted proxy can forge its address."""
-_ACCESS_LOG = "http.log.access"
+_ACCESS_LOG, _ERROR_LOG = "http.log.access", "http.log.error"
 _CHALLENGES_PORT = 8080
 """Caddy answers only its own challenges here, so none is passed on twice. It is not published."""
 _FAIL = {"handle": [{"handler": "static_response", "status_code": "{http.error.status_code}"}]}
 """An error that a site's own routes don't answer keeps its status."""
+_UNAVAILABLE = {
+    "match": [{"vars": {"{http.error.status_code}": ["502", "503", "504"]}}],
+    "handle": [
+        {
+            "handler": "static_response",
+            "status_code": "{http.error.status_code}",
+            "headers": {"Content-Type": ["text/plain; charset=utf-8"], "Cache-Control": ["no-store"]},
+            "body": "This site is not available at the moment (error {http.error.status_code}). "
+            "Please try again later.\n",
+        }
+    ],
+}
+"""The page for visitors if no backend answers. Caddy's own is empty."""
 _FORGEABLE = [
     "forwarded",
     # CGI and WSGI read "_" as "-". Caddy replaces the usual spellings itself.
@@ -133,7 +146,12 @@ def idle(settings: ProxySettings) -> Json:
         "level": "ERROR",
     }
     # Caddy logs each poll of the agent at INFO, and ignores `exclude` there (its pull request 6995).
-    logs: Json = {"default": {"level": "WARN", "exclude": ["admin.api", _ACCESS_LOG]}, "orders": failures}
+    logs: Json = {
+        "default": {"level": "WARN", "exclude": ["admin.api", _ACCESS_LOG, _ERROR_LOG]},
+        "orders": failures,
+    }
+    # Caddy logs an error at DEBUG if a route has answered it, as `_UNAVAILABLE` does.
+    logs["errors"] = {"level": "DEBUG", "include": [_ERROR_LOG]}
     if settings.has_access_log:
         logs["access"] = {
             "writer": {"output": "stdout"},
@@ -161,6 +179,7 @@ class Configuration:
         trusted = list(self.settings.trusted_proxies)
         plain = [{"match": [{"path": ["/.well-known/acme-challenge/*"]}], "handle": _ask_all_proxies()}]
         public: Json = {"logs": {}} if self.settings.has_access_log else {}
+        public["errors"] = {"routes": [_UNAVAILABLE]}
         if trusted:
             was_secure = {"remote_ip": {"ranges": trusted}, "header": {"X-Forwarded-Proto": ["https"]}}
             plain.append(_when(was_secure, _subroute(*routes), _answer(404)))
@@ -226,7 +245,9 @@ class Configuration:
         if (custom := self.settings.custom.get(host)) is None:
             return _subroute(_HOLD_SMALL_BODY, *forward)
         upstream = {"handle": [{"handler": "vars", "upstream": str(route.target)}]}
-        errors = {"errors": {"routes": [*custom.error_routes, _FAIL]}} if custom.error_routes else {}
+        errors = (
+            {"errors": {"routes": [*custom.error_routes, _UNAVAILABLE, _FAIL]}} if custom.error_routes else {}
+        )
         return _subroute(_HOLD_SMALL_BODY, upstream, *custom.routes, *forward) | errors
 
     def _forwards(self, name: str, route: Route) -> Iterator[Json]:

@@ -351,4 +351,5 @@ def _certificate_fault(
     if file := next((each.file for each in own if each.covers(name)), None):
         return faults.OWN_EXPIRES(site=name, state=state, file=file)
     kind = faults.RATE_LIMITED if caddy.RATE_LIMITED in (reason or "") else faults.ORDER_FAILED
-    return kind(site=name, state=state, reason=caddy.printable(reason or "it is not renewed"))
+    reason = caddy.without_challenge(reason or "it is not renewed")
+    return kind(site=name, state=state, reason=caddy.printable(reason))
