@@ -3,14 +3,19 @@
 Rule 1: Docker says whether a service runs. Its ports count only on a host that does not report that.
 Rule 2: a placed server that does not run is one problem. If it has failed, that problem has the reason.
 Rule 3: the problem is planned if the owner has stopped or removed the server's containers.
+Rule 4: while a server is stopped on purpose, the unhealthy and restarting containers of its project are
+planned, too, because they may only lack that server.
 """
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace
 
 from plait.diagnose.containers import ContainerReports, start_remedy
+from plait.diagnose.idle_services import IdleServices
 from plait.intent.cluster.applications import container_ports
+from plait.intent.cluster.containers import read_containers
 from plait.intent.cluster.host_states import HostState
 from plait.model import causes, fault_kinds
 from plait.model.applications import (
@@ -22,8 +27,10 @@ from plait.model.applications import (
     open_services,
     running_ports,
 )
+from plait.model.compose_projects import ProjectName
 from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
+from plait.model.messages import Message
 from plait.model.policy import Group
 from plait.model.service_data import GUIDE, ServiceData
 from plait.model.volumes import separate_copies
@@ -45,9 +52,13 @@ async def application_problems(
     applications, reports = list(readable(Application, items)), ContainerReports(hosts)
     dead = {state.host.name for state in hosts if state.is_down} - held
     placed = {(application.project, application.name) for application in applications}
+    idle = IdleServices(await read_containers(store, hosts=hosts), applications, reports, time.time())
     problems = [
-        failure for failure in reports.failures.values() if (failure.project, failure.name) not in placed
+        _beside_stopped(failure, idle.just_stopped(key))
+        for (_, project, _), failure in reports.failures.items()
+        if (key := ProjectName(project, failure.name)) not in placed
     ]
+    problems += idle.notices()
     for project in {application.project for application in applications}:
         ports = await container_ports(store, project)
         ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]
@@ -55,12 +66,21 @@ async def application_problems(
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):
             deployment = _Deployment(application, reports, ports, held)
-            problems += deployment.problems()
+            problems += deployment.problems(idle.just_stopped(ProjectName(project, application.name)))
             for name in open_services(application, ports, groups):
                 problems.append(
                     deployment.problem(fault_kinds.SERVICE_OPEN(service=name, **deployment.named))
                 )
     return problems
+
+
+def _beside_stopped(failure: Problem, stopped: Iterable[str]) -> Problem:
+    """Apply rule 4."""
+    if failure.code == fault_kinds.SERVICE_FAILED.code or not (names := sorted({*stopped})):
+        return failure
+    problem = Message.ending_in(failure.text, failure.remedy).problem
+    cause = f"{', '.join(map(repr, names))} {'are' if names[1:] else 'is'} stopped"
+    return replace(failure, text=f"{problem}, while {cause}: {failure.remedy}", is_planned=True)
 
 
 class _Deployment:
@@ -94,7 +114,7 @@ class _Deployment:
     def problem(self, fault: Fault, *, seen_by: str = "") -> Problem:
         return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
 
-    def problems(self) -> Iterator[Problem]:
+    def problems(self, just_stopped: Iterable[str]) -> Iterator[Problem]:
         if self._application.is_ended:
             yield self.problem(fault_kinds.APPLICATION_ENDING(**self.named))
             return
@@ -107,7 +127,8 @@ class _Deployment:
                 yield from self._of_replicas(service)
             elif self._missing_on(service):
                 absent.append(service)
-        failures = list(self._of_failures(absent))
+        planned = (one.name for one in absent if self._is_planned(one, self._missing_on(one)))
+        failures = list(self._of_failures(absent, {*planned, *just_stopped}))
         yield from failures
         stopped = [one for one in absent if not any((one.name, host) in self._failures for host in one.hosts)]
         if stopped and not failures and not any(self._runs_on.values()):
@@ -183,13 +204,13 @@ class _Deployment:
                 fault = fault_kinds.REPLICA_STOPPED(service=service.name, host=host)
                 yield replace(self._of_stopped(fault, [service], [host]), seen_by=host)
 
-    def _of_failures(self, absent: Sequence[ApplicationService]) -> Iterator[Problem]:
+    def _of_failures(self, absent: Sequence[ApplicationService], stopped: Set[str]) -> Iterator[Problem]:
         """A running service may fail for lack of an `absent` one, so maintenance of that host covers it."""
         lacking = causes.on_hosts(*sorted({host for service in absent for host in service.hosts}))
         for (name, host), failure in self._failures.items():
             service = self._application.service_named(name) or ApplicationService(name=name)
             if failure.code != fault_kinds.SERVICE_FAILED.code:
-                yield replace(failure, causes=(lacking,) if lacking else ())
+                yield _beside_stopped(replace(failure, causes=(lacking,) if lacking else ()), stopped)
             elif service in absent:
                 yield replace(failure, code=fault_kinds.SERVICE_STOPPED.code, subject=name)
             elif host in self._missing_on(service):
@@ -213,12 +234,16 @@ class _Deployment:
             fault = fault.with_remedy(fault.remedy + _RESTORE_FIRST)
         elif sum(bool(own) for of_host in idle.values() for own in of_host) == len(missing):
             fault = fault.with_remedy(start_remedy({host: sum(idle[host], ()) for host in hosts}))
-        is_planned = all(
-            host in self._reports.services and self._state(service, host) is not RunState.ENDED
-            for service, host in missing
-        )
+        is_planned = all(self._is_planned(service, [host]) for service, host in missing)
         located = (causes.on_hosts(host) for host in sorted({host for _, host in missing}))
         return replace(self.problem(fault.caused_by(*located)), is_planned=is_planned)
+
+    def _is_planned(self, service: ApplicationService, hosts: Iterable[str]) -> bool:
+        """Whether its owner has stopped or removed a service on all of these hosts."""
+        return all(
+            host in self._reports.services and self._state(service, host) is not RunState.ENDED
+            for host in hosts
+        )
 
     def _is_barred(self, workload: str, host: str) -> bool:
         """Whether a service or its data belongs to another machine, so that nobody is to start it here."""

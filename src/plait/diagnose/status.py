@@ -268,6 +268,11 @@ class Overview(msgspec.Struct, frozen=True):
             *(f"notice: {line_of(notice)}" for notice in unaccepted),
         ]
 
+    def visible(self, *, is_admin: bool) -> "Overview":
+        """Only admins see the containers that are in no project."""
+        hidden = () if is_admin else (fault_kinds.APPLICATION_UNWATCHED.code,)
+        return replace(self, others=tuple(problem for problem in self.others if problem.code not in hidden))
+
     @property
     def pairs(self) -> tuple[PairOfHosts, ...]:
         """The encrypted paths between hosts."""

@@ -3,16 +3,25 @@
 from collections.abc import Iterable, Sequence
 from typing import TypedDict
 
+from plait.fields.containers import variants
 from plait.intent import Intent
 from plait.intent.cluster.applications import container_ports, down_hosts
-from plait.intent.cluster.host_states import OneOffs, host_states
-from plait.model.applications import Application, ApplicationService, hosts_of, running_ports
+from plait.intent.cluster.deployed import Deployed, is_stored, read_deployed
+from plait.intent.cluster.host_states import OneOffs
+from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
+from plait.model.compose_projects import ProjectName, is_server, runs
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import Port
 from plait.model.service_data import ServiceData
+from plait.store.api import Reader
 
 
 class PlacementRow(TypedDict):
-    """A service with the hosts that it belongs to, runs on and has data on. Containers are NAME@HOST."""
+    """A service with the hosts that it belongs to, runs on and has data on. Containers are NAME@HOST.
+
+    `stopped`: its containers that have ended, are paused, or have never started. `differs`: "image" or
+    "configuration", if its replicas differ in that.
+    """
 
     service: str
     mode: str
@@ -20,10 +29,15 @@ class PlacementRow(TypedDict):
     runs_on: list[str]
     containers: list[str]
     data_on: list[str]
+    stopped: list[str]
+    differs: list[str]
 
 
 class ApplicationRow(TypedDict):
-    """A Compose project with its services. A move places new services on the `default_hosts`."""
+    """A Compose project with its services. A move places new services on the `default_hosts`.
+
+    Unless it `is_placed`, only its hosts report it, and its `id` is its name.
+    """
 
     name: str
     id: str
@@ -31,37 +45,66 @@ class ApplicationRow(TypedDict):
     hosts: list[str]
     default_hosts: list[str]
     services: list[PlacementRow]
-
-
-def placement_rows(application: Application, ports: Iterable[Port]) -> list[PlacementRow]:
-    """Return the services of the record, and those that only run."""
-    return [
-        {
-            "service": name,
-            "mode": str(service.mode),
-            "belongs_to": list(service.hosts),
-            "runs_on": hosts_of(own),
-            "containers": sorted({f"{port.shown_name}@{port.host}" for port in own}),
-            "data_on": ServiceData(application, name).hosts,
-        }
-        for name, own in running_ports(application, ports).items()
-        for service in [application.service_named(name) or ApplicationService(name=name)]
-    ]
+    is_placed: bool
 
 
 async def application_rows(intent: Intent, applications: Sequence[Application]) -> list[ApplicationRow]:
-    ports = await container_ports(intent.store, intent.project) if applications else []
-    down = await down_hosts(intent.store) if ports else set()
-    one_offs = OneOffs(await host_states(intent.store) if ports else ())
-    ports = [port for port in ports if port.host not in down and not one_offs.has(port)]
-    return [
-        {
-            "name": application.name,
-            "id": application.id,
-            "project": application.project,
-            "hosts": sorted(application.hosts),
-            "default_hosts": list(application.default_hosts),
-            "services": placement_rows(application, ports),
-        }
-        for application in applications
-    ]
+    return await rows_of(intent.store, applications, await read_deployed(intent.store, intent.project))
+
+
+async def rows_of(
+    store: Reader, applications: Iterable[Application], deployed: Deployed
+) -> list[ApplicationRow]:
+    down, one_offs = await down_hosts(store), OneOffs(deployed.containers.hosts.values())
+    ports: dict[str, list[Port]] = {}
+    rows: list[ApplicationRow] = []
+    for application in applications:
+        key = ProjectName(application.project, application.name)
+        if key.project not in ports:
+            of_project = await container_ports(store, key.project)
+            ports[key.project] = [
+                port for port in of_project if port.host not in down and not one_offs.has(port)
+            ]
+        with_ports, services = running_ports(application, ports[key.project]), deployed.services.get(key, {})
+        rows.append(
+            {
+                "name": application.name,
+                "id": application.id,
+                "project": application.project,
+                "hosts": sorted(application.hosts if is_stored(application) else deployed.hosts.get(key, ())),
+                "default_hosts": list(application.default_hosts),
+                "services": [
+                    _service_row(application, name, with_ports.get(name, ()), services.get(name, ()), down)
+                    for name in sorted({*with_ports, *services})
+                ],
+                "is_placed": is_stored(application),
+            }
+        )
+    return rows
+
+
+def _service_row(
+    application: Application,
+    name: str,
+    ports: Sequence[Port],
+    records: Sequence[ContainerRecord],
+    down: set[str],
+) -> PlacementRow:
+    """Only ports show the containers of an older agent, and only records those without a port."""
+    running = [record for record in records if runs(record) and record.host not in down]
+    stopped = {f"{record.name}@{record.host}" for record in records if not runs(record)}
+    ports = [port for port in ports if f"{port.shown_name}@{port.host}" not in stopped]
+    is_job = not ports and not any(runs(record) or is_server(record) for record in records)
+    unplaced = ApplicationService(name=name, mode=Mode.JOB if is_job else Mode.SERVER)
+    service = application.service_named(name) or unplaced
+    containers = {f"{port.shown_name}@{port.host}" for port in ports}
+    return {
+        "service": name,
+        "mode": str(service.mode),
+        "belongs_to": list(service.hosts),
+        "runs_on": sorted({*hosts_of(ports), *(record.host for record in running)}),
+        "containers": sorted(containers.union(f"{record.name}@{record.host}" for record in running)),
+        "data_on": ServiceData(application, name).hosts,
+        "stopped": sorted(stopped),
+        "differs": sorted({what for differs in variants(running).values() for what in differs}),
+    }

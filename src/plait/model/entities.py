@@ -893,13 +893,17 @@ class RunState(StrEnum):
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
-    """A Compose service with containers on the host. `idle`: the names of those that have exited."""
+    """A Compose service with containers on the host. `idle`: the names of those that have exited.
+
+    `was_stopped`: the agent has seen a `docker stop` end one of these.
+    """
 
     project: str
     application: str
     service: str
     state: RunState = RunState.RUNNING
     idle: tuple[str, ...] = ()
+    was_stopped: bool = False
 
     @property
     def workload(self) -> str:

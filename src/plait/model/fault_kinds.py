@@ -727,6 +727,18 @@ SERVICE_FAILED = _of_replica(
     "see 'docker logs {container}' there, then run 'docker start {container}', or deploy a fix; remove the "
     "container only if no service waits for it",
 )
+SERVICE_IDLE = _notice(
+    "application-service-idle",
+    "service {service!r} has a restart policy or a published port, but has not run since {time}",
+    "{start}, or remove its container",
+    subject="{service}",
+)
+APPLICATION_UNWATCHED = _notice(
+    "application-unwatched",
+    "Plait does not watch {services} on {host}, outside of its networks, so a failure sends no alert",
+    "run '{command}' there, or accept this notice",
+    subject="{host}",
+)
 SERVICE_UNPLACED = _warning(
     "application-service-unplaced",
     "service {service!r} has no host, and runs {where}",

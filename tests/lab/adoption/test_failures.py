@@ -5,14 +5,17 @@ import re
 import shlex
 import signal
 from contextlib import suppress
+from unittest.mock import patch
 
 import pytest
 from tests.lab.adoption.server import Server
 from tests.lab.alerts.projects import Project
 
+from plait.diagnose.status import overview
 from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import CommandError
 from plait.lab.waiting import WaitedInVain, wait_until
+from plait.model.accepted_problems import object_of
 
 
 def texts(server: Server, *wanted: str) -> list[str]:
@@ -98,7 +101,9 @@ def test_a_failed_start_and_the_end_of_docker_are_problems(h1: Server, tmp_path)
     h1.adopt("--all")
     with pytest.raises(CommandError):
         h1.project(tmp_path / "blog", services | {"new": {"command": ["/missing"]}})
-    assert "it can't start" in texts(h1, "error application-service-failed blog:new@h1")[0]
+    (text,) = texts(h1, "error application-service-failed blog:new@h1")
+    assert ("it can't start" in text, "/missing" in text) == (True, False)
+    assert "/missing" in h1.docker(*shlex.split(re.findall(r"'docker ([^']+)'", text)[0]))
     h1.docker("rm", "blog-new-1")
     h1.engine.kill_dockerd(signal.SIGTERM)
     try:
@@ -107,6 +112,7 @@ def test_a_failed_start_and_the_end_of_docker_are_problems(h1: Server, tmp_path)
         h1.engine.start_dockerd(AS_INSTALLED)
     assert "was not restarted" in texts(h1, "error application-service-failed blog:db@h1")[0]
     h1.adopt("--undo", "--all")
+    paste(h1, texts(h1, "notice application-unwatched blog:h1")[0])
     texts(h1)
 
 
@@ -131,3 +137,20 @@ def test_each_remedy_of_a_moved_project_works_when_it_is_pasted(h1: Server, tmp_
     paste(h1, texts(h1, "warning application-down moved-h1")[0])
     texts(h1)
     assert (h1.networks(), h1.in_plait()) == ({}, {})
+
+
+def test_adopted_and_driver_made_projects_are_applications_until_they_are_ended(h1: Server, tmp_path):
+    adopted, driver = (Project(h1, kind, tmp_path) for kind in ("adopted", "driver"))
+    assert h1.plait("application", "list", "-o", "name").split() == [adopted.name, driver.name]
+    adopted.compose("stop", "worker")
+    driver.docker("pause", "db-1")
+    driver.docker("unpause", "db-1")
+    driver.write("db-1", "/broken", "yes")
+    texts(h1, "error application-service-unhealthy driver-h1:db@h1")
+    with patch("plait.diagnose.idle_services.IDLE_S", 0):
+        seen = h1.lab.frontend.run(lambda intent: overview(intent.store))
+    assert [object_of(notice) for notice in seen.coded_notices] == ["adopted-h1:worker"]
+    for project in (adopted, driver):
+        assert "warning" not in h1.plait("application", "end", project.name)
+    assert h1.docker("ps", "--all", "--quiet") == h1.plait("application", "list", "-o", "name") == ""
+    wait_until(lambda: (h1.networks(), h1.in_plait()) == ({}, {}), "the networks are gone")

@@ -12,7 +12,7 @@ from plait.features.suggest.recorder import record
 from plait.features.suggest.recording import Endpoint, merged
 from plait.features.suggest.records import MAX_OF_SENDER, RECENT_S, REPORT, Drop, DropEnd, HostDrops, latest
 from plait.features.suggest.rules import Suggestion
-from plait.features.suggest.states import DROPPED
+from plait.features.suggest.states import CONNECTION_DROPPED
 from plait.intent import Intent
 from plait.model.accepted_problems import object_of
 from plait.model.applications import Mode
@@ -120,7 +120,7 @@ def test_a_drop_is_news_unless_a_deny_rule_or_an_expectation_intends_it(closed, 
             (file := tmp_path / "expect.yaml").write_text(text)
             closed.ok("apply", "-f", str(file), *options)
         notices = on_store(closed, overview).coded_notices
-        assert len([notice for notice in notices if notice.code == DROPPED.code]) == len(drops)
+        assert len([notice for notice in notices if notice.code == CONNECTION_DROPPED.code]) == len(drops)
         return {object_of(notice).removeprefix("shop:") for notice in notices if notice.is_news}
 
     network = ask(closed, "network show inner")["id"]

@@ -34,7 +34,11 @@ def test_another_projects_container_stays_with_the_network_that_it_runs_in(statu
 
 def test_no_record_removes_a_project_that_the_host_has_not_brought_into_its_project():
     assert parts(replace(ENDED, project="other")) is None
-    assert parts(moved={}, adoptions={}) is None
+    assert parts(replace(ENDED, project="other"), moved={}, adoptions={}) is None
+
+
+def test_a_host_removes_a_project_whose_files_name_the_driver():
+    assert parts(moved={}, adoptions={}) == (["shop-web-1"], [], [NETWORK])
 
 
 def test_an_old_record_removes_no_later_deployment():

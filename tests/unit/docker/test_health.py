@@ -255,3 +255,9 @@ def test_dockers_error_stays_on_its_host_and_the_remedy_shows_it() -> None:
 def test_only_a_state_that_ends_without_an_event_is_inspected_again(status, health, streak, expected) -> None:
     container = inspected(status, Health={"Status": health, "FailingStreak": streak})
     assert may_change_silently(container) == expected
+
+
+@pytest.mark.parametrize(("actions", "expected"), [(["die"], False), (["die", "stop"], True)])
+def test_a_report_tells_a_stop_from_the_end_of_a_job(actions, expected) -> None:
+    (host := Host()).sees(inspected("exited", policy="on-failure"), *actions, code=0)
+    assert [report.was_stopped for report in host.faults.containers.services] == [expected]

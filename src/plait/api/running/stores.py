@@ -30,6 +30,7 @@ from plait.intent.external.reserved_ports import read_reserved
 from plait.intent.lookup import listing
 from plait.intent.lookup.names import record_key
 from plait.intent.lookup.physical_networks import external_networks, find_host_uplink
+from plait.model.applications import Application
 from plait.model.codec import decode, encode
 from plait.model.entities import Subnet
 from plait.model.external import Publication
@@ -209,6 +210,8 @@ async def versioned(intent: Intent, precondition: Precondition) -> VersionedStor
     thing = await _found(intent, precondition)
     is_host = precondition.collection == "hosts"
     key = keys.inventory(precondition.ref) if is_host else record_key(type(thing), thing.id)
+    if isinstance(thing, Application):
+        key = keys.application(thing.id)  # One without a placement has no record, and its name for an id.
     assert key is not None
     item = (await intent.store.get([key])).items.get(key)
     revision = ABSENT if item is None else item.revision
@@ -223,6 +226,8 @@ async def _found(intent: Intent, precondition: Precondition) -> Any:
     """Return the project's object, or an external network of another project by its id. Raises NotFound."""
     if precondition.collection == "ports":
         return (await intent.lookup.ports(precondition.ref))[0]
+    if precondition.collection == "applications":
+        return await intent.applications.get_any(precondition.ref)
     try:
         return await getattr(intent, precondition.collection).get(precondition.ref)
     except NotFound:

@@ -1,6 +1,7 @@
 """This host's part of `plait application end`.
 
-Rule 1: the host removes only a Compose project that it has moved or adopted into the application's project.
+Rule 1: the host removes only a Compose project that it has moved or adopted into the application's project,
+or that has a container in one of that project's networks.
 Rule 2: a container from after the end cancels it on this host, because the record may be an old backup's.
 Rule 3: volumes and images stay, and so does a network in which another project's container runs.
 """
@@ -55,7 +56,16 @@ def parts_of(
     }
     own = [c for c in containers if c.labels.get("com.docker.compose.project") == ended.name]
     own = [container for container in own if container.origin.project or container.is_one_off]
-    if not (adopted or (moved and moved.placed_in == ended.project)):
+    of_project = {
+        name
+        for name, network in networks.items()
+        if network.definition.driver == DRIVER
+        and options.read(network.definition.options).project == ended.project
+    }
+    owners = {container.owner for container in own}
+    joined = (c for c in containers if c in own or not owners.isdisjoint((c.id, c.name)))
+    is_member = any(of_project.intersection(container.networks) for container in joined)
+    if not (adopted or is_member or (moved and moved.placed_in == ended.project)):
         return None
     if any(container.created_at_s > ended.ended_at for container in own):
         return None
@@ -113,10 +123,17 @@ class EndedApplications:
             log.info("application ended", application=ended.name, containers=len(parts.containers))
             await self._site.own.stored()
             if self._site.config.host not in confined_hosts(self._site.engine.view):
-                with suppress(IntentError):  # The next 'plait application end' deletes the record.
-                    await Intent(self._site.store, project=ended.project).applications.finish_end(id)
+                self._queue.add(f"{ended.project}/{id}", self._finish)
         if self._ended.get(id) is ended:
             del self._ended[id]
+        return True
+
+    async def _finish(self, key: str) -> bool:
+        """Delete the record if no host has a part. This host's records of containers may not be gone yet."""
+        project, _, id = key.partition("/")
+        with suppress(IntentError):  # The next 'plait application end' deletes the record.
+            hosts = await Intent(self._site.store, project=project).applications.finish_end(id)
+            return self._site.config.host not in hosts
         return True
 
     async def _remove(self, parts: Parts) -> None:

@@ -91,6 +91,12 @@ class Observed(NamedTuple):
             return 0
         return _seconds(self.container.created) + DEPLOY_S
 
+    @property
+    def was_stopped(self) -> bool:
+        """Whether the event `stop` has ended its last run."""
+        state, stopped_at = self.container.state, self.events.stopped_at if self.events else 0
+        return bool(stopped_at) and not (state.running or state.has_started_after(stopped_at))
+
     def is_looping(self, now: float) -> bool:
         state = self.container.state
         if self.streak < RESTARTS or not state.running:

@@ -162,7 +162,14 @@ class ApplicationHealth:
             idle = tuple(one.container.name for one in replicas if not one.container.state.running)
             state = state_of(replicas, now)
             self._services[name].append(
-                ServiceReport(project=project, application=name, service=service, state=state, idle=idle)
+                ServiceReport(
+                    project=project,
+                    application=name,
+                    service=service,
+                    state=state,
+                    idle=idle,
+                    was_stopped=any(one.was_stopped for one in replicas),
+                )
             )
         self._faults.replace(f"application {name}", problems)
         deadlines = [one.stable_at if one.is_looping(now) else one.start_due_at for one in seen]

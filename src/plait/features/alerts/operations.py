@@ -50,7 +50,7 @@ notify = commands.notify
 @problem.operation("list", "plait problem list")
 async def list_(context: Context) -> Result[list[ListedProblem]]:
     """List the present problems with their codes and objects, and all acceptances."""
-    seen = await settled_overview(context.store)
+    seen = (await settled_overview(context.store)).visible(is_admin=context.is_admin)
     present = (*seen.present, *seen.coded_notices)
     rows = [_problem_row(found, acceptance_of(found, seen.acceptances)) for found in present]
     accepted = (entry for entry in seen.acceptances if not entry.is_maintenance)

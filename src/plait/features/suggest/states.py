@@ -26,7 +26,7 @@ from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable
 
-DROPPED = FaultKind(
+CONNECTION_DROPPED = FaultKind(
     "group-drops-connection",
     "dropped at {time} UTC: {sender} -> {receiver} {traffic}",
     "if it should pass, 'plait suggest --drops{options}' writes the rules",
@@ -109,7 +109,7 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
 
 def _notice(drop: Drop) -> Fault:
     sender, receiver = (end.workload.partition("/")[2] for end in (drop.source, drop.destination))
-    fault = DROPPED(
+    fault = CONNECTION_DROPPED(
         time=f"{datetime.fromtimestamp(drop.last, UTC):%H:%M}",
         sender=drop.source.workload,
         receiver=drop.destination.workload,

@@ -12,6 +12,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from plait.intent.cluster.containers import read_containers
+from plait.intent.cluster.deployed import is_stored, read_deployed
 from plait.intent.cluster.host_states import host_states
 from plait.intent.commit.transactions import (
     Failed,
@@ -34,6 +36,7 @@ from plait.model.applications import (
     hosts_of,
     running_ports,
 )
+from plait.model.compose_projects import ProjectName, compose_projects
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port
 from plait.model.membership import Admission, Recovery
@@ -82,6 +85,9 @@ async def hosts_with_parts(store: Reader, application: Application) -> list[str]
         and (docker.project, docker.bridge.compose_project) == (application.project, application.name)
         if (docker.host, docker.network) not in used
     }
+    records = (await read_containers(store, project=application.project)).records
+    services = compose_projects(records, ()).get(ProjectName(application.project, application.name), {})
+    hosts.update(record.host for of_service in services.values() for record in of_service)
     return sorted(hosts.union(hosts_of(own)))
 
 
@@ -117,6 +123,23 @@ class Applications(NamedObjects[Application]):
     async def named(self, name: str) -> Application | None:
         """Return the application of a Compose project, if it has one. Raises Invalid."""
         return (await names.find_all(self.store, Application, self.project, [name])).get(name)
+
+    async def get_any(self, ref: str) -> Application:
+        """As `get`, but also return one that only its hosts report (`deployed.py`). Raises NotFound."""
+        try:
+            return await self.get(ref)
+        except NotFound:
+            deployed = await read_deployed(self.store, self.project)
+            if (application := deployed.applications.get(ProjectName(self.project, ref))) is None:
+                raise
+            return application
+
+    async def get_placed(self, ref: str) -> Application:
+        """As `get`, with a remedy for one that only its hosts report. Raises NotFound."""
+        if not is_stored(application := await self.get_any(ref)):
+            remedy = f"'plait application end {ref}{application.project_option}' removes its containers"
+            raise NotFound(f"application {ref!r} has no placement", remedy)
+        return application
 
     def blank(self, name: str) -> Application:
         """Return an application without services, which is not stored. Raises Invalid."""
@@ -241,7 +264,7 @@ class Applications(NamedObjects[Application]):
                 raise NotFound(f"application {before.name!r} has no service {service!r}", remedy)
             return without_service(before, service)
 
-        return await self.change((await self.get(ref)).name, edit)
+        return await self.change((await self.get_placed(ref)).name, edit)
 
     async def leave(self, ref: str, host: str) -> None:
         """Take all services from a host, and delete the application with its last host. Raises NotFound."""
@@ -260,6 +283,8 @@ class Applications(NamedObjects[Application]):
         """
 
         async def make(failed: Failed) -> Plan[Application]:
+            if not is_stored(await self.get_any(ref)):
+                return plan_creation(replace(self.blank(ref), ended_at=time.time()))
             before, revision = await self.find(ref)
             ended = replace(self.blank(before.name), id=before.id, ended_at=time.time())
             return plan_change(before, ended, revision)

@@ -189,7 +189,7 @@ async def _read(context: Context, store: Store, wait_s: float | None) -> tuple[O
     answered_ms = (time.monotonic() - began) * 1000
     if seen is None:
         seen = await (settled_overview if context.bundle is None else overview)(store)
-    return seen, answered_ms
+    return seen.visible(is_admin=context.is_admin), answered_ms
 
 
 async def _follow(context: Context, store: Store) -> NoReturn:
@@ -197,7 +197,7 @@ async def _follow(context: Context, store: Store) -> NoReturn:
     last = None
     async with aclosing(reread(store, lambda: settled_overview(store))) as states:
         while True:
-            seen = await anext(states)
+            seen = (await anext(states)).visible(is_admin=context.is_admin)
             if (answer := _answer(context, seen)) != last:
                 context.send(Result(answer, _text(seen), is_streamed=True))
             last = answer

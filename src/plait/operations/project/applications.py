@@ -1,22 +1,28 @@
 """`plait application`: the services of Compose projects, and their hosts."""
 
 import asyncio
+from collections.abc import Sequence
 
 import click
 
-from plait.fields.applications import ApplicationRow, application_rows
+from plait.fields.applications import ApplicationRow, application_rows, rows_of
+from plait.intent import Intent
 from plait.intent.cluster.applications import down_hosts
+from plait.intent.cluster.deployed import read_deployed
 from plait.model.applications import Application, Mode
 from plait.model.messages import Message
 from plait.model.volumes import with_holders
-from plait.operations.lists import ListOf
+from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection
 from plait.operations.operation import Context, Operations, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Columns, Result, Row, Table
 
 _SERVICES = Columns(
-    ("service", "mode", "belongs_to", "runs_on", "containers"), spare=("containers",), wide=("data_on",)
+    ("service", "mode", "belongs_to", "runs_on", "containers"),
+    if_any=("stopped", "differs"),
+    spare=("containers",),
+    wide=("data_on",),
 )
 _END_CHECKS, _END_PAUSE_S = 90, 0.5
 
@@ -26,27 +32,43 @@ def _in_short(row: ApplicationRow) -> Row:
 
 
 LIST = ListOf(
-    ApplicationRow, Columns(("name", "hosts", "services"), wide=("default_hosts", "id")), in_short=_in_short
+    ApplicationRow,
+    Columns(("name", "hosts", "services"), wide=("is_placed", "default_hosts", "id")),
+    key=("name",),
+    in_short=_in_short,
 )
 
 application = Operations(
     "application",
     "Manage applications: the services of a Compose project, and the hosts of each.",
-    "APPLICATION is the name of the Compose project. 'plait docker move' creates its application. A host "
-    "refuses to start a service that belongs to other hosts.",
+    "APPLICATION is the name of a Compose project in Plait's networks. 'plait docker move' also gives it a "
+    "placement: a host then refuses to start a service that belongs to other hosts.",
 )
 APPLICATIONS = Collection(
     application, Application, lambda intent: intent.applications, application_rows, ApplicationRow
 )
-APPLICATIONS.plain_list("List the project's applications.", LIST, "plait application list")
+
+
+@application.operation("list", "plait application list", only_reads_store=True)
+@list_options(LIST)
+async def list_(listing: Listing) -> Result[list[ApplicationRow]]:
+    """List the project's applications: those that were moved or adopted, and those with 'driver: plait'."""
+
+    async def rows(intent: Intent) -> list[ApplicationRow]:
+        deployed = await read_deployed(intent.store, None if listing.all_projects else intent.project)
+        return await rows_of(intent.store, deployed.applications.values(), deployed)
+
+    return await listing.whole(rows)
 
 
 @application.operation("show", "plait application show shop")
 @APPLICATIONS.argument
 async def show(context: Context, application: str) -> Result[ApplicationRow]:
-    """Show where each service belongs, and where it runs."""
-    row = await APPLICATIONS.read(context.intent, application)
-    return Result(row, [Table(row["services"], _SERVICES)])
+    """Show where each service belongs, and where it runs. 'plait ps' has the details of its containers."""
+    row = await APPLICATIONS.row(context.intent, await context.intent.applications.get_any(application))
+    # A job that has ended is as it should be.
+    services = [{**one, "stopped": []} if one["mode"] == Mode.JOB else one for one in row["services"]]
+    return Result(row, [Table(services, _SERVICES)])
 
 
 @application.operation("create", "plait application create blog")
@@ -71,7 +93,7 @@ async def place(
     hosts and keeps only one, the other copies are cut off at once.
     """
     applications = context.intent.applications
-    before = await applications.get(application)
+    before = await applications.get_any(application)
     review = await applications.review(before.name, service, hosts)
     if review.unknown_hosts:
         raise review.unknown_hosts[0]
@@ -98,7 +120,7 @@ async def end(context: Context, application: str) -> Result[ApplicationRow]:
     that is down removes its part when it returns.
     """
     intent, hosts = context.intent, list[str]()
-    volumes = with_holders(await intent.applications.get(application)).volumes
+    volumes = with_holders(await intent.applications.get_any(application)).volumes
     ended = await intent.applications.end(application)
     for volume in volumes:
         if volume.current and (old := ", ".join(h.host for h in volume.holders if h.is_outdated)):
@@ -121,7 +143,13 @@ async def end(context: Context, application: str) -> Result[ApplicationRow]:
     return await APPLICATIONS.named(context, ended)
 
 
-APPLICATIONS.plain_delete(
-    "Delete applications. Their containers run on, and may start on any host, also without their data.",
-    "plait application delete shop",
-)
+@application.operation("delete", "plait application delete shop")
+@APPLICATIONS.arguments
+async def delete(context: Context, refs: Sequence[str]) -> Result[list[ApplicationRow]]:
+    """Delete placements. The containers run on, and may start on any host, also without their data."""
+    applications = context.intent.applications
+    placed = {one.id: one for one in [await applications.get_placed(ref) for ref in refs]}
+    rows = await APPLICATIONS.rows(context.intent, list(placed.values()))
+    for id in placed:
+        await applications.delete(id)
+    return APPLICATIONS.deleted(rows)

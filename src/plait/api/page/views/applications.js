@@ -2,7 +2,7 @@
 
 import { projectPath, useResource, useTicks } from "../data/api.js";
 import { compare, unitsOf } from "../data/cluster.js";
-import { Card, Empty, Link, Links, Mark, NoMatch, counted, dated, html, joined, useLimit } from "../parts.js";
+import { Card, Empty, Failure, Link, Links, Mark, NoMatch, counted, dated, html, joined, useLimit } from "../parts.js";
 
 const INTERVAL_MS = 5000;
 const MARKS = { ok: "up", connected: "up", idle: "silent", expired: "deny", down: "down", unknown: "unknown" };
@@ -20,6 +20,9 @@ const failingOf = (cluster) =>
   cluster.problems
     .filter((problem) => serviceOf(problem) && cluster.covers(problem))
     .map((problem) => ({ project: problem.project, workload: `${problem.name}/${serviceOf(problem)}` }));
+/** Return a row for each service of the listing, which also has the stopped ones of adopted projects. */
+const servicesOf = (listed) =>
+  listed.flatMap(({ name, project, services }) => services.map(({ service }) => ({ project, workload: `${name}/${service}` })));
 const distinct = (values) => [...new Set(values)].sort(compare);
 
 export const hasApplications = (cluster) =>
@@ -28,11 +31,14 @@ export const hasApplications = (cluster) =>
 
 export function Applications({ cluster, folded, matches }) {
   const isFound = (port) => [port, ...cluster.sitesOf(port)].some(matches);
-  const named = [...placementsOf(cluster), ...failingOf(cluster)];
+  const path = projectPath(cluster.project ?? "default", "applications", { all_projects: !cluster.project });
+  const { value, error } = useResource(path, useTicks(INTERVAL_MS));
+  const listed = value?.items ?? [];
+  const named = [...placementsOf(cluster), ...failingOf(cluster), ...servicesOf(listed)];
   const members = [...unitsOf(containersOf(cluster).filter(isFound)), ...named.filter(matches)];
   const cards = (Card, rows, titleOf) =>
     [...Map.groupBy(rows, (row) => joined(titleOf(row), folded.isMixed && `project ${row.project}`))].map(
-      ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} />`,
+      ([title, own]) => html`<${Card} key=${Card.name + title} title=${title} rows=${own} cluster=${cluster} listed=${listed} />`,
     );
   const [shown, more] = useLimit(
     [
@@ -42,7 +48,8 @@ export function Applications({ cluster, folded, matches }) {
     ],
     20,
   );
-  if (!hasApplications(cluster)) {
+  if (!hasApplications(cluster) && !named.length) {
+    if (!value) return html`<${Failure} error=${error} />`;
     return html`<${Empty} title="No containers, sites or devices yet"><p>The map has all other endpoints.</p><//>`;
   }
   return shown.length ? [shown, more] : html`<${NoMatch} />`;
@@ -69,31 +76,49 @@ function serviceCell(cluster, row, service) {
   return html`<span class="named"><b>${service}</b>${cluster.problems.filter(isOwn).map(mark)}</span>`;
 }
 
-function Application({ cluster, rows, title }) {
+/** Return a service's containers: links to those with a port, and the names of the others. */
+function containersCell(withPort, { containers = [], stopped = [], differs = [] }) {
+  const located = ({ container, host }) => `${container}@${host}`;
+  const linked = withPort.filter((row) => !stopped.includes(located(row)));
+  const plain = containers.filter((name) => !linked.map(located).includes(name));
+  const line = (state, text) => html`<p class="named"><${Mark} state=${state} />${text}</p>`;
+  return [
+    html`<${Links} rows=${linked} limit=${4} />`,
+    plain.length > 0 && line("up", some(plain)),
+    stopped.length > 0 && line("silent", `stopped: ${some(stopped)}`),
+    differs.length > 0 && line("degraded", `replicas differ in ${differs.join(" and ")}`),
+  ];
+}
+
+const some = (names) => names.slice(0, 4).join(", ") + (names.length > 4 ? ` and ${names.length - 4} more` : "");
+
+function Application({ cluster, listed, rows, title }) {
   const services = [...Map.groupBy(rows, (port) => (port.workload ?? port.container).replace(/^.*\//, ""))];
   const [{ project }] = rows;
   const application = cluster.named("application", composeOf(rows[0]), project);
-  const path = application && projectPath(project, `applications/${encodeURIComponent(application.name)}`);
-  const listed = useResource(path, useTicks(INTERVAL_MS)).value?.services ?? [];
+  const facts = listed.find((each) => each.name === composeOf(rows[0]) && each.project === project)?.services ?? [];
+  const stopped = facts.flatMap((each) => each.stopped).length;
+  const running = Math.max(rows.filter((row) => row.container).length, facts.flatMap((each) => each.containers).length);
   function cells([name, members]) {
     const containers = members.filter((row) => row.container);
     const ports = containers.flatMap((port) => [port, ...cluster.beside(port)]);
     const hosts = distinct(ports.map((port) => port.host));
     // Only the listing can tell the containers of `docker compose run` from those of the service.
-    const { runs_on = hosts, data_on = [] } = listed.find(({ service }) => service === name) ?? {};
+    const own = facts.find(({ service }) => service === name) ?? {};
+    const { runs_on = hosts, data_on = [] } = own;
     const backends = ports.flatMap((port) => cluster.of(port, "backend", "name"));
     const targets = [...ports, ...backends.map((each) => cluster.named("service", each.service, project))];
     const sites = ports.flatMap((port) => cluster.sitesOf(port)).map((site) => site.name);
     return [
       serviceCell(cluster, rows[0], name),
-      html`<${Links} rows=${containers} limit=${4} />`,
+      containersCell(containers, own),
       networkLinks(cluster, distinct(ports.map((port) => port.network)), project),
-      ...(application ? [...placementCells(application, name, runs_on), data_on.join(", ")] : [hosts.join(", ")]),
+      ...(application ? [...placementCells(application, name, runs_on), data_on.join(", ")] : [distinct([...hosts, ...runs_on]).join(", ")]),
       joined(distinct(sites), distinct(targets.flatMap((row) => row?.outside ?? []))),
     ];
   }
   return html`<${Card} title=${title} items=${services} cells=${cells}
-    about=${joined(composeOf(rows[0]) && "Compose project", counted(rows.filter((row) => row.container).length, "container"))}
+    about=${joined(composeOf(rows[0]) && "Compose project", counted(running, "container"), stopped > 0 && `${stopped} stopped`)}
     heads=${["Service", "Containers", "Networks", ...(application ? ["Belongs to", "Runs on", "Data on"] : ["Hosts"]), "Open at"]} />`;
 }
 

@@ -44,7 +44,7 @@ _UNAVAILABLE = {
         }
     ],
 }
-"""The page for visitors if no backend answers. Caddy's own is empty."""
+"""The text for visitors if no backend answers. Caddy's own is empty."""
 _FORGEABLE = [
     "forwarded",
     # CGI and WSGI read "_" as "-". Caddy replaces the usual spellings itself.
