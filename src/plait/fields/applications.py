@@ -55,7 +55,7 @@ async def application_rows(intent: Intent, applications: Sequence[Application]) 
 async def rows_of(
     store: Reader, applications: Iterable[Application], deployed: Deployed
 ) -> list[ApplicationRow]:
-    down, one_offs = await down_hosts(store), OneOffs(deployed.containers.hosts.values())
+    down, one_offs = await down_hosts(store), OneOffs([*deployed.containers.hosts.values()])
     ports: dict[str, list[Port]] = {}
     rows: list[ApplicationRow] = []
     for application in applications:

@@ -1,12 +1,16 @@
 """`plait application end`: the parts that a host removes, and the end of the record."""
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 from tests.histories.servers import on_servers, settle
 from tests.unit.docker.compose.world import NETWORK, Instance, hosts
 
 from plait.diagnose.status import overview
+from plait.docker.adoption.records import RESERVATION
 from plait.docker.containers.ending import parts_of
+from plait.frontends.engines import options
 from plait.model.applications import Application
 
 ENDED = Application(id="a", name="shop", ended_at=1_800_000_000)
@@ -18,7 +22,12 @@ def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), **agent):
     project = h1.project()
     state = replace(project.agent, **agent)
     containers = [replace(container, created=created) for container in project.containers]
-    found = parts_of(ended, state.moved.get("shop"), state.adoptions, containers, project.networks)
+    own = project.networks[NETWORK]
+    reserved = replace(
+        own.definition, name=RESERVATION, labels={}, options={options.RESERVATION: "10.0.0.0/8"}
+    )
+    networks = {**project.networks, RESERVATION: dataclasses.replace(own, definition=reserved)}
+    found = parts_of(ended, state.moved.get("shop"), state.adoptions, containers, networks)
     return found and ([container.name for container in found.containers], found.adopted, found.networks)
 
 

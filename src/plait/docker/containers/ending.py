@@ -23,6 +23,7 @@ from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.model.applications import Application
 from plait.model.docker import DRIVER, MOVED_NOTES, MovedProject
+from plait.model.entities import DEFAULT_PROJECT
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import DockerEngine
@@ -60,7 +61,7 @@ def parts_of(
         name
         for name, network in networks.items()
         if network.definition.driver == DRIVER
-        and options.read(network.definition.options).project == ended.project
+        and network.definition.options.get(options.PROJECT, DEFAULT_PROJECT) == ended.project
     }
     owners = {container.owner for container in own}
     joined = (c for c in containers if c in own or not owners.isdisjoint((c.id, c.name)))

@@ -14,6 +14,7 @@ from plait.model.entities import DEFAULT_PROJECT, TransportChoice
 from plait.model.host_uplink import listen_addresses
 from plait.model.typos import misspelt
 
+PROJECT = "plait.project"
 MTU, NETWORK, LISTEN, RESERVATION = "plait.mtu", "plait.network", "plait.listen", "plait.reservation"
 PUBLISH = "plait.publish"
 """Only podman has this option: `no` if another network publishes the ports of its containers."""
@@ -106,7 +107,7 @@ def _listen(text: str) -> str:
 
 _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     NETWORK: ("network", _named("network")),
-    "plait.project": ("project", _named("project")),
+    PROJECT: ("project", _named("project")),
     "plait.vni": ("vni", _number),
     MTU: ("mtu_bytes", _number),
     _DOCKERS_MTU: ("mtu_bytes", _number),
