@@ -83,7 +83,8 @@ def test_a_project_without_a_placement_is_listed_with_its_stopped_services(plait
     assert re.findall(r"wiki-(db|init)-1@h1", plait.ok("application", "show", "wiki").out) == ["db"]
     assert (shown["is_placed"], "wiki" in plait.ok("export").out) == (False, False)
     refused("application", "show", "blog", says="no application 'blog'")
-    refused("application", "delete", "wiki", says="'wiki' has no placement")
+    deleting = plait("application", "delete", "wiki")
+    assert (deleting.code, deleting.out, "'wiki' has no placement" in deleting.err) == (0, "", True)
     refused("application", "forget", "wiki", "db", says="'wiki' has no placement")
     assert plait.ok("application", "place", "wiki", "db", "h1", "-o", "json").json["is_placed"]
     assert plait.ok("application", "list", "-o", "name").out.split() == ["wiki"]

@@ -106,6 +106,11 @@ def refuse_running(data: ServiceData, hosts: Iterable[str]) -> None:
         )
 
 
+def without_placement(application: Application) -> NotFound:
+    remedy = f"'plait application end {application.name}{application.project_option}' removes its containers"
+    return NotFound(f"application {application.name!r} has no placement", remedy)
+
+
 class PlacementReview(NamedTuple):
     unknown_hosts: list[NotFound]
     warnings: list[str]
@@ -133,13 +138,6 @@ class Applications(NamedObjects[Application]):
             if (application := deployed.applications.get(ProjectName(self.project, ref))) is None:
                 raise
             return application
-
-    async def get_placed(self, ref: str) -> Application:
-        """As `get`, with a remedy for one that only its hosts report. Raises NotFound."""
-        if not is_stored(application := await self.get_any(ref)):
-            remedy = f"'plait application end {ref}{application.project_option}' removes its containers"
-            raise NotFound(f"application {ref!r} has no placement", remedy)
-        return application
 
     def blank(self, name: str) -> Application:
         """Return an application without services, which is not stored. Raises Invalid."""
@@ -264,7 +262,9 @@ class Applications(NamedObjects[Application]):
                 raise NotFound(f"application {before.name!r} has no service {service!r}", remedy)
             return without_service(before, service)
 
-        return await self.change((await self.get_placed(ref)).name, edit)
+        if not is_stored(application := await self.get_any(ref)):
+            raise without_placement(application)
+        return await self.change(application.name, edit)
 
     async def leave(self, ref: str, host: str) -> None:
         """Take all services from a host, and delete the application with its last host. Raises NotFound."""

@@ -7,8 +7,8 @@ import click
 
 from plait.fields.applications import ApplicationRow, application_rows, rows_of
 from plait.intent import Intent
-from plait.intent.cluster.applications import down_hosts
-from plait.intent.cluster.deployed import read_deployed
+from plait.intent.cluster.applications import down_hosts, without_placement
+from plait.intent.cluster.deployed import is_stored, read_deployed
 from plait.model.applications import Application, Mode
 from plait.model.messages import Message
 from plait.model.volumes import with_holders
@@ -148,8 +148,11 @@ async def end(context: Context, application: str) -> Result[ApplicationRow]:
 async def delete(context: Context, refs: Sequence[str]) -> Result[list[ApplicationRow]]:
     """Delete placements. The containers run on, and may start on any host, also without their data."""
     applications = context.intent.applications
-    placed = {one.id: one for one in [await applications.get_placed(ref) for ref in refs]}
-    rows = await APPLICATIONS.rows(context.intent, list(placed.values()))
-    for id in placed:
-        await applications.delete(id)
-    return APPLICATIONS.deleted(rows)
+    named = {one.id: one for one in [await applications.get_any(ref) for ref in refs]}
+    rows = await APPLICATIONS.rows(context.intent, list(named.values()))
+    for one in named.values():
+        if is_stored(one):
+            await applications.delete(one.id)
+        else:  # Scripts delete all that the list has.
+            context.warn(Message.quoting(without_placement(one)))
+    return APPLICATIONS.deleted([row for row in rows if row["is_placed"]])._replace(value=rows)
