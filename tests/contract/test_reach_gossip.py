@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
@@ -190,6 +191,43 @@ async def test_a_confined_host_declares_no_other_dead_under_any_address(is_confi
     sockets.send(listening.gossip.address, [*outbox.take()[0].packets, b"the end"], is_stream=True)
     await turns_until(lambda: "malformed" in listening.gossip.refused)
     assert ("c" in listening.gossip.node.know.cards.dead) != is_confined
+    for task in running:
+        task.cancel()
+
+
+@pytest.mark.parametrize("years", [-57, 30])
+async def test_hosts_hear_each_other_after_a_wrong_clock_is_set_right(
+    monkeypatch: pytest.MonkeyPatch, years: int
+) -> None:
+    store, wrong_ns = MemoryStore(), time.time_ns() + years * 365 * 86_400 * 10**9
+    wrong, right = plane_on(0, store, []), plane_on(0, store, [], host="b")
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: wrong_ns)
+        running = [asyncio.create_task(wrong.run())]
+        await wrong.announce(endpoint("p", "a"))
+    running.append(asyncio.create_task(right.run()))
+    right.set_seeds((wrong.gossip.address,))
+    await right.announce(endpoint("q", "b"))
+    interest = Interest()
+    interest.set(frozenset("n"))
+    for plane, other in ((right, endpoint("p", "a")), (wrong, endpoint("q", "b"))):
+        async with aclosing(plane.events(interest)) as events:
+            await until_received(events, Announced(other))
+    for task in running:
+        task.cancel()
+
+
+async def test_a_host_keeps_its_members_while_its_clock_shows_1970(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = MemoryStore()
+    planes = plane_on(0, store, []), plane_on(0, store, [], host="b")
+    running = [asyncio.create_task(planes[0].run())]
+    await planes[0].gossip.listens.wait()
+    planes[1].set_seeds((planes[0].gossip.address,))
+    running.append(asyncio.create_task(planes[1].run()))
+    await turns_until(lambda: planes[0].heard() == {"a", "b"})
+    monkeypatch.setattr(time, "time_ns", lambda: 0)
+    planes[0].gossip.go_on()
+    assert planes[0].heard() == {"a", "b"}
     for task in running:
         task.cancel()
 

@@ -16,7 +16,7 @@ import msgspec
 
 from plait.reach.gossip.authors import SIGNS, Authors
 from plait.reach.gossip.log import LIVES, Change, Log, begun, nothing
-from plait.reach.gossip.members import RESTS, TAKES_PART, Members, is_current, is_whole, topics_of
+from plait.reach.gossip.members import RESTS, TAKES_PART, WHOLE, Members, is_current, is_whole, topics_of
 from plait.reach.gossip.topic import MAX_OWNERS, Death, Topic
 from plait.wire.gossip.messages import MAX_DEAD_S, Accusation, Delta
 
@@ -248,14 +248,45 @@ class Knowledge:
         """
         for host, death in list(self.cards.dead.items()):
             if now >= death.at + after_s + _FADING_S:
-                for topic in self.topics.values():
-                    records = topic.get(host).records()
-                    self.events += [Changed(topic.name, host, key, None) for key, _ in records]
-                    topic.drop(host)
-                self.ahead.pop(host, None)
+                self._forget(host)
             elif now >= death.at + after_s and host not in self.cards.faded:
                 for topic in self.topics.values():
                     topic.fade(host)
+
+    def _forget(self, host: str) -> None:
+        for topic in self.topics.values():
+            self.events += [Changed(topic.name, host, key, None) for key, _ in topic.get(host).records()]
+            topic.drop(host)
+        self.ahead.pop(host, None)
+
+    # -- a clock that was far ahead
+
+    def forget_future(self, last: int) -> list[str]:
+        """Forget the other hosts with a version after `last`, and return them: they will begin lower."""
+        hosts = {host for host, death in self.cards.dead.items() if death.version > last}
+        for topic in self.topics.values():
+            hosts.update(owner for owner, log in topic.logs.items() if log.version > last)
+        for host in (others := sorted(hosts - {self.host})):
+            self.members.sleep(host)
+            self._forget(host)
+            self._down(host)
+        return others
+
+    def rewrite_future(self, last: int, now_ms: int) -> list[str]:
+        """Write this host's logs with a version after `last` again, in a new life. Return their topics."""
+        if self._clock <= last:
+            return []
+        own = {name: topic.get(self.host) for name, topic in self.topics.items()}
+        self._clock = max(now_ms * LIVES, *(log.version for log in own.values() if log.version <= last), 0)
+        self._life = (self._life + 1) % LIVES
+        future = [name for name, log in own.items() if log.version > last]
+        for name in future:
+            records = dict(own[name].records())
+            for key, value in records.items() if name == CLUSTER else ():
+                if (key == WHOLE or key.startswith(TAKES_PART)) and int(value) > last:
+                    records[key] = b"%d" % (now_ms * LIVES)
+            self.topics[name].put(self._next(name, nothing(self.host), records.items()))
+        return future
 
     # -- topics
 

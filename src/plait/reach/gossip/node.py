@@ -5,6 +5,7 @@ Rule 2: after every `receive` and `tick` the shell sends what `take_output` give
 `next_deadline` is reached.
 Rule 3: a change is sent at once to a few members, which send it to a few others; hosts missed are found by
 comparing.
+Rule 4: the wall clock enters by `set_clock`. When it is set right, versions from the far future end.
 """
 
 from collections.abc import Iterable
@@ -48,6 +49,8 @@ from plait.wire.gossip.messages import (
 )
 
 _INFORMED_AT_PARTING = 10
+_CLOCK_STEP_MS = 1000
+"""A smaller change of the wall clock is drift."""
 _MOST_AHEAD_MS = 20 * 365 * 86_400_000
 """How far ahead of this host's clock a version may be.
 
@@ -166,6 +169,21 @@ class Node:
             self._out.send(address, encoded)
 
     # -- in
+
+    def set_clock(self, now_ms: int, now: float) -> None:
+        """Note the wall clock, in milliseconds since 1970."""
+        before_ms, self._epoch_ms = self._epoch_ms, now_ms - int(now * 1000)
+        if self._epoch_ms > before_ms - _CLOCK_STEP_MS:
+            return
+        last = (now_ms + _MOST_AHEAD_MS + 1) * LIVES - 1
+        for host in self.know.forget_future(last):
+            self._detector.forget(host)
+            self._lost.is_back(host)
+            self._lost.set_seeds(self._exchange.seeds)
+        if WHOLE in self._card and int(self._card[WHOLE] or 0) > last:
+            self._card[WHOLE] = b"%d" % (now_ms * LIVES)
+        for topic in self.know.rewrite_future(last, now_ms):
+            self._spread(topic, self.host, 0, now)
 
     def receive(self, data: bytes, address: str, now: float) -> None:
         """Process a decrypted packet; answers go to `address`.

@@ -21,6 +21,12 @@ from plait.wire.gossip.encryption import Refused
 log = structlog.get_logger("plait.gossip")
 
 _MOST_LOGGED = 1000
+_EARLIEST_MS = 1_767_225_600_000
+"""The year 2026. An earlier clock is wrong for certain, and must not make this host refuse the others."""
+
+
+def _wall_clock_ms() -> int:
+    return max(time.time_ns() // 1_000_000, _EARLIEST_MS)
 
 
 class Gossip:
@@ -61,7 +67,7 @@ class Gossip:
             self.host,
             self._sockets.address,
             authors=self._authors,
-            now_ms=time.time_ns() // 1_000_000,
+            now_ms=_wall_clock_ms(),
             random=random.Random(),
             now=self.now,
             seeds=seeds,
@@ -123,6 +129,7 @@ class Gossip:
         node, now = self.node, self.now
         if node is None:
             return
+        node.set_clock(_wall_clock_ms(), now)
         while node.next_deadline() <= now:
             node.tick(now)
         for out in node.take_output():
