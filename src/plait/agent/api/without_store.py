@@ -77,7 +77,9 @@ class WithoutStore(Part):
         self._has_gossip = Plane.GOSSIP in driver.config.reach
         self._file = driver.config.state_dir / "outage"
         self._notes = read_notes(self._file)
-        self._started_at, self._had_store = time.time(), False
+        self._started_at, self._had_store = time.monotonic(), False
+        self._lost_at: float | None = None
+        """When this agent's outage began, by the monotonic clock: the wall clock may be set meanwhile."""
         self._have_hosts_changed, self._is_unsaved = asyncio.Event(), asyncio.Event()
         self._engine.faults.on_component(self._note_store)
         self._engine.on_dirty(self._note_hosts, "host")
@@ -174,17 +176,22 @@ class WithoutStore(Part):
     # -- the notes
 
     def _outage_start(self) -> tuple[float, bool]:
-        if self._notes.since is not None:
+        if self._notes.since is not None and self._lost_at is None:
             return self._notes.since, self._notes.is_since_exact
-        return (time.time(), True) if self._had_store else (self._started_at, False)
+        return time.time() - (time.monotonic() - self._monotonic_start()), self._had_store
+
+    def _monotonic_start(self) -> float:
+        return self._lost_at or (time.monotonic() if self._had_store else self._started_at)
 
     def _note_store(self, component: str) -> None:
         if component != "store":
             return
         if self._outage_reason():
+            if self._notes.since is None:
+                self._lost_at = self._monotonic_start()
             self._notes.since, self._notes.is_since_exact = self._outage_start()
         elif self._engine.faults.state(component) == "ok":
-            self._notes.since, self._had_store = None, True
+            self._notes.since, self._lost_at, self._had_store = None, None, True
             self._have_hosts_changed.set()
         self._is_unsaved.set()
 

@@ -72,6 +72,7 @@ class Journal:
 
         `maintenance` returns the object whose maintenance covers a problem, or "".
         """
+        self.incidents = [_not_after(incident, now) for incident in self.incidents]
         present: dict[tuple[str, str], Problem] = {}
         for bounded in map(_bounded, problems):
             if (twin := present.get(identity_of(bounded))) is None or is_muted(twin):
@@ -87,7 +88,7 @@ class Journal:
             if problem := present.pop(identity_of(incident.problem), None):
                 self.incidents[index] = _continued(incident, problem, now, maintenance)
             elif incident.ended is None and not _is_hidden(incident, silent):
-                self.incidents[index] = replace(incident, ended=max(now, incident.started))
+                self.incidents[index] = replace(incident, ended=now)
         self.incidents += [
             Incident(problem=new, started=now, maintenance=maintenance(new)) for new in present.values()
         ]
@@ -242,8 +243,15 @@ def _continued(
             incident = replace(incident, worsened=now)
     if now - incident.started > HOLD_S and not is_changed:
         return incident  # A count in its text must not cause a write for each change.
-    # The clock may have been set back.
-    return replace(incident, problem=problem, started=min(now, incident.started))
+    return replace(incident, problem=problem)
+
+
+def _not_after(incident: Incident, now: float) -> Incident:
+    """Return an incident without times in the future, whose message would wait after a clock was set back."""
+    if max(incident.started, incident.ended or 0, incident.worsened or 0) <= now:
+        return incident
+    ended, worsened = (at and min(at, now) for at in (incident.ended, incident.worsened))
+    return replace(incident, started=min(incident.started, now), ended=ended, worsened=worsened)
 
 
 def _situation(problem: Problem) -> object:

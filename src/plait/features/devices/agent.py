@@ -151,7 +151,7 @@ class DeviceServer(DevicePart):
         self._ports.want(
             unowned=[port for port in view.all(Port) if port.of_device and port.id not in owned],
             claimed=[
-                each for each in devices if each.link not in here and now - handshakes[each.id] < SESSION_S
+                each for each in devices if each.link not in here and _is_recent(handshakes[each.id], now)
             ],
             expired=[
                 each
@@ -175,7 +175,7 @@ class DeviceServer(DevicePart):
             own = self._options.device_endpoint or known[0]
             self._endpoint, self._survey_at = with_port(own, port), time.monotonic() + SURVEY_S
         # The verdict on a firewall is an estimate, which a recent handshake disproves.
-        if time.time() - max(times.values(), default=0) < SESSION_S:
+        if any(_is_recent(at, time.time()) for at in times.values()):
             self._firewall = ""
         elif is_due or self._firewall:
             self._firewall = host.firewall_warning(config)
@@ -201,3 +201,8 @@ def parts(driver: Driver) -> Iterator[Part]:
     if driver.rundir is not None:
         driver.engine.change([Change(ServesDevices, "", ServesDevices())])
         yield DeviceServer(driver)
+
+
+def _is_recent(handshake: float, now: float) -> bool:
+    """Whether a handshake's session may last. One from the future was dated by a wrong clock."""
+    return abs(now - handshake) < SESSION_S

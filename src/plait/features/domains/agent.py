@@ -249,6 +249,10 @@ class DomainRules(Part):
         """Remove expired addresses."""
         if time.monotonic() > self._refused_at + SWEEP_S or not self._view.count(DomainAddress):
             self._engine.faults.clear("domain addresses")
+        # An address that was learned while the clock was ahead would stay open until that date.
+        latest = math.ceil(now) + MAX_TTL_S
+        late = [replace(each, until=latest) for each in self._view.all(DomainAddress) if each.until > latest]
+        self._engine.change(Change(DomainAddress, each.id, each) for each in late)
         # Several sweeps look for connections, so that short ones keep an address, too.
         aging = [each for each in self._view.all(DomainAddress) if each.until + self._grace_s / 2 < now]
         unused = await self._unused(aging, now)

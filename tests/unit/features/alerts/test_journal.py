@@ -59,6 +59,14 @@ def test_a_planned_problem_is_sent_after_ten_minutes_or_a_minute_after_it_became
     assert messages(during((stopped, 0, 200), (DB, 200, 220), (stopped, 220, 400)), 900) == {}
 
 
+def test_an_end_is_sent_although_the_clock_was_set_back_after_it() -> None:
+    journal = Journal()
+    for problems, now in (([DB], 2 * T0), ([DB], 2 * T0 + 60), ([], 2 * T0 + 70), ([], T0), ([], T0 + 60)):
+        journal.observe(problems, now)
+        journal.announce(now, lambda problem: False)
+    assert [incident.due for incident in journal.incidents] == [Stage.END]
+
+
 def test_ten_slow_deployments_in_a_row_send_nothing() -> None:
     assert messages(during(*((DB, start, start + 40) for start in range(0, 600, 60))), 900) == {}
 

@@ -145,6 +145,14 @@ async def test_answers_are_refused_while_the_host_s_addresses_are_unknown(host: 
     assert (await host.accepts("a", LOCAL), host.known) == (False, set())
 
 
+async def test_an_address_from_a_clock_that_was_ahead_expires_like_any_other(host: Host) -> None:
+    host.remember("a", 1, ended_s=-(10**9))
+    await host.sweep()
+    assert host.known == {1}
+    await host.sweep(after_s=agent.MAX_TTL_S + 86_400)
+    assert host.known == set()
+
+
 async def test_a_repeated_request_restores_only_addresses_that_have_not_expired(host: Host) -> None:
     assert await host.accepts("a", 1, ttl_s=-3000)
     assert await host.accepts("a", 2, ttl_s=-4000)
