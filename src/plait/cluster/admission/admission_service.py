@@ -17,7 +17,7 @@ from typing import assert_never
 import msgspec
 import structlog
 
-from plait.cluster.admission import admission, join_protocol, pins
+from plait.cluster.admission import admission, join_protocol, pins, token_expiry
 from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
@@ -109,6 +109,7 @@ class Manager:
             tasks.create_task(self._users_of(own.store, own.admin).run(), name="users")
             tasks.create_task(Reports(own.store).run(), name="reports")
             tasks.create_task(learners.remove_abandoned(own.store, own.admin), name="learners")
+            tasks.create_task(token_expiry.run(own.store), name="tokens")
             tasks.create_task(pins.keep_pinned(own.store), name="pins")
             tasks.create_task(keep_confined(own.store), name="confinements")
             tasks.create_task(self._rivals.run(), name="rivals")
