@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from tests.support.openflow import delete_all_flows
 
+from plait.agent.switch.conntrack import conntrack_usage
 from plait.net import conntrack
 from plait.net.namespaces import inside
 from plait.net.openflow import OpenFlowConnection
@@ -89,6 +90,16 @@ async def bridge(ovs: Any) -> AsyncIterator[Bridge]:
 async def next_event(connection: OpenFlowConnection) -> Any:
     async with asyncio.timeout(TIMEOUT_S):
         return await anext(connection.events())
+
+
+async def test_counting_connections_does_not_fill_the_log_of_the_switch(bridge: Bridge) -> None:
+    log = Path(bridge.ovs.rundir, "ovs-vswitchd.log")
+    bridge.ovs.appctl("vlog/disable-rate-limit")
+    before = log.read_text().count("failed to enumerate")
+    usage = await conntrack_usage(str(bridge.ovs.rundir), is_userspace=DATAPATH == "netdev")
+    bridge.ovs.appctl("vlog/enable-rate-limit")
+    assert usage is not None
+    assert log.read_text().count("failed to enumerate") == before
 
 
 async def test_it_says_who_the_switch_is(bridge: Bridge) -> None:

@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from plait.net.appctl import appctl
+from plait.net.appctl import KERNEL_DATAPATH, appctl
 
 _FLOW = re.compile(r"\bbytes:(\d{1,20}),(.*) actions:(.*)")
 
@@ -36,4 +36,4 @@ def count_bytes(dump: str) -> OffloadedBytes:
 
 async def offloaded_bytes(rundir: Path) -> OffloadedBytes:
     """Raises AppctlError, Unreachable."""
-    return count_bytes(await appctl(rundir, "dpctl/dump-flows", "-m", "system@ovs-system"))
+    return count_bytes(await appctl(rundir, "dpctl/dump-flows", "-m", KERNEL_DATAPATH))

@@ -7,6 +7,8 @@ from plait.net.stream import Unreachable, dial
 from plait.wire.errors import MalformedMessage
 from plait.wire.ovsdb.jsonrpc import Reply, Request, Splitter, encode
 
+USERSPACE_DATAPATH, KERNEL_DATAPATH = "netdev@ovs-netdev", "system@ovs-system"
+"""For `dpctl/…`. Without a name, the switch logs a warning each time if the kernel has no datapath."""
 ANSWER_TIMEOUT_S = 10.0
 
 _READ_BYTES = 64 * 1024

@@ -21,7 +21,7 @@ from plait.agent.part import CachePart, Parts
 from plait.agent.switch.access import SwitchAccess
 from plait.model.entities import LiveHost
 from plait.net import conntrack
-from plait.net.appctl import AppctlError, appctl, revalidated
+from plait.net.appctl import USERSPACE_DATAPATH, AppctlError, appctl, revalidated
 from plait.net.openflow import OpenFlowConnection
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import KERNEL
@@ -88,7 +88,8 @@ async def conntrack_usage(rundir: str, *, is_userspace: bool) -> tuple[int, int]
     """Return the connections in this machine's tracker, and its limit; None if they can't be read."""
     with suppress(AppctlError, Unreachable, OSError, ValueError):
         if is_userspace:
-            texts = [await appctl(rundir, f"dpctl/ct-get-{counter}") for counter in ("nconns", "maxconns")]
+            commands = ("dpctl/ct-get-nconns", "dpctl/ct-get-maxconns")
+            texts = [await appctl(rundir, command, USERSPACE_DATAPATH) for command in commands]
         else:
             texts = [(_KERNEL / f"nf_conntrack_{counter}").read_text() for counter in ("count", "max")]
         return int(texts[0]), int(texts[1])

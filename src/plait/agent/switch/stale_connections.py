@@ -159,7 +159,7 @@ class Mappings(Part):
             self._engine.faults.set("translations", fault_kinds.STALE_NAT(error=error.text))
         if not refused:
             self._engine.faults.clear("translations")
-            log.info(
+            log.debug(
                 "conntrack entries of removed NAT mappings flushed",
                 mappings=sorted(mapping.owner for mapping in gone),
             )

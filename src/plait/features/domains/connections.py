@@ -3,7 +3,7 @@
 import re
 from collections.abc import Set
 
-from plait.net.appctl import appctl
+from plait.net.appctl import KERNEL_DATAPATH, USERSPACE_DATAPATH, appctl
 
 _CONNECTION = re.compile(r"^\w+,orig=\(src=[^,]+,dst=([^,)]+).*,zone=(\d+)", re.MULTILINE)
 
@@ -13,9 +13,9 @@ async def destinations(rundir: str, zones: Set[int], *, is_userspace: bool) -> s
 
     The kernel lists all of its connections for each request, so it is asked only once.
     """
-    requests: list[tuple[str, ...]] = [("netdev@ovs-netdev", f"zone={zone}") for zone in zones]
+    requests: list[tuple[str, ...]] = [(USERSPACE_DATAPATH, f"zone={zone}") for zone in zones]
     if zones and not is_userspace:
-        requests = [("system@ovs-system",)]
+        requests = [(KERNEL_DATAPATH,)]
     found: set[tuple[int, str]] = set()
     for arguments in requests:
         listed = await appctl(rundir, "dpctl/dump-conntrack", *arguments)

@@ -39,7 +39,7 @@ from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.view.records import Attachment
 from plait.net import conntrack
-from plait.net.appctl import AppctlError, appctl
+from plait.net.appctl import USERSPACE_DATAPATH, AppctlError, appctl
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import USERSPACE
 from plait.tasks import next_tick
@@ -54,7 +54,6 @@ COUNTED_FROM = 0.1
 _PAUSE_FACTOR = 10
 """The kernel's table is read in full, so the agent then pauses this many times as long as that took."""
 
-_DATAPATH = "netdev@ovs-netdev"
 _NEVER_REACHED = 0xFFFFFFFF
 _ZONE = re.compile(r"zone=(\d+),limit=\d+,count=(\d+)")
 
@@ -164,10 +163,10 @@ class ConnectionLimits(Part):
 
     async def _in_switch(self, zones: Set[int]) -> Counter[int]:
         """Return the counts of zones. The switch counts only in those with a limit, until it restarts."""
-        answer = await appctl(self._rundir, "dpctl/ct-get-limits", _DATAPATH)
+        answer = await appctl(self._rundir, "dpctl/ct-get-limits", USERSPACE_DATAPATH)
         counts = {int(zone): int(count) for zone, count in _ZONE.findall(answer)}
         if limits := [f"zone={zone},limit={_NEVER_REACHED}" for zone in sorted(zones - counts.keys())]:
-            await appctl(self._rundir, "dpctl/ct-set-limits", _DATAPATH, *limits)
+            await appctl(self._rundir, "dpctl/ct-set-limits", USERSPACE_DATAPATH, *limits)
         return Counter(counts)
 
     def _close(self, ports: Set[str]) -> None:
