@@ -157,6 +157,24 @@ def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the
 
 
 @pytest.mark.slow
+def test_one_command_ends_a_preview_whose_containers_and_folder_are_gone(servers, folders):
+    h1, web = folders[0], f"web: {{{SERVER}, volumes: ['kept:/kept']}}"
+    h1.write({"compose.yaml": f"{{services: {{{web}}}, volumes: {{kept: }}}}"})
+    h1.move()
+    h1.compose("down", "--volumes")
+    shutil.rmtree(h1.path)
+    os.mkdir(h1.path)
+    assert servers.lab.frontend.run(lambda intent: intent.subnets.list())
+    assert "warning" not in h1.run(plait_command(), "application", "end", "notes")
+    wait_until(
+        lambda: not servers.lab.frontend.run(lambda intent: intent.subnets.list()), "no subnet is left"
+    )
+    wait_until(lambda: not h1.drivers(), "Docker has no network of it")
+    assert servers.plait("application", "list", "-q").strip() == ""
+    servers.wait_until_well()
+
+
+@pytest.mark.slow
 def test_getting_an_image_changes_no_container_network_or_volume(folders, monkeypatch):
     monkeypatch.setenv("DOCKER_BUILDKIT", "0")
     h1, docker = folders[0], folders[0].engine.docker
