@@ -414,6 +414,8 @@ class ContainerReconciler(Part):
             waits = (f"waits for the store, which has to create service {name!r}" for name in tracked.unknown)
             self._report(container, self._share, sorted({problem_of(owner, text) for text in waits}))
             raise
+        if not refusals and tracked.plan is wanted:
+            tracked.unknown = ()
         tracked.refusals[self._share] = refusals
         self._report(container, self._share, list(refusals))
         return not refusals
