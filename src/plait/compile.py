@@ -27,13 +27,13 @@ from plait.apps.observing import affected_owners, taps_wanted
 from plait.apps.taps import Tap, tapped_instructions
 from plait.flows.clauses import merge_clauses
 from plait.flows.flow import Flow, Group, Meter, MeterKey
+from plait.model.entities import Port
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, Observed
 from plait.model.view.view import CONJUNCTION, View
 
 COOKIE_MARK = 0x504C << 48
-_MAX_SHARED_READS = 10_000
 _UNFIT = (ValueError, StructError, OverflowError)
 """Errors of a value that does not fit its OpenFlow field."""
 
@@ -112,7 +112,6 @@ class Compiler:
         self._made: dict[Key, tuple[EntryKey, ...]] = {}
         self._readers: Readers[Key] = Readers()
         self._rivals: dict[EntryKey, dict[Key, Entry]] = {}
-        self._shared_reads: dict[frozenset[Key], frozenset[Key]] = {}
         self._failures: dict[Key, str] = {}
         self._is_membership_due: dict[Key, bool] = {}
         """The affected owners that have not run yet, and whether rule 6 applies to them."""
@@ -211,7 +210,7 @@ class Compiler:
                 self._release(key, owner, touched)
         self._take(owner, produced, kept, touched)
         lens.reads.discard(owner)
-        self._note_reads(owner, self._readers.reads_of(owner) | lens.reads)
+        self._readers.remember(owner, self._readers.reads_of(owner) | lens.reads)
         return True
 
     def _run(self, owner: Key, touched: Touched, taps: Tap | None) -> None:
@@ -236,9 +235,16 @@ class Compiler:
                 self._release(key, owner, touched)
         self._take(owner, produced, (), touched)
         # A removed owner is dirty itself when it returns. Remembering its reads would cost memory for ever.
-        is_gone = not produced and not self._view.is_owner(owner)
+        is_gone = not produced and not self._exists(owner, is_observed=taps is not None)
         lens.reads.discard(owner)
-        self._note_reads(owner, frozenset(() if is_gone else lens.reads))
+        self._readers.remember(owner, () if is_gone else lens.reads)
+
+    def _exists(self, owner: Key, *, is_observed: bool) -> bool:
+        """Whether the owner will run again when it ends. A port without an endpoint does only if observed."""
+        if owner.kind != "station":
+            return self._view.is_owner(owner)
+        has_port = is_observed and self._view.get(Port, owner.id) is not None
+        return has_port or self._view.endpoint(owner.id) is not None
 
     def _take(
         self, owner: Key, produced: Mapping[EntryKey, Entry], kept: Iterable[EntryKey], touched: Touched
@@ -249,12 +255,6 @@ class Compiler:
             self._made[owner] = made
         else:
             self._made.pop(owner, None)
-
-    def _note_reads(self, owner: Key, reads: frozenset[Key]) -> None:
-        # Thousands of endpoints read the same few things: they share one set.
-        if len(self._shared_reads) > _MAX_SHARED_READS:
-            self._shared_reads.clear()
-        self._readers.remember(owner, self._shared_reads.setdefault(reads, reads))
 
     # -- one key, one owner
 

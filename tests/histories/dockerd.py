@@ -160,6 +160,11 @@ class Dockerd:
         self.networks[name], self.pools[name] = id, pool["PoolID"]
         self.emit("network", "create", id)
 
+    async def remove_network(self, name):
+        await self.call("DeleteNetwork", NetworkID=(id := self.networks.pop(name)))
+        await self.call("ReleasePool", PoolID=self.pools.pop(name))
+        self.emit("network", "destroy", id)
+
     def build(self, labels):
         self.images[id := f"sha256:{self.new_id()}"] = labels
         return id

@@ -1,10 +1,12 @@
 """Incrementally compiled flows equal a fresh compile, for any changes in any order."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.support.sizes import differences, former_reads, sizes
 from tests.support.tiers import sized
 from tests.trace.declared import check
 
@@ -17,7 +19,7 @@ from plait.model.view.numbering import groups_wanted
 from plait.model.view.records import Attachment, Change, Tunnels
 from plait.model.view.view import View
 
-from .worlds import ME, NETWORKS, batches, final, full_world, histories, undone
+from .worlds import ME, NETWORKS, PORTS, batches, final, full_world, histories, undone
 
 
 class Kept:
@@ -30,6 +32,9 @@ class Kept:
 
     def hear(self, changes: Sequence[Change]) -> Touched:
         return self.compiler.update(self.view.apply(changes))
+
+    def sizes(self) -> Counter[str]:
+        return sizes(self.compiler)
 
 
 def assert_equals_fresh(kept: Kept) -> None:
@@ -99,6 +104,25 @@ def test_the_order_and_grouping_of_news_does_not_matter(
         assert kept.compiler.flows == expected.compiler.flows, name
         assert kept.compiler.groups == expected.compiler.groups, name
         assert kept.compiler.meters == expected.compiler.meters, name
+
+
+@settings(max_examples=sized(60), deadline=None)
+@given(st.booleans(), histories)
+@pytest.mark.ci
+def test_a_history_leaves_the_collections_of_a_fresh_start(
+    begins_full: bool, history: list[list[Change]]
+) -> None:
+    changes = [change for batch in ([full_world()] if begins_full else []) + history for change in batch]
+    kept, fresh = Kept(), Kept()
+    for change in changes:
+        kept.hear([change])
+    fresh.view.apply(final(changes))
+    fresh.compiler.update_all()
+    held, expected = kept.sizes(), fresh.sizes()
+    assert not differences(held, expected, former_reads(expected) | {"View._recent_endpoints": len(PORTS)})
+    for change in undone(changes):
+        kept.hear([change])
+    assert not differences(kept.sizes(), Kept().sizes())
 
 
 @settings(max_examples=sized(60), deadline=None)

@@ -13,12 +13,14 @@ import pytest
 from tests.histories.dockerd import Dockerd, Links, Refused
 from tests.histories.test_containers import LABELS, Disk, Link
 from tests.histories.test_stores import rush
+from tests.support.sizes import differences, kinds_of_keys, sizes
 from tests.support.tiers import sized
 
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.frontend import Site
 from plait.agent.options.config import Config
+from plait.agent.replica.addresses import MIN_SPARES
 from plait.agent.replica.own_ports import OwnPorts
 from plait.docker.driver.plugin import DockerPlugin
 from plait.frontends.attachments import Attachments
@@ -27,10 +29,13 @@ from plait.intent.closing import closed_group
 from plait.intent.cluster.containers import read_containers
 from plait.model.entities import Port, PortState, PortStatus
 from plait.reach.api import Interest
+from plait.reconcile.switch import SwitchState
 from plait.store import keys
 from plait.store.memory import MemoryStore
 
 VERSIONS = (28, 29)
+LIMITS = {"WorkQueue._turns": 16, "Faults._by_component": 4, "Burst._deadlines": 8, "Replica._newer[]": 4}
+"""An entry for each kind of step and each component; the ports and the keys of the last burst of starts."""
 
 
 class Switch:
@@ -93,6 +98,10 @@ class Agent:
         self.link.lose()
         for task in self.tasks:
             task.cancel() or task.result()
+
+    def sizes(self):
+        # No switch takes the flows here.
+        return sizes((self.plugin, self.own, self.engine), without=(SwitchState, MemoryStore, asyncio.Task))
 
     def ports(self):
         return {
@@ -172,6 +181,33 @@ class Host:
         assert await audit(self.intent.store) == []
         assert {record.id: record.state for record in (await read_containers(self.intent.store)).records} == {
             each.id: each.state for each in self.docker.containers.values() if each.networks
+        }
+
+    async def check_like_fresh(self):
+        """The agent's collections and the store's keys are those that a new agent has."""
+        held, stored = self.agent.sizes(), await self.intent.store.snapshot(keys.ROOT)
+        self.restart_agent()
+        await asyncio.sleep(60)
+        assert not differences(held, self.agent.sizes(), self.limits())
+        assert (await self.intent.store.snapshot(keys.ROOT)).items.keys() == stored.items.keys()
+
+    async def stored_kinds(self):
+        """Return the store's keys by kind. The spare addresses, which have a limit, are left out."""
+        kinds = kinds_of_keys(await self.intent.store.snapshot(keys.ROOT))
+        spares = kinds.pop("spare")
+        assert spares <= 2 * MIN_SPARES * len(self.docker.networks)
+        kinds["alloc/ip"] -= spares
+        return kinds
+
+    def limits(self):
+        """Return the limits of the collections that a new agent may lack, by the things that live."""
+        endpoints = sum(len(container.endpoints) for container in self.running())
+        return {
+            "_Endpoint.routes": 2 * endpoints,
+            "HeldAddresses._shares": len(self.docker.networks),
+            "DockerNetworks.names": len(self.docker.networks) + 1,
+            "DockerNetworks._young": len(self.docker.networks),
+            **LIMITS,
         }
 
     async def check_quiet(self):
@@ -267,6 +303,43 @@ async def history(seed):
         await asyncio.sleep(60)
         await host.check_settled()
         await host.check_quiet()
+        await host.check_like_fresh()
+
+
+async def passing_containers(seed):
+    """Containers with new names and networks come and go, and the store is cut off for some of them."""
+    chance = random.Random(seed)
+    async with docker_host(chance, VERSIONS[seed % len(VERSIONS)]) as host:
+        docker = host.docker
+        for labels in LABELS:  # The first of each creates what all share.
+            await docker.start(first := docker.create("first", labels, ("back",), 8000))
+            await asyncio.sleep(5)
+            await docker.stop(first, remove=True)
+        await asyncio.sleep(60)
+        stored = await host.stored_kinds()
+        for number in range(12):
+            await docker.create_network(own := f"n{number}", "10.3.0.0/24")
+            host.set_cut(chance.random() < 0.2)
+            networks = chance.choice(((own,), ("back",)))
+            compose = {"com.docker.compose.project": own, "com.docker.compose.service": "app"}
+            labels = chance.choice(LABELS) | chance.choice(({}, compose))
+            published = chance.choice((0, 8001 + number))
+            container = docker.create(f"c{number}", labels, networks, published, docker.build({}))
+            await docker.start(container)
+            await asyncio.sleep(chance.choice((0, 0.05, 2)))
+            await docker.stop(container, remove=True)
+            host.set_cut(False)
+            await asyncio.sleep(5)
+            await docker.remove_network(own)
+        await asyncio.sleep(600)
+        assert not differences(await host.stored_kinds(), stored)
+        await host.check_like_fresh()
+
+
+@pytest.mark.parametrize("seed", range(sized(100, quick=2)))
+@pytest.mark.ci
+def test_removed_containers_and_networks_leave_nothing_in_the_agent_or_the_store(seed):
+    rush(passing_containers(seed))
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("PLAIT_DOCKER_SEEDS", sized(500, quick=12)))))

@@ -1,19 +1,21 @@
 """Deleted things leave nothing behind: an agent's memory and the store grow with size, not with time.
 
-Things of every kind are made and deleted, with new ids each time. Then the entries of all collections that
-can be reached from the agent are counted.
+Things of every kind are made and deleted, with new ids each time: in equal rounds, and at random. Then the
+entries of all collections that can be reached from the agent are counted.
 """
 
 import asyncio
-import gc
-import types
-from collections import Counter, deque
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+import random
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 
 import pytest
+from tests.support.sizes import differences, former_reads, sizes
+from tests.support.tiers import sized
 
 from plait.agent.agent import Agent
 from plait.agent.options.config import Config
@@ -21,11 +23,13 @@ from plait.agent.options.switch import BridgeMapping
 from plait.agent.report.snat_addresses import SnatAddresses
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch import database, tunnel_ports
+from plait.agent.switch.database import SwitchDatabase
+from plait.agent.switch.stale_connections import RemovedBackends
 from plait.agent.switch.underlay import Vtep
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.name_index import NameIndex
 from plait.features.wiring import EXTENSIONS
-from plait.intent import Intent, PortSpec
+from plait.intent import Intent, IntentError, InUse, NotFound, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import codec
@@ -37,59 +41,16 @@ from plait.reach.watch import WatchReach
 from plait.store import keys
 from plait.store.api import Put, Store
 from plait.store.memory import MemoryStore
+from plait.store.reads import portions
 
 from .fake_switch import FakeSwitch
 
-NOT_OURS = (
-    types.ModuleType,
-    type,
-    types.FunctionType,
-    asyncio.AbstractEventLoop,
-    asyncio.Event,
-    asyncio.Future,
-    MemoryStore,
-)
-NOT_COUNTED = (
-    "Compiler._shared_reads",
-    "EndpointAnnouncements._lost",
-    "EndpointAnnouncements._taken",
-    "UplinkAnnouncements._due",
-    "SwitchDatabase.",
-    "RemovedBackends.",
-)
-"""Caches with a limit, what is due within a second, and parts that don't run here."""
-
-
-def entries(root: object) -> Counter[str]:
-    """The entries of all collections that can be reached from `root`, by the attribute that holds them."""
-    found: Counter[str] = Counter()
-    seen = set()
-    queue = deque([(root, "")])
-    while queue:
-        thing, place = queue.popleft()
-        if id(thing) in seen or isinstance(thing, NOT_OURS):
-            continue
-        seen.add(id(thing))
-        if isinstance(thing, dict):
-            found[place] += len(thing)
-            queue.extend((each, f"{place}[]") for item in thing.items() for each in item)
-        elif isinstance(thing, list | set | frozenset | deque | tuple):
-            found[place] += len(thing)
-            queue.extend((each, f"{place}[]") for each in thing)
-        elif isinstance(thing, types.MethodType):
-            queue.append((thing.__self__, place))
-        else:
-            queue.extend((value, f"{type(thing).__name__}.{name}") for name, value in attributes(thing))
-    return found
-
-
-def attributes(thing: object) -> Iterator[tuple[str, object]]:
-    yield from getattr(thing, "__dict__", {}).items()
-    for kind in type(thing).__mro__:
-        slots = kind.__dict__.get("__slots__", ())
-        for name in (slots,) if isinstance(slots, str) else slots:
-            if hasattr(thing, name):
-                yield name, getattr(thing, name)
+NOT_RUNNING = (SwitchDatabase, RemovedBackends)
+"""These parts only collect work here."""
+LIMITS = {"UplinkAnnouncements._due": 16}
+"""Announcements are repeated within seconds."""
+OF_PORTS = ("View._recent_endpoints", "PortEvaluator._of_policies", "EndpointQueries._left")
+"""These have an entry for some of the living ports."""
 
 
 def _sends_packets(part: object) -> bool:
@@ -153,6 +114,21 @@ class Host:
                 self._program()
                 self.index.apply(self.names.changes())
                 await asyncio.sleep(0)
+
+    async def settle(self, store: Store) -> None:
+        """Return when all ports are up, and the agent has nothing left to do."""
+        count = len(await Intent(store).ports.list(host="h1"))
+        await self.until(lambda: self.agent.reporting.statuses.counts().get("up") == count)
+        changes = None
+        while changes != (changes := self.engine.changes):
+            await asyncio.sleep(0.05)
+            await self.until(lambda: True)
+
+    def parts(self) -> object:
+        return self.agent, self.names, self.index
+
+    def sizes(self) -> Counter[str]:
+        return sizes(self.parts(), without=(MemoryStore, asyncio.Task, *NOT_RUNNING))
 
     def _plug(self) -> None:
         view = self.engine.view
@@ -245,11 +221,120 @@ async def test_an_agent_and_its_store_hold_nothing_of_what_is_gone(tmp_path: Pat
     async with host.running():
         for number in range(6):
             await live(host, store, number)
-            gc.collect()
-            held.append(
-                entries((host.agent, host.names, host.index)) + Counter(tasks=len(asyncio.all_tasks()))
-            )
+            tasks = asyncio.all_tasks()
+            held.append(sizes((host.parts(), tasks), without=(MemoryStore, *NOT_RUNNING)))
             stored.append(set((await store.snapshot("")).items))
-    grown = {place: more for place, more in (held[5] - held[2]).items() if not place.startswith(NOT_COUNTED)}
-    assert not grown, grown
+    grown = held[5] - held[2]
+    assert grown.keys() <= LIMITS.keys(), grown
     assert stored[5] == stored[2]
+
+
+class Operator:
+    """Creates objects with new names at random, and deletes them in any order that the store allows."""
+
+    def __init__(self, store: Store, chance: random.Random) -> None:
+        self.intent, self.far, self.chance = Intent(store), WatchReach(store, "h2"), chance
+        self.deletions: list[Callable[[], Awaitable[object]]] = []
+        self.endpoints: dict[str, Endpoint] = {}
+
+    async def act(self, name: str) -> None:
+        with suppress(IntentError):
+            if self.deletions and self.chance.random() < 0.3:
+                await self.delete(self.chance.choice(self.deletions))
+            else:
+                self.deletions.append(await self._create(name))
+
+    async def delete(self, deletion: Callable[[], Awaitable[object]]) -> None:
+        with suppress(NotFound):  # It has ended with another object.
+            await deletion()
+        self.deletions.remove(deletion)
+
+    async def _create(self, name: str) -> Callable[[], Awaitable[object]]:
+        intent, choice = self.intent, self.chance.choice
+        network = choice(await intent.networks.list())
+        port = choice(await intent.ports.list())
+        groups = [group.name for group in await intent.groups.list()]
+        match choice(("network", "group", "service", "router", "port", "port", "port")):
+            case "network":
+                await intent.networks.create(name, subnets=[f"10.0.{name[1:]}.0/24"])
+                return partial(self._delete_network, name)
+            case "group":
+                await intent.groups.create(name)
+                await intent.rules.add(name, Direction.INGRESS, remote_group=choice([name, *groups]))
+                return partial(intent.groups.delete, name)
+            case "service":
+                ports = (ServicePort(protocol=Protocol.TCP, number=80, target=8080),)
+                await intent.services.create(ServiceSpec(name=name, network=port.network, ports=ports))
+                await intent.backends.add(name, port.id)
+                return partial(intent.services.delete, name, cascade=True)
+            case "router":
+                await intent.routers.create(name)
+                for subnet in await intent.subnets.list():
+                    with suppress(IntentError):  # Another router has its gateway.
+                        await intent.interfaces.add(name, subnet.id)
+                return partial(intent.routers.delete, name, cascade=True)
+        chosen = tuple(self.chance.sample(groups, min(len(groups), choice((0, 1, 2)))))
+        spec = PortSpec(name=name, network=network.id, host=choice(("h1", "h2")), device=name, groups=chosen)
+        port = await intent.ports.create(spec)
+        if port.host == "h2":
+            endpoint = Endpoint(
+                network=port.network, port=port.id, mac=port.mac, host="h2", ips=port.ips, groups=port.groups
+            )
+            self.endpoints[port.id] = endpoint
+            await self.far.announce(endpoint)
+        return partial(self._delete_port, port)
+
+    async def _delete_network(self, name: str) -> None:
+        if await self.intent.ports.list(network=name):
+            raise InUse("it has ports", "delete them first")
+        await self.intent.networks.delete(name, cascade=True)
+
+    async def _delete_port(self, port: Port) -> None:
+        await self.intent.ports.delete(port.id)
+        if port.id in self.endpoints:
+            await self.far.withdraw(self.endpoints.pop(port.id))
+
+
+@pytest.mark.parametrize("seed", range(sized(20, quick=2)))
+@pytest.mark.ci
+async def test_after_any_history_agent_and_store_equal_a_fresh_start(tmp_path: Path, seed: int) -> None:
+    store = MemoryStore()
+    await begin(store)
+    for folder in ("old", "new"):
+        (tmp_path / folder).mkdir()
+    host, operator = Host(tmp_path / "old", store), Operator(store, random.Random(seed))
+    async with host.running():
+        await host.settle(store)
+        empty, stored = host.sizes(), await store.snapshot("")
+        for number in range(40):
+            await operator.act(f"x{number}")
+            if operator.chance.random() < 0.5:
+                await host.settle(store)
+        await host.settle(store)
+        copy = await copy_of(store)
+        fresh = Host(tmp_path / "new", copy)
+        async with fresh.running():
+            await fresh.settle(copy)
+            expected = fresh.sizes()
+            assert not differences(host.sizes(), expected, await limits(store) | former_reads(expected))
+        for deletion in [*reversed(operator.deletions)] * 3:
+            with suppress(IntentError):
+                if deletion in operator.deletions:
+                    await operator.delete(deletion)
+        assert not operator.deletions
+        await host.settle(store)
+        assert not differences(host.sizes(), empty, await limits(store))
+        assert (await store.snapshot("")).items.keys() == stored.items.keys()
+
+
+async def limits(store: Store) -> dict[str, int]:
+    return LIMITS | dict.fromkeys(OF_PORTS, len(await Intent(store).ports.list()))
+
+
+async def copy_of(store: Store) -> Store:
+    """Return the store without the agent of h1."""
+    copy, items = MemoryStore(), (await store.snapshot("")).items
+    lasting = [Put(key, item.value) for key, item in items.items() if key != keys.host("h1")]
+    for portion in portions(lasting):
+        await copy.commit([], portion)
+    return copy

@@ -4,6 +4,7 @@ Rule 1: every record enters through `change`, from any source; nothing else chan
 state.
 Rule 2: until `gate` opens, nothing is compiled: an incomplete view would remove valid flows.
 Rule 3: every change is on disk soon after, so that an agent without a store starts from its state cache.
+Rule 4: when more records have been removed than remain, the caches of pure functions are emptied.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from plait.apps.catalogue import APPS_BY_KIND
 from plait.compile import Compiler, Touched
 from plait.flows.pipeline import DECIDING
 from plait.model.entities import Endpoint, Port
+from plait.model.recent import SPARE, forget_memos
 from plait.model.view.indexes import Readers
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import give_back, renumber
@@ -139,6 +141,7 @@ class Engine:
         self._remember = remember
         self._watchers: list[tuple[Watcher, frozenset[KeyKind], bool]] = []
         self._behind: dict[Key, None] = {}
+        self._removals = 0
         self._is_opening = False
         self._more = asyncio.Event()
 
@@ -164,12 +167,16 @@ class Engine:
         if not changes:
             return
         for change in changes:
+            self._removals += change.value is None
             if change.type is Port:
                 self._note_time(change)
             elif change.type is Endpoint:
                 self.on_endpoint(change.id, change.value if isinstance(change.value, Endpoint) else None)
         self.changes += 1
         dirty = self.view.apply(changes)
+        if self._removals > SPARE and self._removals > self.view.size:
+            self._removals = 0
+            forget_memos()
         numbers = renumber(self.view, dirty, is_complete=self.gate.is_open or self._is_opening)
         dirty |= self.view.apply(numbers)
         self._remember([*changes, *numbers])

@@ -23,6 +23,7 @@ from plait.agent.replica.scope import is_attached
 from plait.intent import Intent, IntentError, NotFound, PortSpec
 from plait.model.checks import Invalid
 from plait.model.entities import Port
+from plait.model.recent import Recent
 from plait.net.host_links import HostLinks
 from plait.store import keys
 from plait.store.api import Store, StoreError, StoreUnavailable
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from plait.net.docker.engine import DockerEngine
 
 R = TypeVar("R")
-_REMEMBERED_PROJECTS = 64
 Ask = Callable[[str, str], AsyncGenerator[bytes, None]]
 """Method and target of an HTTP request -> the answer's body in portions, the first of them empty."""
 
@@ -58,7 +58,7 @@ class Site:
     ask_docker: Ask | None = None
     host_uplink: "HostUplink | None" = None
     parts: Parts = field(default_factory=Parts)
-    _intents: dict[str, Intent] = field(default_factory=dict)
+    _intents: Recent[str, Intent] = field(default_factory=Recent)
 
     @property
     def store(self) -> Store:
@@ -138,8 +138,6 @@ class Site:
 
     def _in_store(self, project: str) -> Intent:
         """An `Intent` remembers networks, which makes a second port there cheaper."""
-        if project not in self._intents:
-            if len(self._intents) >= _REMEMBERED_PROJECTS:
-                self._intents.clear()
-            self._intents[project] = Intent(self.store, project=project)
-        return self._intents[project]
+        intent = self._intents.get(project) or Intent(self.store, project=project)
+        self._intents.put(project, intent)
+        return intent

@@ -32,7 +32,6 @@ addressed to the service.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
 from itertools import cycle
 from typing import NamedTuple, TypeVar
 
@@ -61,6 +60,7 @@ from plait.flows.tables.load_balancer import (
 from plait.flows.tables.routing import GatewayTable
 from plait.model.host_uplink import addresses_of
 from plait.model.policy import Protocol
+from plait.model.recent import memo
 from plait.model.routers import Router
 from plait.model.services import ANY_PORT, Backend, BackendHealth, Service, ServicePort, passed_over
 from plait.model.topology import span
@@ -438,7 +438,7 @@ def second_choice(service: Service, port: ServicePort, by_slot: list[T | None]) 
     return [next(turns) if target is None else target for target in by_slot]
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _dnat_instructions(address: str, port: int, service_port: int, before: bytes) -> bytes:
     """Return the instructions that commit a new connection with DNAT to a backend's `address` and L4 `port`.
 

@@ -5,7 +5,6 @@ several MACs: its port's, and those of machines behind a bridge inside the endpo
 """
 
 from collections.abc import Callable, Iterator
-from functools import lru_cache
 from itertools import product
 
 from plait.apps.tracking import UNFILTERED, filter_of, ingress_policy_actions, receiver_actions
@@ -16,6 +15,7 @@ from plait.flows.matches import IP_TYPES, UNICAST
 from plait.flows.pipeline import Table
 from plait.flows.registers import NETWORK
 from plait.flows.tables.switching import L2Table
+from plait.model.recent import memo
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions
 from plait.wire.openflow.oxm import match, match_by
@@ -61,13 +61,13 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
             yield L2Table.FILTERED_ENDPOINT.flow(match(**destination, eth_type=eth_type), forwarding)
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _destination_matcher(vni: int) -> Callable[[int], bytes]:
     """Return a function that encodes the match for a destination MAC in the network `vni`."""
     return match_by("eth_dst", **NETWORK.is_(vni))
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _tunnel_instructions(vtep: str) -> bytes:
     """Return the instructions that tunnel a frame to the host whose tunnel address is `vtep`.
 

@@ -12,7 +12,6 @@ of every endpoint's address.
 """
 
 from collections.abc import Callable, Iterator
-from functools import lru_cache
 
 from plait.flows.actions import to_agent
 from plait.flows.address_numbers import ipv4_number, ipv6_number, link_local_number, mac_number
@@ -25,6 +24,7 @@ from plait.flows.registers import NETWORK, NEXT_HOP, NEXT_HOP_V6, POLICY
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.routing import NeighbourTable
 from plait.model.flooding import FRAMES
+from plait.model.recent import memo
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, goto, instructions, set_field
 from plait.wire.openflow.oxm import match, match_by
@@ -142,13 +142,13 @@ def responder_keys(vni: int, address: str) -> tuple[bytes, ...]:
     return ResolveTable.KNOWN_ADDRESS.key(request), ResolveTable.HOST_SERVICES_ADDRESS.key(request)
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _arp_request_matcher(vni: int) -> Callable[[int], bytes]:
     """Return a function from a target address to the match for ARP requests for it in network `vni`."""
     return match_by("arp_tpa", **NETWORK.is_(vni), **ARP_REQUEST)
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _solicitation_matcher(vni: int) -> Callable[[int], bytes]:
     """Return a function from a target address to the match for ND requests for it in network `vni`."""
     return match_by("nd_target", **NETWORK.is_(vni), **SOLICITATION)

@@ -1,12 +1,11 @@
 """Actions and instructions that several apps need."""
 
-from functools import lru_cache
-
 from plait.flows.address_numbers import ipv4_number, ipv6_number
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt, punt
 from plait.flows.registers import NEXT_HOP, NEXT_HOP_V6, OVERSIZE, SCRATCH, SCRATCH_MAC
 from plait.model.policy import Protocol
+from plait.model.recent import memo
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow.actions import (
     WHOLE_PACKET,
@@ -34,7 +33,7 @@ DESTINATION_AS_NEXT_HOP = {
 """By IP version, the action that copies a packet's destination address to the next hop's register."""
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def tunnel_to(vtep: str) -> bytes:
     """Return the action that sets the tunnel destination to a VTEP's IPv4 or IPv6 address. The tunnel ports
     have `remote_ip=flow`."""

@@ -6,9 +6,9 @@ conjunctions.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
 
 from plait.flows.registers import Register
+from plait.model.recent import memo
 from plait.wire.openflow.actions import apply, conjunction
 from plait.wire.openflow.decode import decode_instructions
 from plait.wire.openflow.parsed import ApplyActions, Conjunction
@@ -39,7 +39,7 @@ def with_distinct_matches(
         yield ({spare.field: (0, 1 << 32 - part)} if part else {}), instructions
 
 
-@lru_cache(maxsize=100_000)
+@memo(100_000)
 def clauses(instructions: bytes) -> tuple[Conjunction, ...]:
     """Return the `conjunction` actions in a flow's encoded instructions; most flows have none."""
     actions = [

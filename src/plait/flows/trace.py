@@ -22,7 +22,6 @@ A step is (table, priority, cookie): enough to tell flows apart, whatever number
 import re
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -36,6 +35,7 @@ from plait.flows.pipeline import ASIDE
 from plait.flows.punt import Punt
 from plait.flows.tracker import FixedState, Seen, Tracker
 from plait.flows.trunk import TAGGED
+from plait.model.recent import memo
 from plait.wire.internet import ETH_IPV4, ETH_IPV6
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_buckets, decode_instructions
@@ -427,7 +427,7 @@ _LATER: Final = 2
 _TRANSPORTS: Final = frozenset({"tcp", "udp", "sctp", "icmpv4", "icmpv6"})
 
 
-@lru_cache(maxsize=100_000)
+@memo(100_000)
 def _acts(instructions: bytes) -> tuple[_Act, ...]:
     """Return the actions of a flow, in their order. Raises NotSimulated."""
     acts: list[_Act] = []
@@ -444,7 +444,7 @@ def _acts(instructions: bytes) -> tuple[_Act, ...]:
     return tuple(acts)
 
 
-@lru_cache(maxsize=10_000)
+@memo(10_000)
 def _buckets(data: bytes) -> tuple[tuple[parsed.Action, ...], ...]:
     """The actions of every bucket. Raises MalformedMessage."""
     return tuple(actions for *_, actions in decode_buckets(data))

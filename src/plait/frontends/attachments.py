@@ -88,7 +88,7 @@ class Attachments(Part):
         """The ids of the ports whose containers have started without the switch."""
         self._is_swept = False
         self._sweeping = asyncio.Lock()
-        self.former = FormerAddresses()
+        self.former = FormerAddresses(lambda: site.engine.view.count(Port))
         self._unplugged: set[str] = set()
         """Devices whose ports could not be removed yet."""
         self._has_changed = asyncio.Event()

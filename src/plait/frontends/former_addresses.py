@@ -1,30 +1,28 @@
 """The addresses of removed ports."""
 
-from plait.model.entities import Port
+from collections.abc import Callable
 
-REMEMBERED = 4096
-"""The number of removed ports whose addresses are remembered."""
+from plait.model.entities import Port
+from plait.model.recent import Recent
 
 
 class FormerAddresses:
     """Removed ports by device, the oldest first: a restarted container gets its addresses again.
 
     They are a preference, not a claim: another port may take them, and an agent that restarts forgets them.
+    `living` returns the number of this host's ports.
     """
 
-    def __init__(self) -> None:
-        self._removed: dict[str, Port] = {}
+    def __init__(self, living: Callable[[], int]) -> None:
+        self._removed: Recent[str, Port] = Recent(living)
 
     def remember(self, device: str, port: Port) -> None:
         """Note that the port of a device was removed."""
-        self._removed.pop(device, None)
-        self._removed[device] = port
-        if len(self._removed) > REMEMBERED:
-            del self._removed[next(iter(self._removed))]
+        self._removed.put(device, port)
 
     def take(self, device: str) -> tuple[str, ...]:
         """Return the former addresses of a device, and forget them."""
-        port = self._removed.pop(device, None)
+        port = self._removed.pop(device)
         return () if port is None else port.ips
 
     def devices_by_name(self, network: str) -> dict[str, str]:

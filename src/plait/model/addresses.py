@@ -1,12 +1,12 @@
 """Addresses of a subnet that a port may have, and its MAC."""
 
 import ipaddress
-from functools import lru_cache
 
 from plait.model import checks
 from plait.model.checks import Invalid, IPAddress, IPNetwork
 from plait.model.entities import Ipv6Mode, Subnet
 from plait.model.numbers import Space
+from plait.model.recent import memo
 
 _GROUPS_OF_LINK = bytes((224, 0, 0))
 _LINK_SCOPE = 2
@@ -33,7 +33,7 @@ def usable(subnet: Subnet) -> Space:
     return _usable(subnet.prefix, subnet.gateway, subnet.resolver, is_link=subnet.ipam != CLUSTER_IPS)
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _usable(within: str, gateway: str | None, resolver: str | None, *, is_link: bool = True) -> Space:
     prefix = checks.prefix(within)
     first, last = int(prefix.network_address), int(prefix.broadcast_address)

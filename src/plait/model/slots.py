@@ -4,11 +4,11 @@ Rules of equal rank may match the same piece. They then share flows, so pieces h
 """
 
 from collections.abc import Iterator
-from functools import lru_cache
 
 import msgspec
 
 from plait.model.policy import Direction, Protocol, Rule
+from plait.model.recent import memo
 
 PORT_BITS = 16
 
@@ -35,7 +35,7 @@ class Slot(msgspec.Struct, frozen=True, gc=False):
         return f"{self.direction}@{self.rank}/v{self.family}/{self.protocol}/{ports}{icmp}"
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def slots_of(rule: Rule) -> tuple[Slot, ...]:
     """Return the pieces of traffic that a rule matches."""
     ports = [None] if rule.ports is None else port_prefixes(*rule.ports)

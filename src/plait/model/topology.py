@@ -12,12 +12,12 @@ Rule 3: longest prefix first; of equal prefixes own subnets, then static routes,
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
 
 from plait.model import checks
+from plait.model.recent import memo
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
 
 
@@ -68,7 +68,7 @@ class Span(NamedTuple):
         return self if self.bits >= other.bits else other
 
 
-@lru_cache(maxsize=65536)
+@memo(65536)
 def span(prefix: str) -> Span:
     """A prefix, or an address, as numbers."""
     network = checks.prefix(prefix)

@@ -43,8 +43,7 @@ class Contents:
         self.revision = ABSENT
         self.items: dict[str, Item] = {}
         self._sorted_keys: list[str] = []
-        self._history: deque[tuple[Change, ...]] = deque()
-        self._history_commits = history_commits
+        self._history: deque[tuple[Change, ...]] = deque(maxlen=history_commits)
         self._leased: dict[LeaseId, set[str]] = {}
         self._lease_of: dict[str, LeaseId] = {}
         self._interest = interest
@@ -140,8 +139,6 @@ class Contents:
             Change(write.key, write.value if isinstance(write, Put) else None) for write in effective
         )
         self._history.append(changes)
-        if len(self._history) > self._history_commits:
-            self._history.popleft()
         self._interest.touch(self.revision, (change.key for change in changes))
 
     def _write(self, write: Write) -> None:

@@ -13,14 +13,15 @@ beside running endpoints does not know the earlier holders, so it announces each
 """
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from time import monotonic
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
+from plait.model.entities import Endpoint, Port
+from plait.model.recent import Recent
 from plait.model.routers import RouterInterface
 from plait.model.services import Service
 from plait.model.view.records import Key, KeyKind, ResolvedEndpoint
@@ -28,12 +29,8 @@ from plait.model.view.view import View
 from plait.wire.announcement import Announcement, encode_announcement
 from plait.wire.openflow.actions import output
 
-T = TypeVar("T")
-
 PAUSE_S = 0.05
 """Between two rounds: an address that goes to and fro is announced once in a round."""
-REMEMBERED = 4096
-"""Addresses whose last holder has gone, and as many that have a new one: the latest."""
 CACHED_S = 60.0
 """Linux trusts a neighbour's entry for up to 45 s. Later it probes, and the host's answer corrects it."""
 
@@ -54,8 +51,9 @@ class EndpointAnnouncements(Part):
         self._engine = engine
         self._send = send
         self._gained: set[tuple[Key, str]] = set()
-        self._lost: OrderedDict[tuple[str, str], str] = OrderedDict()
-        self._taken: OrderedDict[tuple[str, str], Key] = OrderedDict()
+        self._lost: Recent[tuple[str, str], str] = Recent(self._count_addresses)
+        """The MAC of each address whose last holder has gone."""
+        self._taken: Recent[tuple[str, str], Key] = Recent(self._count_addresses)
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty)
 
@@ -69,6 +67,10 @@ class EndpointAnnouncements(Part):
                 await self._announce(owner, address)
                 await asyncio.sleep(0)
             await asyncio.sleep(PAUSE_S)
+
+    def _count_addresses(self) -> int:
+        """Return about how many addresses the view has: one of each IP version for each holder."""
+        return 2 * sum(map(self._engine.view.count, (Port, Endpoint, Service, RouterInterface)))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for key in dirty:
@@ -95,7 +97,7 @@ class EndpointAnnouncements(Part):
             if holder.macs[where[1]] != mac:
                 self._queue_announcement(owner, where[1])
             return
-        _remember(self._lost, where, mac)
+        self._lost.put(where, mac)
 
     def _update_holder(self, owner: Key) -> None:
         """A holder is new, or changed in some way."""
@@ -105,9 +107,9 @@ class EndpointAnnouncements(Part):
         for address, mac in holder.macs.items():
             where = (holder.network, address)
             is_unknown = where not in self._lost and where not in self._taken
-            if self._lost.pop(where, mac) != mac or (is_unknown and monotonic() < self._doubts_until):
+            if self._lost.pop(where) not in (None, mac) or (is_unknown and monotonic() < self._doubts_until):
                 self._queue_announcement(owner, address)
-            _remember(self._taken, where, owner)
+            self._taken.put(where, owner)
 
     def _queue_announcement(self, owner: Key, address: str) -> None:
         self._gained.add((owner, address))
@@ -135,14 +137,6 @@ def holder_of(view: View, key: Key) -> AddressHolder | None:
     """Return whatever has addresses and this key in the view; None: it is gone, or of another kind."""
     find = _HOLDERS.get(key.kind)
     return None if find is None else find(view, key.id)
-
-
-def _remember(recent: OrderedDict[tuple[str, str], T], where: tuple[str, str], value: T) -> None:
-    """As the latest; the oldest is dropped when the capacity is reached."""
-    recent[where] = value
-    recent.move_to_end(where)
-    if len(recent) > REMEMBERED:
-        recent.popitem(last=False)
 
 
 def _endpoint_holder(view: View, id: str) -> AddressHolder | None:

@@ -10,7 +10,6 @@ Rule 4: the address of a stopped container is the last choice for another, and n
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
 
 import msgspec
 
@@ -27,6 +26,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port, ReachMode, Subnet
+from plait.model.recent import memo
 from plait.store import keys
 
 MIN_SPARES = 8
@@ -36,7 +36,7 @@ _COUNTED_SIZE = 4096
 """Only subnets up to this size have their claims counted."""
 _TOGETHER = 32
 _NETWORKS, _USAGE = "network", "usage"
-_number = lru_cache(maxsize=16384)(addresses.number)
+_number = memo(16384)(addresses.number)
 """Each start compares all spare addresses, and a host has about one for each of its containers."""
 
 
@@ -130,8 +130,8 @@ class HeldAddresses:
                 del usage.used[address]
             if id not in subnets:
                 del self._usage[id]
-                self._shares.pop(id, None)
             records.note(_USAGE, id, self._usage.get(id))
+        self._shares = {id: share for id, share in self._shares.items() if id in subnets}
         for id in list(self.networks):
             if self._replica.has(keys.network.folder(id)) and keys.network(id) not in records.items:
                 del self.networks[id]

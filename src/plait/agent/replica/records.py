@@ -75,7 +75,7 @@ class ReplicaRecords(MemoryStore):
         """The local records that follow from a key, or from a service's folder."""
         self._sources: dict[str, Records] = {}
         """The inverse. Two objects may have one claim for a moment, because prefixes arrive in any order."""
-        self._references: defaultdict[str, dict[str, set[str]]] = defaultdict(dict)
+        self._references: dict[str, dict[str, set[str]]] = {}
         self._reached: tuple[set[str], set[str]] | None = None
         """The last argument and result of `reachable`, until a reference changes."""
         self._contents.apply([Put(keys.inventory(host), encode(Host(name=host)))])
@@ -282,8 +282,10 @@ class ReplicaRecords(MemoryStore):
 
     def _set_references(self, prefix: str, key: str, named: set[str]) -> None:
         """A further reference to a reached prefix, as most new ports have, changes no result."""
-        before = self._references[prefix].get(key, set())
-        _set_or_remove(self._references[prefix], key, named or None)
+        references = self._references.get(prefix, {})
+        before = references.get(key, set())
+        _set_or_remove(references, key, named or None)
+        _set_or_remove(self._references, prefix, references or None)
         if self._reached is not None and not (before <= named and named - before <= self._reached[1]):
             self._reached = None
 

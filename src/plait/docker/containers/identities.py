@@ -21,6 +21,7 @@ from plait.agent.frontend import Site
 from plait.frontends.engines.identity import Identity, Labels, Shown, identify, relevant
 from plait.frontends.engines.labels import is_ours
 from plait.model.docker import IMAGE_NOTES, MOVED_NOTES, MovedProject
+from plait.model.recent import Recent
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.net.unix_http import HttpError
@@ -69,6 +70,10 @@ class Identities:
         self._engine = engine
         self._saved = saved
         self._images = self._records.notes(IMAGE_NOTES, dict[str, str])
+        self._image_of: dict[str, str] = {}
+        """The id of each container's image."""
+        self._unused: Recent[str, dict[str, str]] = Recent()
+        """The labels of images without a container, which the next job may need again."""
         self._without_image: set[str] = set()
         """The containers whose image Docker lacks, or an earlier relay does not show."""
         self._borrowed: dict[str, _Borrowed] = {}
@@ -78,13 +83,23 @@ class Identities:
         self._without_image.clear()
         for id in self._borrowed.keys() - {container.id for container in containers}:
             del self._borrowed[id]
-        for id in self._images.keys() - {container.image_id for container in containers}:
-            del self._images[id]
-            self._records.note(IMAGE_NOTES, id, None)
+        self._image_of = {container.id: container.image_id for container in containers}
+        self._drop_unused_images()
 
     def forget(self, id: str) -> None:
         self._without_image.discard(id)
         self._borrowed.pop(id, None)
+        if self._image_of.pop(id, None) in self._images:
+            self._drop_unused_images()
+
+    def _drop_unused_images(self) -> None:
+        for id in self._images.keys() - self._image_of.values():
+            self._unused.put(id, self._images.pop(id))
+            self._records.note(IMAGE_NOTES, id, None)
+
+    def _note_image(self, id: str, labels: dict[str, str]) -> None:
+        self._images[id] = labels
+        self._records.note(IMAGE_NOTES, id, labels)
 
     async def inspected(self, container: Container) -> Inspected:
         """Raises as `DockerEngine`."""
@@ -156,6 +171,10 @@ class Identities:
         return await self._with_image(shown, container.id, container.image_id)
 
     async def _with_image(self, shown: Shown, container: str, image: str) -> Shown:
+        if image:
+            self._image_of[container] = image
+        if (labels := self._unused.pop(image)) is not None:
+            self._note_image(image, labels)
         is_settled = not image or image in self._images or container in self._without_image
         if not is_settled and relevant(shown.labels):
             await self._read_image(container, image, shown.image)
@@ -174,8 +193,7 @@ class Identities:
         if image is None:
             self._without_image.add(container)
             return
-        self._images[id] = relevant(image.labels)
-        self._records.note(IMAGE_NOTES, id, self._images[id])
+        self._note_image(id, relevant(image.labels))
         _log_labels(name, self._images[id])
 
 

@@ -348,6 +348,7 @@ class DockerNetworks:
 
     async def forget(self, id: str) -> None:
         """Remove a Docker network's record, which frees the ids of its pools."""
+        self._young.discard(id)
         self._own.records.change({keys.docker(self._host, id): None})
         await self._own.stored()
 

@@ -5,12 +5,12 @@ private before public before a relay. `Usable` keeps those of a host's addresses
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from zlib import crc32
 
 from plait.model.domains import is_public
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, MeshHost, endpoint
+from plait.model.recent import memo
 
 RELAYS_TRIED = 3
 
@@ -73,12 +73,12 @@ def may_be_relay(at: str) -> bool:
     return FIRST_RELAY_PORT <= endpoint(at)[1] <= LAST_RELAY_PORT
 
 
-@lru_cache(maxsize=1 << 13)
+@memo(1 << 13)
 def address_of(at: str) -> str:
     return endpoint(at)[0]
 
 
-@lru_cache(maxsize=1 << 13)
+@memo(1 << 13)
 def is_private(at: str) -> bool:
     return not is_public(address_of(at))
 
@@ -96,7 +96,7 @@ def _is_near(at: str, host: MeshHost, bits_v4: int) -> bool:
     return any(_prefix(at, bits_v4) == _prefix(each, bits_v4) for each in host.endpoints)
 
 
-@lru_cache(maxsize=1 << 14)
+@memo(1 << 14)
 def _prefix(at: str, bits_v4: int) -> object:
     address = ip_address(address_of(at))
     return ip_network((address, bits_v4 if address.version == 4 else 64), strict=False)

@@ -89,6 +89,8 @@ class Indexes:
             if not sets[key.id]:
                 del sets[key.id]
                 flipped.append(key)
+                if not sets:
+                    del self._sets[key.kind]
         if after is not None:
             for key in new:
                 sets = self._sets.setdefault(key.kind, {})
@@ -103,11 +105,13 @@ class Indexes:
 class Readers(Generic[K]):
     """The keys that each reader read last, indexed by reader and by key."""
 
-    __slots__ = ("_readers", "_reads")
+    __slots__ = ("_readers", "_reads", "_shared")
 
     def __init__(self) -> None:
         self._reads: dict[K, frozenset[Key]] = {}
         self._readers: defaultdict[Key, set[K]] = defaultdict(set)
+        self._shared: dict[frozenset[Key], tuple[frozenset[Key], int]] = {}
+        """One copy of each set of reads, and how many readers have it: thousands read the same few keys."""
 
     def __contains__(self, reader: K) -> bool:
         return reader in self._reads
@@ -134,10 +138,21 @@ class Readers(Generic[K]):
                 del self._readers[key]
         for key in fresh - before if before else fresh:
             self._readers[key].add(reader)
+        if before:
+            self._share(before, -1)
         if fresh:
-            self._reads[reader] = fresh
+            self._reads[reader] = self._share(fresh, 1)
         else:
             del self._reads[reader]
+
+    def _share(self, reads: frozenset[Key], more: int) -> frozenset[Key]:
+        """Count more readers of a set, or fewer, and return its one copy."""
+        reads, count = self._shared.get(reads, (reads, 0))
+        if count + more:
+            self._shared[reads] = reads, count + more
+        else:
+            del self._shared[reads]
+        return reads
 
     def of(self, keys: Iterable[Key]) -> set[K]:
         """Return all readers of any of `keys`."""

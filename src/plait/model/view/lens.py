@@ -1,7 +1,6 @@
 """A view as apps see it: every read is recorded, so that the app runs again when the value changes."""
 
 from collections.abc import Callable
-from functools import lru_cache
 from typing import NamedTuple, TypeVar, cast
 
 from plait.model.collectors import Collector
@@ -11,6 +10,7 @@ from plait.model.external import AT_FLOATING, FloatingAddress, HostSnatAddresses
 from plait.model.grants import Confinement
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.policy import AddressEntry, Group, Rule
+from plait.model.recent import memo
 from plait.model.routers import Router, RouterInterface
 from plait.model.segments import DirectLink
 from plait.model.services import Backend, BackendHealth, Service
@@ -54,7 +54,7 @@ T = TypeVar("T")
 R = TypeVar("R", bound=ViewRecord)
 
 _ASKS = Key("asks", "")
-_common_key = lru_cache(maxsize=8192)(Key)
+_common_key = memo(8192)(Key)
 """Return a key that thousands of endpoints read; a lookup takes a quarter of the time of creating it."""
 
 

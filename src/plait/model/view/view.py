@@ -445,6 +445,11 @@ class View:
                     index[each] = (*index.get(each, ()), id)
         return next(iter(index.get(address, ())), None)
 
+    @property
+    def size(self) -> int:
+        """The number of all records."""
+        return sum(map(len, self._records.values()))
+
     def owners(self) -> Iterator[Key]:
         """Yield everything that owns flows, in a stable order."""
         yield SWITCH

@@ -8,10 +8,11 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import KW_ONLY, dataclass
 from fnmatch import fnmatchcase
-from functools import lru_cache
 from ipaddress import ip_network
 from itertools import takewhile
 from typing import NamedTuple
+
+from plait.model.recent import memo
 
 ACCEPT, DROP, RETURN, JUMP, GOTO = "accept", "drop", "return", "jump", "goto"
 UNKNOWN = "unknown"
@@ -240,7 +241,7 @@ _VERDICTS = {"accept": ACCEPT, "drop": DROP, "reject": DROP, "return": RETURN}
 _UNLISTED = ("queue", "nfqueue", "xt")
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def _parse(rule: str) -> tuple[tuple[str, str, tuple[_Match, ...]], ...]:
     """Return each verdict of a rule, with its target and its conditions."""
     text = _NO_CONDITION.sub("", without_comments(rule))

@@ -5,7 +5,6 @@ GoBGP has decoded BGP's own bytes before, but the values may still be anything t
 
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
-from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -14,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Transport
+from plait.model.recent import memo
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,
@@ -213,7 +213,7 @@ class _Attributes:
             raise ValueError("it has no next hop")
 
 
-@lru_cache(_REMEMBERED)
+@memo(_REMEMBERED)
 def _decode_communities(data: bytes, wrapping: Wrapping) -> _Communities:
     """Decode extended communities; cached, because most routes of a network have the same."""
     values: dict[str, Any] = {}
@@ -293,7 +293,7 @@ def _route(nlri: _Nlri, attributes: _Attributes, wrapping: Wrapping) -> Route:
     )
 
 
-@lru_cache(_REMEMBERED)
+@memo(_REMEMBERED)
 def _address(text: str) -> str:
     """Return the address in canonical form; "" if there is none. Refuses unspecified and multicast ones."""
     if text in ("", "<nil>"):
@@ -314,7 +314,7 @@ def _encode_distinguisher(rd: str, wrapping: Wrapping) -> bytes:
     return wrapping.wrap(f"RouteDistinguisher{kind}ASN", by_asn)
 
 
-@lru_cache(_REMEMBERED)
+@memo(_REMEMBERED)
 def _decode_distinguisher(data: bytes, wrapping: Wrapping) -> str:
     kind, value = wrapping.unwrap(data, _DISTINGUISHERS)
     if not kind:

@@ -4,12 +4,12 @@ Route targets and distinguishers are text as in router configurations: `65000:50
 """
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 
 import msgspec
 from msgspec.structs import replace
 
 from plait.model.entities import Transport
+from plait.model.recent import memo
 from plait.model.route_targets import has_private_target, public_targets
 from plait.model.topology import span
 
@@ -138,7 +138,7 @@ class Learner(msgspec.Struct, frozen=True, kw_only=True):
     imports: Targets
 
 
-@lru_cache(maxsize=4096)
+@memo(4096)
 def with_wildcards(targets: Targets) -> Targets:
     """Return all targets that import a route with these. No wildcard matches a private target."""
     return targets | {f"*:{target.rpartition(':')[2]}" for target in public_targets(targets)}

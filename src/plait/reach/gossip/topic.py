@@ -6,11 +6,11 @@ owners of the parts that differ.
 """
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from zlib import crc32
 
 import msgspec
 
+from plait.model.recent import memo
 from plait.reach.gossip.log import Log, nothing
 
 PARTS = 64
@@ -93,7 +93,7 @@ class Topic:
             self.sums[part_of(owner)] ^= weight
 
 
-@lru_cache(maxsize=65536)
+@memo(65536)
 def part_of(owner: str) -> int:
     """Which part an owner belongs to, on every host the same."""
     return crc32(owner.encode()) % PARTS

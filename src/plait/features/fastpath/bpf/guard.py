@@ -26,7 +26,6 @@ from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from enum import IntEnum
-from functools import lru_cache
 from hashlib import blake2b
 from ipaddress import IPv4Network, ip_network
 from struct import Struct
@@ -41,6 +40,7 @@ from plait.features.fastpath.bpf.libbpf import (
     detach,
     left_maps,
 )
+from plait.model.recent import memo
 
 LEASE_S = 60
 """The guard drops frames for this long after an agent has last renewed it."""
@@ -236,7 +236,7 @@ class RateLimitMaps:
             self._sources.remove(source)
 
 
-@lru_cache(maxsize=16384)
+@memo(16384)
 def _source(device: int, prefix: str) -> bytes:
     """Return the key of a prefix; IPv4 is mapped into IPv6."""
     network = ip_network(prefix)
