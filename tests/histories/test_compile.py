@@ -183,6 +183,15 @@ def test_every_flow_does_only_what_its_table_declares(batch: list[Change]) -> No
         check(Flow(key, entry.instructions))
 
 
+def test_a_port_that_is_unplugged_before_its_removal_leaves_no_reads() -> None:
+    port = Port(id="p1", name="p1", network="n1", mac="02:00:00:00:00:01", host=ME)
+    changes, kept = [Change(Attachment, "p1", Attachment("p1", 7)), Change(Port, "p1", port)], Kept()
+    kept.hear(changes)
+    for record in (Attachment, Port):
+        kept.hear([Change(record, "p1", None)])
+    assert not differences(kept.sizes(), Kept().sizes())
+
+
 def test_an_endpoint_here_needs_both_port_and_attachment() -> None:
     port = Port(id="p1", name="p1", network="n1", mac="02:00:00:00:00:01", host=ME)
     announced = Endpoint(network="n1", port="p1", mac="02:00:00:00:00:01", host="h2")
