@@ -3,9 +3,9 @@
     bench/run churn [--starts 5000] [--at-once 8] [--previews]
 
 Two hosts with systemd install the package, and form a cluster with its defaults. They are containers, so they
-have the userspace datapath. Each start on the manager h1 is a new Compose project in a lasting network. Its
-container publishes a port, and fetches a page by name from a container on h2. With `--previews` it also has
-a service and a domain of its own.
+have the userspace datapath, and their etcd is the package's. Each start on the manager h1 is a new Compose
+project in a lasting network. Its container publishes a port, and fetches a page by name from a container on
+h2. With `--previews` it also has a service and a domain of its own.
 
 Memory is a process's anonymous pages, read at rest after each fifth of the starts. The growth is that after
 the first fifth. The run fails if one of Plait's processes restarts, or grows by 1 MB for 1,000 starts; in

@@ -18,8 +18,10 @@ from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.errors import InUse
 from plait.model.codec import encode
+from plait.model.membership import StoredJoinToken
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError
+from plait.store.reads import readable
 
 
 async def test_a_host_that_joined_reads_and_writes_the_store_but_not_what_is_the_managers(cluster, tmp_path):
@@ -169,3 +171,15 @@ async def test_a_reinstalled_host_gets_its_name_only_when_its_agent_has_ended(cl
         await joining.join(Files(tmp_path / "new"), await cluster.token(), "h1")
     await cluster.store.commit([], [Delete(keys.health("h1"))])
     await joining.join(Files(tmp_path / "new"), await cluster.token(), "h1")
+
+
+async def test_a_manager_removes_an_expired_token(cluster) -> None:
+    await cluster.token(lasts_s=-1)
+    await cluster.stop()
+    await cluster.start()
+
+    async def has_none() -> bool:
+        stored = readable(StoredJoinToken, (await cluster.store.snapshot(keys.PERMITS)).items)
+        return min(token.expires_at for token in stored) > time.time()
+
+    await until(has_none)

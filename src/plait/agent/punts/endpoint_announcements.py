@@ -70,7 +70,8 @@ class EndpointAnnouncements(Part):
 
     def _count_addresses(self) -> int:
         """Return about how many addresses the view has: one of each IP version for each holder."""
-        return 2 * sum(map(self._engine.view.count, (Port, Endpoint, Service, RouterInterface)))
+        count = self._engine.view.count
+        return 2 * (count(Port) + count(Endpoint) + count(Service) + count(RouterInterface))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         for key in dirty:
