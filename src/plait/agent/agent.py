@@ -11,6 +11,7 @@ from plait.agent.api.calls import listening
 from plait.agent.driver import Driver, Extension
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
+from plait.agent.free_memory import FreeMemory
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.health_ports import HealthPorts
@@ -111,6 +112,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
         yield FlowSaving(engine, driver.parts, config)
     yield SwitchSockets(config.ovs_rundir, driver.appear_again)
     yield KernelPackets(engine)
+    yield FreeMemory(engine)
     yield HostUplink(engine, config, on_addresses=driver.appear_again)
     yield HealthPorts(engine)
     yield SmallMtus(
