@@ -1,11 +1,11 @@
 """The memory of an installed cluster while containers start and are removed, each under a new name.
 
-    bench/run churn [--starts 5000] [--at-once 8] [--previews]
+    bench/run churn [--starts 5000] [--at-once 8]
 
 Two hosts with systemd install the package, and form a cluster with its defaults. They are containers, so they
 have the userspace datapath, and their etcd is the package's. Each start on the manager h1 is a new Compose
 project in a lasting network. Its container publishes a port, and fetches a page by name from a container on
-h2. With `--previews` it also has a service and a domain of its own.
+h2.
 
 Memory is a process's anonymous pages, read at rest after each fifth of the starts. The growth is that after
 the first fifth. The run fails if one of Plait's processes restarts, or grows by 1 MB for 1,000 starts; in
@@ -41,6 +41,7 @@ PROCESSES = {
 }
 """The unit of each process, and a part of its command line."""
 NETWORK = "docker network create -d plait --ipam-driver plait -o plait.network=shared shared"
+FETCH = "for _ in 1 2 3 4 5 6 7 8; do busybox timeout 5 wget -qO- http://peer && exit; sleep 1; done; exit 1"
 
 
 def machines(*arguments: str, script: str = "") -> str:
@@ -85,16 +86,14 @@ def _command_line(pid: int) -> str:
         return ""
 
 
-def start_and_remove(docker: Path, number: int, *, is_preview: bool) -> None:
+def start_and_remove(docker: Path, number: int) -> None:
     name = f"job-{number}"
     compose = {"project": name, "service": "app", "container-number": "1", "oneoff": "False"}
     labels = {f"com.docker.compose.{key}": value for key, value in compose.items()}
-    if is_preview:
-        labels |= {"plait.service": f"{name}:80", "plait.domains": f"{name}.example.net:443"}
     published = {"80/tcp": [{"HostPort": str(10_000 + number % 20_000)}]}
     body = {
         "Image": "nginx",
-        "Cmd": ["busybox", "timeout", "50", "sh", "-c", "until wget -qO- http://peer; do sleep 1; done"],
+        "Cmd": ["sh", "-c", FETCH],
         "Labels": labels,
         "HostConfig": {"NetworkMode": "shared", "PortBindings": published},
     }
@@ -105,15 +104,13 @@ def start_and_remove(docker: Path, number: int, *, is_preview: bool) -> None:
     ask(docker, "DELETE", path)
 
 
-def measure(starts: int, at_once: int, *, is_preview: bool) -> None:
+def measure(starts: int, at_once: int) -> None:
     docker = Path(f"/proc/{machines('init_of', 'h1')}/root/run/docker.sock")
-    record, stage = Record("churn", part="previews" if is_preview else ""), starts // STAGES
+    record, stage = Record("churn"), starts // STAGES
     pids, samples = processes(), []
     for done in range(stage, STAGES * stage + 1, stage):
         with ThreadPoolExecutor(at_once) as pool:
-            list(
-                pool.map(partial(start_and_remove, docker, is_preview=is_preview), range(done - stage, done))
-            )
+            list(pool.map(partial(start_and_remove, docker), range(done - stage, done)))
         time.sleep(SETTLES_S)
         if processes() != pids:
             sys.exit("a process has restarted, which would hide its growth")
@@ -136,12 +133,11 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--starts", type=int, default=5000)
     parser.add_argument("--at-once", type=int, default=8)
-    parser.add_argument("--previews", action="store_true")
     options = parser.parse_args()
     if options.starts < STAGES or options.at_once < 1:
         parser.error(f"--starts needs at least {STAGES}, and --at-once at least 1")
     with cluster():
-        measure(options.starts, options.at_once, is_preview=options.previews)
+        measure(options.starts, options.at_once)
 
 
 if __name__ == "__main__":
