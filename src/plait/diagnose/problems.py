@@ -17,6 +17,7 @@ from plait.diagnose.containers import ContainerReports
 from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
+from plait.intent.label_objects import reports_among
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
 from plait.model import causes, fault_kinds
@@ -36,11 +37,12 @@ from plait.model.entities import (
     ProblemReport,
 )
 from plait.model.external import Publication
+from plait.model.label_needs import services_named
 from plait.model.membership import Admission
 from plait.model.mesh import IN_FRAGMENTS
 from plait.model.policy import GROUPS_CONTAINERS, Group
 from plait.model.services import Backend, BackendHealth, Service
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
 from plait.store.relations import ports_of_backends
@@ -255,9 +257,31 @@ async def service_problems(
         for service in readable(Service, by_part["info"])
     ]
     reports = ContainerReports(hosts)
-    problems = [problem for state in states if (problem := _service_problem(state, reports))]
+    resting = await _without_containers(store, states)
+    judged = (state for state in states if state.service.id not in resting)
+    problems = [problem for state in judged if (problem := _service_problem(state, reports))]
     by_address = [state for state in states if any(member.backend.port is None for member in state.backends)]
     return problems + (await _unrouted_backend_problems(store, by_address) if by_address else [])
+
+
+async def _without_containers(store: Store, states: Sequence[ServiceState]) -> set[str]:
+    """Return the ids of the services of labels that lack no backend, because their containers were removed.
+
+    A site's service is among them while its containers are stopped, too, because it has no route then.
+    """
+    empty = [state.service for state in states if state.service.declared and not state.backends]
+    if not empty:
+        return set()
+    reports = reports_among(await screened.below(store, keys.HOST_REPORTS)).values()
+    services = [state.service for state in states]
+    needed = services_named((need for report in reports for need in report.needs), services)
+    leaving = services_named((need for report in reports for need in report.leaving), services)
+    return {
+        service.id
+        for service in empty
+        if service.is_auxiliary
+        or (service.id not in needed and (service.is_retired or service.id in leaving))
+    }
 
 
 async def _unrouted_backend_problems(store: Store, states: Sequence[ServiceState]) -> list[Problem]:
@@ -298,8 +322,7 @@ def _service_problem(state: ServiceState, reports: ContainerReports) -> Problem 
         for member in state.chosen
         if member.backend.port is None and member.checked_by is None and member.backend.checked_port(service)
     ]
-    is_retired = service.is_retired and not state.backends
-    if (is_served or is_retired or service.orchestration is not None) and not dead and not unchecked:
+    if (is_served or service.orchestration is not None) and not dead and not unchecked:
         return None
     project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
     named = {"service": service.name, "options": project}

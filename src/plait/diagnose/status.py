@@ -40,6 +40,7 @@ from plait.diagnose.problems import (
     store_problem,
     with_backends_as_causes,
 )
+from plait.diagnose.subnets import subnet_notices
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import HostState, OneOffs, host_states
 from plait.intent.cluster.silent_hosts import since_text, utc_text
@@ -323,7 +324,7 @@ async def overview(store: Store) -> Overview:
     }
     members = list(readable(Admission, admitted.items))
     of_admission += await confinement_problems(store, members, known)
-    ports = await bound_ports(store)
+    ports, filling = await bound_ports(store), await subnet_notices(store)
     of_objects = (
         *await group_problems(store, known),
         *await application_problems(store, applications.items, known, held.keys()),
@@ -343,7 +344,7 @@ async def overview(store: Store) -> Overview:
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
-        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *ports.notices),
+        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *ports.notices, *filling),
         copies=await _hosts_with_copy(shared, known, members),
         acceptances=acceptances,
     )

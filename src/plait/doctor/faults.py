@@ -304,11 +304,6 @@ RECORDS_INCONSISTENT = FaultKind(
     "{finding_of_the_audit}",
     "recreate the object, or restore a backup; 'plait audit' lists all such faults",
 )
-SUBNET_NEARLY_FULL = _warning(
-    "subnet-nearly-full",
-    "subnet {prefix} of project {project} has allocated {share:.0%} of its addresses",
-    "add a subnet ('plait subnet create'), widen its pool, or delete ports",
-)
 MEMBERSHIP = FaultKind(
     "membership",
     "a command of 'plait cluster' has not finished, or the host's address or machine has changed",

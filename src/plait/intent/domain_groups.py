@@ -1,7 +1,7 @@
 """The security group behind the label `plait.domains`, which allows egress to these domains alone.
 
 Its name follows from the label, so containers with equal labels share it on all hosts. Like a label's service
-it outlasts its containers, until a network of the project is removed.
+it ends after its last container (`label_objects.py`).
 """
 
 import hashlib
@@ -9,10 +9,12 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import NamedTuple
 
-from plait.intent.errors import InUse, NotFound, Taken
+from msgspec.structs import replace
+
+from plait.intent.errors import NotFound, Taken
 from plait.intent.intent import Intent
 from plait.model import domains, spelling
-from plait.model.policy import Action, Direction, Protocol
+from plait.model.policy import Action, Direction, Group, Protocol, Rule
 
 PREFIX = "plait-domains-"
 
@@ -63,12 +65,23 @@ async def groups_for(intent: Intent, destinations: Collection[Destination]) -> t
     return (group.id,)
 
 
-async def remove_unused(intent: Intent) -> None:
-    """Delete the groups of labels that no port is in. Raises StoreError."""
-    for group in await intent.groups.list():
-        if group.name.startswith(PREFIX):
-            with suppress(InUse, NotFound):
-                await intent.groups.delete(group.id)
+def is_as_labelled(group: Group, rules: Collection[Rule]) -> bool:
+    """Whether a group has only settings and rules that `groups_for` gives it."""
+
+    def plain(rule: Rule) -> Rule:
+        to = Destination(rule.domain or "", rule.protocol, rule.ports)
+        egress = Rule(id=rule.id, name=_digest([to]), group=group.id, direction=Direction.EGRESS)
+        return replace(
+            egress, domain=rule.domain, protocol=rule.protocol, ports=rule.ports, schema=rule.schema
+        )
+
+    created = Group(
+        id=group.id, name=group.name, project=group.project, ingress=Action.ALLOW, egress=Action.DENY
+    )
+    created = replace(
+        created, restrict_dns=True, schema=group.schema, barrier=group.barrier, awaited=group.awaited
+    )
+    return group == created and all(rule == plain(rule) for rule in rules)
 
 
 def _digest(destinations: Collection[Destination]) -> str:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from plait.fields.table import fields_of
-from plait.intent import Intent, IntentError, Stale
+from plait.intent import Intent, IntentError, Stale, label_objects
 from plait.intent.policy.barriers import confirming_hosts, not_confirmed, wait_all_in_force, wait_for_members
 from plait.intent.policy.expected_drops import restate
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
@@ -41,6 +41,8 @@ from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_VNI, Port
 from plait.model.expected_drops import MAX_EXPECTED, ExpectedDrop
+from plait.model.policy import Group
+from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, Snapshot, Store
 from plait.store.memory import MemoryStore
@@ -159,6 +161,7 @@ class Applier:
                 continue
             if plan.pause is None:
                 first["warnings"] += await self._store_expected(expected_drops)
+                await self._keep_stated(plan.after())
                 if wait_s is not None:
                     await self._wait_in_force(before, wait_s)
                 return first
@@ -177,6 +180,15 @@ class Applier:
             f"only {MAX_EXPECTED} expectations with 'never' are kept, so drops of {excess} more send alerts"
         )
         return [f"{lack}: name groups instead of their members"] if excess else []
+
+    async def _keep_stated(self, entities: Entities) -> None:
+        """A service or group that the files describe stays, although a label may have created it."""
+        stated = {given.object.key for given in self.statements if isinstance(given, Statement)}
+        await label_objects.keep(
+            self.intent,
+            [own for own in entities.own(Service) if ObjectKey(Service.kind, own.name) in stated],
+            [own for own in entities.own(Group) if ObjectKey(Group.kind, own.name) in stated],
+        )
 
     async def _commit(self, plan: ApplyPlan, earlier: int, count: Callable[[int, int], None]) -> int:
         planned = earlier + len(plan.commits) + (plan.pause is not None)

@@ -634,6 +634,11 @@ SERVICE_DEAD = FaultKind(
     "service-dead", "no living backend, {count} dead ({reason})", _SHOW, explained_by=_CAUSES
 )
 SERVICE_UNREADY = FaultKind("service-unready", "no living backend, all are draining or not ready", _SHOW)
+SUBNET_NEARLY_FULL = _notice(
+    "subnet-nearly-full",
+    "{used} of {size} addresses are in use by {holders}",
+    "delete ports, remove stopped containers, or add a subnet ('plait subnet create')",
+)
 SERVICE_EMPTY = FaultKind(
     "service-empty",
     "no backend",

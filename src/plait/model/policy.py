@@ -166,6 +166,8 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     restrict_dns: bool = False
     containers: tuple[str, ...] = ()
     lookups: tuple[str, ...] = ()
+    is_kept: bool = False
+    """A label has created it, and it outlasts its containers, because a file describes it."""
 
     @property
     def needs_schema(self) -> int:

@@ -200,11 +200,12 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     It is reachable from the network, and from all networks that routers join with it. `mac` answers for the
     addresses inside the network. `aliases`: DNS names besides its own. `declared`: the ports and the health
-    check that labels last gave it; None if a user created it. `is_auxiliary`: no user has named it, so it is
-    deleted with its last backend. `is_local`: clients inside get only the backends of their own host.
+    check that labels last gave it; None if a user created it. `is_auxiliary`: it serves a site, and no user
+    has named it. `is_local`: clients inside get only the backends of their own host.
     `prefers_local`: they get others only if none of these takes the connection; an older agent ignores it.
     `sticky_ports`: those with client affinity, whatever `affinity` is. `is_retired`: all containers that
-    declared it were removed, and it only keeps its address for the next ones.
+    declared it were removed, but it has not ended (`intent/label_objects.py`). `is_kept`: labels have created
+    it, and an operator has renamed it, or described it in a file.
 
     A swarm's service `has_all_ports`: it forwards each port that it does not list to the same port of a
     backend. Its `shared_names` are DNS names that others may have, too, and exist while a backend takes
@@ -232,6 +233,7 @@ class Service(ProjectObject, frozen=True, kw_only=True, gc=False):
     is_retired: bool = False
     has_all_ports: bool = False
     shared_names: tuple[str, ...] = ()
+    is_kept: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "service id")

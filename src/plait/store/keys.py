@@ -327,6 +327,9 @@ container = KeyPattern[str, str]("container/{host}/{id}")
 """A container of a host, for `plait ps`. It is apart from `report/`, which some agents follow as a whole."""
 CONTAINER_RECORDS = container.prefix()
 
+label_needs = KeyPattern[str]("report/{host}/labels")
+"""The services and groups of domains that the labels of the host's containers name."""
+
 # -- Reports of hosts about their ports
 
 status = KeyPattern[str, str]("status/{host}/{port}")

@@ -20,6 +20,7 @@ from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Health, Host, LiveHost, Network, Port, PortStatus, Subnet, Titled
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication, ReservedPorts
 from plait.model.grants import Confinement
+from plait.model.label_needs import LabelReport
 from plait.model.mesh import MeshHost
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
 from plait.model.pool import AgentlessHost, Controller
@@ -257,6 +258,7 @@ _CORE = (
     RecordKind(keys.standby.pattern, LOCAL | BUNDLED),
     RecordKind(keys.traefik.pattern, LOCAL),
     RecordKind(keys.container.pattern, LOCAL),
+    RecordKind(keys.label_needs.pattern, LOCAL | BUNDLED, LabelReport),
     RecordKind(keys.status.pattern, BUNDLED, PortStatus),
     RecordKind(keys.reach.pattern, BUNDLED),
     RecordKind(keys.announced.pattern, BUNDLED),

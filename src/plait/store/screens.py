@@ -13,6 +13,7 @@ from plait.model.codec import decode, encode
 from plait.model.container_records import ContainerRecord
 from plait.model.entities import Health, LiveHost, PortStatus, Problem
 from plait.model.grants import Confinement
+from plait.model.label_needs import LabelNeed, LabelReport
 from plait.model.observation import Reason, Report, Sample, Verdict
 from plait.model.policy import Direction
 from plait.model.traefik import TraefikReport
@@ -73,6 +74,16 @@ def _container(record: ContainerRecord, confinement: Confinement) -> ContainerRe
     return replace(record, project=record.project if is_granted else "", ports=ports)
 
 
+def _label_needs(report: LabelReport, confinement: Confinement) -> LabelReport:
+    """It keeps only the services of its own networks from ending. Its grants keep its groups."""
+
+    def granted(needs: tuple[LabelNeed, ...]) -> tuple[LabelNeed, ...]:
+        grants = ((need, confinement.networks.get(need.network)) for need in needs)
+        return tuple(need for need, grant in grants if grant is not None and grant.project == need.project)
+
+    return LabelReport(host=confinement.host, needs=granted(report.needs), leaving=granted(report.leaving))
+
+
 def _observed(value: bytes, confinement: Confinement) -> bytes:
     """A connectivity test has its reports at the same keys. They are the results of the host's own probes."""
     own = {port for grant in confinement.networks.values() for port, _ in grant.ports}
@@ -102,6 +113,7 @@ _OF_CORE: dict[str, Screen] = {
     keys.status.pattern: screen_of(PortStatus, _port_status),
     keys.traefik.pattern: screen_of(TraefikReport, _traefik),
     keys.container.pattern: screen_of(ContainerRecord, _container),
+    keys.label_needs.pattern: screen_of(LabelReport, _label_needs),
     keys.observed.pattern: _observed,
     # Gossip carries the same announcements, so each receiver judges them, by `view/screening.py`.
     keys.announced.pattern: whole_record,

@@ -171,6 +171,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
     of_engines |= {
         "is_retired",
+        "is_kept",
         "is_unfinished",
         "of_engine",
     }  # Of a label's service, or an engine's network.

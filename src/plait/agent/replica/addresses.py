@@ -163,7 +163,8 @@ class HeldAddresses:
         unused = self._unused_in(subnet)
         if pool.size <= _COUNTED_SIZE:
             claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
-            claimed = sum(_number(key.rpartition("/")[2]) in pool for key in claims)
+            held = (key for key, claim in claims.items() if claim.value != spares.ENDED_OWNER)
+            claimed = sum(_number(key.rpartition("/")[2]) in pool for key in held)
             self._shares[subnet.id] = (pool.size - claimed + unused) // _SHARE_OF_FREE
             wanted = min(wanted, self._shares[subnet.id])
         if wanted > unused:

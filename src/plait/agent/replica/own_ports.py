@@ -136,11 +136,12 @@ class OwnPorts(Part):
         return await self._locally(project, lambda intent: intent.ports.create(spec))
 
     async def is_claimed(self, claims: Sequence[str]) -> bool:
-        """Whether the replica has one of these keys, or a store that answers."""
+        """Whether the replica has one of these keys, or a store that answers. An ended service's is free."""
         present = [key for key in claims if key in self.records.items]
 
         async def ask_store() -> None:
-            present.extend((await self.replica.get(claims)).items)
+            stored = (await self.replica.get(claims)).items
+            present.extend(key for key, claim in stored.items() if claim.value != spares.ENDED_OWNER)
 
         if claims and not present:
             await self._if_store_answers(ask_store)

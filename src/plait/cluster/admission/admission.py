@@ -20,6 +20,7 @@ from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import IntentError, InUse, NotFound, Taken
+from plait.intent.label_objects import end_all_unused
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -288,6 +289,7 @@ async def delete(store: Store, host: str, *, asked_by: str) -> None:
         raise NotPermitted(f"host {host!r} is a manager", f"run 'plait cluster demote {host}' on a manager")
     else:
         await Hosts(store).delete(host)
+    await end_all_unused(store)
 
 
 async def forget(store: Store, host: str) -> None:

@@ -2,7 +2,7 @@
 
 Rule 1: each changed object passes the check of its type. A type without a check is refused.
 Rule 2: all other keys are exactly the claims and copies of these objects (`store/kinds.py`), or the host's
-spare addresses, cursors, or its own reports.
+spare addresses, addresses that it takes from ended services, cursors, or its own reports.
 Rule 3: a new claim was free, or the same commit releases it.
 """
 
@@ -83,6 +83,8 @@ async def check(commit: Commit) -> None:
             before, after = await _check_object(commit, kind, key)
         elif key.startswith(keys.spare.prefix(commit.host)):
             before, after = await _check_spare(commit, key)
+        elif key.startswith(keys.spare.prefix(spares.ENDED)):
+            before, after = await _check_kept(commit, key), {}
         else:
             continue
         for shared in has.keys() & after.keys():
@@ -95,7 +97,7 @@ async def check(commit: Commit) -> None:
         else:
             commit.require(await _is_harmless(commit, key, changes[key]), f"write {key!r}")
     await _check_limits(commit, has.keys() - had.keys())
-    await _check_reserve(commit, has.keys() - had.keys())
+    await _check_reserve(commit, {key for key in has if had.get(key) in (None, spares.ENDED_OWNER)})
 
 
 async def _check_object(commit: Commit, kind: type[Entity], key: str) -> tuple[Records, Records]:
@@ -173,6 +175,17 @@ async def _check_spare(commit: Commit, key: str) -> tuple[Records, Records]:
     return had, {key: after, claim: owner}
 
 
+async def _check_kept(commit: Commit, key: str) -> Records:
+    """Return the records of an ended service's address, which the commit frees or takes."""
+    claim = spares.claim_key(key)
+    is_allowed = await _may_allocate(commit, claim.removeprefix(keys.ADDRESSES).partition("/")[0])
+    commit.require(is_allowed and await commit.after.peek(key) is None, f"write {key!r}")
+    had = {key: await commit.before.peek(key) or b""}
+    return had | (
+        {claim: spares.ENDED_OWNER} if await commit.before.value(claim) == spares.ENDED_OWNER else {}
+    )
+
+
 async def _check_derived(commit: Commit, key: str, had: bytes | None, has: bytes | None) -> None:
     if had == has and key not in commit.after.changes:
         return
@@ -225,5 +238,6 @@ async def _check_reserve(commit: Commit, new: set[str]) -> None:
         for network in filter(id.startswith, commit.rights.grants):
             if subnet := await commit.before.find(Subnet, keys.subnet(network, id)):
                 pool, taken = addresses.space(subnet), await commit.after.peek_below(keys.address.prefix(id))
-                free = pool.size - sum(addresses.number(address) in pool for address in taken)
+                held = (address for address, owner in taken.items() if owner != spares.ENDED_OWNER)
+                free = pool.size - sum(addresses.number(address) in pool for address in held)
                 commit.require(free >= pool.size // _RESERVE, f"take the last addresses of {subnet.prefix}")

@@ -31,7 +31,7 @@ async def check_service(commit: Commit, before: Service | None, after: Service |
         return await _check_new_service(commit, after)
     action, backends = f"change service {before.name!r}", await _backends(commit, before.id)
     uses = await commit.after.below(keys.used.prefix(before.id))
-    if after is None:
+    if after is None:  # An agent of an earlier version deletes the service of a site.
         return commit.require(before.is_auxiliary and not backends and not uses, action)
     ids = (use.partition("/")[2] for use in uses if use.startswith(f"{relations.PUBLICATION}/"))
     published = decoded(Publication, [await commit.after.peek(keys.publication(id)) for id in ids])

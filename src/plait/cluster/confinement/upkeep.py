@@ -1,9 +1,11 @@
 """A manager keeps each `Confinement` current, and each confined host within its quota.
 
+It also ends the objects of a confined host's labels.
 Without a confined host, it only watches for one.
 """
 
 import asyncio
+from collections.abc import Collection
 from contextlib import aclosing, suppress
 
 import structlog
@@ -13,18 +15,20 @@ from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import confinement_writes, decoded, placed_grants
 from plait.cluster.etcd.key_ranges import own_folders
 from plait.cluster.etcd.reconciling import keep_reconciled
-from plait.intent import Intent, IntentError
+from plait.intent import Intent, IntentError, Stale
 from plait.intent.closing import closed_group
 from plait.intent.commit.transactions import remove_all
 from plait.intent.domain_groups import destination, groups_for
+from plait.intent.label_objects import end_unused
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.membership import Admission
 from plait.store import keys
-from plait.store.api import Conflict, Put, Store, StoreError
+from plait.store.api import Conflict, Put, Store, StoreError, StoreUnavailable
 from plait.store.follow import Changes, Full, follow
 from plait.store.frozen import UnlessFrozen
-from plait.store.reads import read_object
+from plait.store.reads import read_all, read_object
+from plait.store.screened import author_of, confinements_in
 from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.manager")
@@ -46,6 +50,10 @@ async def keep_confined(store: Store) -> None:
         await update_all(UnlessFrozen(store))
         await asyncio.sleep(_REST_S)
 
+    async def end(changed: set[str]) -> None:
+        await end_for_confined(UnlessFrozen(store), changed)
+        await asyncio.sleep(_REST_S)
+
     async def measure() -> None:
         while True:
             await asyncio.sleep(_MEASURE_EVERY_S)
@@ -56,7 +64,23 @@ async def keep_confined(store: Store) -> None:
         async for event in events:
             if isinstance(event, Changes) or (isinstance(event, Full) and event.items):
                 break
-    await until_one_ends(keep_reconciled(store, _SOURCES, reconcile, what="confinements"), measure())
+    await until_one_ends(
+        keep_reconciled(store, _SOURCES, reconcile, what="confinements"),
+        keep_reconciled(store, (keys.HOST_REPORTS, keys.CONFINED), end, what="ends of labels' objects"),
+        measure(),
+    )
+
+
+async def end_for_confined(store: Store, changed: Collection[str]) -> None:
+    """End unused objects in the projects of the confined hosts whose reports or grants have changed."""
+    hosts = {author_of(key) for key in changed if key == keys.label_needs(author_of(key))}
+    wanted = {*map(keys.confined, hosts), *(key for key in changed if key.startswith(keys.CONFINED))}
+    confinements = confinements_in(await read_all(store, sorted(wanted))).values()
+    for project in sorted({grant.project for own in confinements for grant in own.networks.values()}):
+        try:
+            await end_unused(Intent(store, project=project))
+        except Stale as error:
+            raise StoreUnavailable(error.problem, error.way_out) from None
 
 
 async def update_all(store: Store) -> None:

@@ -322,6 +322,7 @@ class ContainerFollower:
         self._health.note_list(of_compose, self.guard.data.machine.id)
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
+        self._roster.expect(container.id for container in listed if any(map(is_ours, container.labels)))
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in {
             *self._titles,
@@ -519,6 +520,7 @@ class ContainerFollower:
         guest, before = self._guests.by_id.get(container.id), self._roster.entries.get(container.id)
         owner = self._roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
+        projects = dict(owner.projects if owner else {})
         for name, joined in container.networks.items():
             if docker := await self._networks.find(
                 self._networks.names.get(name) or joined.network_id or name
@@ -526,6 +528,7 @@ class ContainerFollower:
                 port = await self._endpoints.port(joined.endpoint_id) if joined.endpoint_id else None
                 last = before.addresses.get(docker.network, ()) if before else ()
                 addresses[docker.network] = port.addresses if port else last
+                projects[docker.network] = docker.project
         is_task = SERVICE_ID in container.labels
         if not addresses or (is_task and not container.state.running):
             return before if addresses else None  # A removed service's labels are gone before its tasks.
@@ -535,7 +538,9 @@ class ContainerFollower:
         ipams = filter(None, (joined.ipam for joined in container.networks.values()))
         fixed = tuple(address for ipam in ipams for address in (ipam.address, ipam.address_v6) if address)
         is_finished = container.is_one_off and not container.state.running
-        return RosterEntry(member, identity.workload, addresses, container.restarts, fixed, is_finished)
+        return RosterEntry(
+            member, identity.workload, addresses, container.restarts, fixed, is_finished, projects
+        )
 
 
 def _changed_container(event: DockerEvent) -> str | None:

@@ -2,13 +2,12 @@
 
 Rule 1: a container that dockerd starts while it answers no request has the groups of its recorded labels.
 Rule 2: during an outage of the store, no new container gets the address of a stopped one.
-Rule 3: a label's service without backends is retired, and so no problem, unless a container still declares
-it. A host retires it when its own last container is removed, and a host that has one takes that back.
+Rule 3: a container keeps the services and the group of domains that its labels name (`label_needs.py`).
 Rule 4: while dockerd starts, it names no container. So those that return share their former addresses.
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
@@ -19,10 +18,9 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Member
-from plait.frontends.engines.work_queue import WorkQueue
-from plait.intent import Intent, IntentError
-from plait.model.checks import Invalid
+from plait.frontends.engines.label_needs import LabelNeeds, needs_in
 from plait.model.entities import Declarer, FixedAddress, Network
+from plait.model.label_needs import LabelNeed
 from plait.model.services import Service
 from plait.model.topology import span
 from plait.net import dockerd
@@ -31,7 +29,7 @@ from plait.net.docker.saved import read_saved
 from plait.store import keys
 
 T = TypeVar("T")
-_CONTAINERS, _SERVICES, _ENGINE = "roster", "service to retire", "Docker"
+_CONTAINERS, _ENGINE = "roster", "Docker"
 """Topics of notes."""
 _SANDBOX = re.compile(rb'\{"ID":"[0-9a-f]{64}","Cid":"([0-9a-f]{64})"')
 _READS = 3
@@ -43,6 +41,7 @@ class RosterEntry(msgspec.Struct, frozen=True):
 
     `restarts`: it has a restart policy. `fixed`: the addresses of its `--ip` and `--ip6`.
     `is_finished`: it is a one-off that does not run, and so declares no service.
+    `projects`: those of its networks, which an earlier version has not noted.
     """
 
     member: Member
@@ -51,33 +50,40 @@ class RosterEntry(msgspec.Struct, frozen=True):
     restarts: bool = False
     fixed: tuple[str, ...] = ()
     is_finished: bool = False
+    projects: dict[str, str] = {}
 
 
 class Roster:
     """`entries`: by the containers' ids."""
 
-    def __init__(self, site: Site, queue: WorkQueue) -> None:
+    def __init__(self, site: Site, needs: LabelNeeds) -> None:
         self._site = site
         self._records = site.own.records
-        self._queue = queue
+        self._needs = needs
+        self._awaited: set[str] = set()
         self._daemon = dockerd.ABSENT
         self.entries = self._records.notes(_CONTAINERS, RosterEntry)
         self._records.watchers.append(self._records_changed)
         self._records_changed(list(self._records.items))
-        for service in self._records.notes(_SERVICES, str):
-            queue.add(service, self._retire)
+        for id, entry in self.entries.items():
+            needs.put(f"Docker's {id}", self._needs_of(entry))
 
     def put(self, id: str, entry: RosterEntry | None) -> None:
         """Replace a container's entry; None: it was removed, or has left Plait's networks."""
         before, after = self._services_of(self.entries.pop(id, None)), self._services_of(entry)
         if entry is not None:
             self.entries[id] = entry
-        for service in (before | after).values():
-            if service.id not in after or service.is_retired:
-                self._retire_later(service)
         self._records.note(_CONTAINERS, id, entry)
+        self._needs.put(f"Docker's {id}", self._needs_of(entry))
+        if id in self._awaited:
+            self.expect(self._awaited - {id})
         if before or after:
             self._report_declarers()
+
+    def expect(self, labelled: Iterable[str]) -> None:
+        """Note all containers of Docker (ids) that have labels for Plait. `put` follows for each."""
+        self._awaited = set(labelled).difference(self.entries)
+        self._needs.note_docker(is_known=not self._awaited)
 
     # -- rule 1
 
@@ -126,10 +132,18 @@ class Roster:
 
     # -- rule 3
 
+    def _needs_of(self, entry: RosterEntry | None) -> Iterator[LabelNeed]:
+        if entry is None or entry.is_finished:
+            return
+        for id in entry.addresses:
+            network = None if id in entry.projects else self._records.find(Network, keys.network(id))
+            if project := network.project if network else entry.projects.get(id):
+                yield from needs_in(entry.member.settings, project, id)
+
     def _services_of(self, entry: RosterEntry | None) -> dict[str, Service]:
         """Return the services that a container's labels mean, by id: see `serving.find_service`."""
         records, ids = self._records, set[str]()
-        if entry is None or entry.is_finished or not (names := service_names(entry.member)):
+        if entry is None or entry.is_finished or not (names := service_names(entry.member.settings)):
             return {}
         for network in filter(None, (records.find(Network, keys.network(id)) for id in entry.addresses)):
             dns_names = records.values(keys.service_on_network.prefix(network.id))
@@ -140,17 +154,9 @@ class Roster:
         services = filter(None, (records.find(Service, keys.service(id)) for id in ids))
         return {service.id: service for service in services if service.declared is not None}
 
-    def _is_declared(self, service: str) -> bool:
-        return any(service in self._services_of(entry) for entry in self.entries.values())
-
     def _records_changed(self, changed: Collection[str]) -> None:
-        of_services = [key for key in changed if key.startswith(keys.SERVICES) and key.endswith("/info")]
-        if of_services:
+        if any(key.startswith(keys.SERVICES) and key.endswith("/info") for key in changed):
             self._report_declarers()
-        for key in of_services:
-            service = self._records.find(Service, key)
-            if service is not None and service.is_retired and self._is_declared(service.id):
-                self._retire_later(service)
 
     def _report_declarers(self) -> None:
         faults = self._site.engine.faults
@@ -161,31 +167,6 @@ class Roster:
             for service in self._services_of(entry)
         )
         faults.set_containers(replace(faults.containers, declarers=tuple(sorted(declarers))))
-
-    def _retire_later(self, service: Service) -> None:
-        self._records.note(_SERVICES, service.id, service.project)
-        self._queue.add(service.id, self._retire)
-
-    async def _retire(self, id: str) -> bool:
-        if (project := self._records.notes(_SERVICES, str).get(id)) is None:
-            return True
-        is_retired = not self._is_declared(id)
-        try:
-            await self._site.store_backends(
-                (),
-                lambda store: Intent(store, project=project).declarations.settle(id, is_retired=is_retired),
-            )
-        except (IntentError, Invalid):
-            return False  # `ServiceReconciler` reports a service that can't be settled.
-        has_unstored = any(key.startswith(keys.backend.prefix(id)) for key in self._records.pending)
-        stored = self._records.find(Service, keys.service(id))
-        if self._is_declared(id):
-            is_done = stored is None or not stored.is_retired
-        else:
-            is_done = is_retired and not has_unstored
-        if is_done:
-            self._records.note(_SERVICES, id, None)
-        return is_done
 
 
 def returning_addresses(entries: Iterable[RosterEntry], network: str) -> tuple[str, ...]:

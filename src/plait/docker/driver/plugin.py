@@ -109,7 +109,7 @@ class DockerPlugin(Part):
         self._engine = site.docker_engine()
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
-        self._roster = Roster(site, self._reconciler.queue)
+        self._roster = Roster(site, self._reconciler.needs)
         self._starting = StartingContainers(self._engine, self._roster.owner_of)
         self._identities = Identities(site, self._engine, self._roster.saved)
         self._identities.has_started = lambda: self._starting.has_started

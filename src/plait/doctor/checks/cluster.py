@@ -27,12 +27,10 @@ from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, Skipped, opened_store
 from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
-from plait.intent.commit.allocation import address_usage
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
-from plait.intent.lookup import listing
 from plait.model import fault_kinds
-from plait.model.faults import FaultKind
+from plait.model.faults import Fault, FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
@@ -47,7 +45,6 @@ _NEW_CA = "'plait cluster replace-authority' while the store answers, or else 'p
 
 _CONNECT_S = 4.0
 _AT_ONCE = 256
-_NEARLY_FULL = 0.9
 _FAULTS_SHOWN = 5
 
 
@@ -211,8 +208,6 @@ async def records(facts: Facts) -> Results:
         flaws = await audit(opened)
         # A change of several transactions looks like a fault while it is half done.
         flaws = sorted({*flaws} & {*await audit(opened)}) if flaws else []
-        usage = await address_usage(opened)
-        subnets = await listing.subnets(opened, None)
         reserved = await read_reserved(opened)
         held = await held_by_members(opened, reserved or OF_NEW_CLUSTERS)
     if held:
@@ -221,7 +216,8 @@ async def records(facts: Facts) -> Results:
         yield Finding(faults.MEMBERS_HOLD_PORTS(ports=ports, details=reserve), is_advice=True)
     for flaw in flaws[:_FAULTS_SHOWN]:
         yield Finding(faults.RECORDS_INCONSISTENT(finding_of_the_audit=flaw))
-    for subnet in subnets:
-        if (share := usage.get(subnet.id, 0)) >= _NEARLY_FULL:
-            fault = faults.SUBNET_NEARLY_FULL(prefix=subnet.prefix, project=subnet.project, share=share)
-            yield Finding(fault)
+    from plait.diagnose.problems import line_of  # The agent's self-checks don't need it.
+
+    for notice in facts.need_cluster().overview.coded_notices:
+        if notice.code == (kind := fault_kinds.SUBNET_NEARLY_FULL).code:
+            yield Finding(Fault(kind, line_of(notice), notice.remedy), is_advice=True)

@@ -13,4 +13,5 @@ work_queue    runs and repeats all work on containers, and holds their problems
 attaching     a container of podman or CNI, in one call; foreign_interfaces: its other networks
 listing       their records for `plait ps`
 serving       services and published ports in the store; a service after its containers are gone
+label_needs   the host's report of the names in its labels, without which their services and groups end
 """

@@ -105,10 +105,9 @@ async def _virtual_service(
     return await serving.find(intent, serving.virtual_name(of_swarm.service or "", network.name))
 
 
-def service_names(member: Member) -> set[str]:
+def service_names(settings: ContainerSettings) -> set[str]:
     """Return the names of the services that a container's labels declare."""
-    joined = _services_to_join(BackendPlan(member, member.settings, ()))
-    return set(filter(None, (member.settings.service, *(settings.service for settings, _ in joined))))
+    return set(filter(None, (own.service for own in (settings, *_services_of_features(settings)))))
 
 
 def _comparable(backend: Backend | None) -> object:
@@ -122,12 +121,15 @@ def _services_to_join(
     """Yield each service to join, with the endpoints one of which joins it."""
     if asked.settings.service is not None:
         yield from ((asked.settings, (endpoint,)) for endpoint in asked.endpoints)
-    for name, text in asked.settings.of_features:
+    yield from ((settings, asked.endpoints) for settings in _services_of_features(asked.settings))
+
+
+def _services_of_features(settings: ContainerSettings) -> Iterator[ContainerSettings]:
+    for name, text in settings.of_features:
         try:
-            own = labels.feature_label(name).services(text, asked.settings)
+            yield from labels.feature_label(name).services(text, settings)
         except Invalid:
-            own = [ContainerSettings()]  # The store's turn reports the label.
-        yield from ((settings, asked.endpoints) for settings in own)
+            yield ContainerSettings()  # The store's turn reports the label.
 
 
 async def _backend_in(site: Site, name: str, endpoints: tuple[ContainerEndpoint, ...]) -> Backend | None:

@@ -257,6 +257,12 @@ def stored_container(storage: Path, container: str) -> StoredContainer | None:
     return None
 
 
+def is_removed(folders: Sequence[Path], container: str) -> bool:
+    """Whether podman has a database, and that lacks a container (an id). Raises as `stored_container`."""
+    has_database = any((folder / name).exists() for folder in folders for name in (_SQLITE, _BOLT))
+    return has_database and not any(stored_container(folder, container) for folder in folders)
+
+
 def guests_of(folders: Iterable[Path], container: str) -> dict[str, Mapping[str, str]]:
     """Return the labels of the containers in the network namespace of one (an id), by name.
 

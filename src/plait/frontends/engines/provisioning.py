@@ -24,7 +24,6 @@ from plait.frontends.engines import kept_networks
 from plait.frontends.engines.options import NetworkOptions
 from plait.intent import Intent, IntentError, InUse, NotFound, Stale, Taken, egress
 from plait.intent.cluster.docker import docked_networks, is_withdrawn, withdraw_network
-from plait.intent.domain_groups import remove_unused
 from plait.intent.egress import remove_own_router
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.additions import read_additions
@@ -329,7 +328,7 @@ async def _remove_network(intent: Intent, network: Network) -> None:
     if not all(port.is_auxiliary for port in ports):
         raise InUse(f"network {network.name!r} has a port", "delete it first")
     for service in await intent.services.list(network=network.id):
-        with suppress(NotFound):  # An auxiliary one is deleted by the agents, too.
+        with suppress(NotFound):  # It may have ended meanwhile.
             await intent.services.delete(service.id, cascade=True)
     await delete_ports(intent.store, ports, missing_is_fine=True)
     subnets = [subnet.id for subnet in await intent.subnets.list(network.id)]
@@ -337,7 +336,6 @@ async def _remove_network(intent: Intent, network: Network) -> None:
     for subnet in subnets:
         await intent.subnets.delete(subnet)
     await intent.networks.delete(network.id)
-    await remove_unused(intent)
 
 
 async def route(intent: Intent, network: Network, options: NetworkOptions, *, is_new: bool) -> str | None:

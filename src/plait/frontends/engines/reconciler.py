@@ -33,10 +33,11 @@ from plait.frontends.engines.containers import (
     without_image_labels,
 )
 from plait.frontends.engines.foreign_interfaces import foreign_interfaces
+from plait.frontends.engines.label_needs import LabelNeeds, groups_needed
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.listing import AttachedListing
 from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
-from plait.intent import Intent, IntentError, Taken
+from plait.intent import Intent, IntentError, Stale, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.domain_groups import groups_for
 from plait.intent.ports.port_spec import PortSettings
@@ -50,7 +51,7 @@ from plait.model.services import Service
 from plait.model.view.records import Change
 from plait.net.threads import to_its_end
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import Store, StoreError
 
 _NOTES = "container"
 _MIXED, _KEPT, _GUESTS = "foreign networks of", "kept groups of", "guests of"
@@ -79,6 +80,7 @@ class ContainerReconciler(Part):
     def __init__(self, site: Site) -> None:
         self.queue = WorkQueue(site.engine.faults)
         self.services = serving.ServiceReconciler(site, self.queue)
+        self.needs = LabelNeeds(site, self.queue)
         self._site = site
         self._own = site.own
         self._records = site.own.records
@@ -91,8 +93,9 @@ class ContainerReconciler(Part):
         """The ids of the containers by those of their ports."""
         self.listing = AttachedListing(site, self.containers.values())
         self._records.watchers.append(self._records_changed)
-        for id in self._tracked:
+        for id, tracked in self._tracked.items():
             self._note_servers(id)
+            self.needs.put_running(id, None, tracked.container)
 
     @property
     def containers(self) -> dict[str, Container]:
@@ -117,10 +120,13 @@ class ContainerReconciler(Part):
         """Make `facts` have the groups that settings ask for. Raises IntentError, Invalid, StoreError."""
 
         async def provide(intent: Intent) -> None:
+            if settings.domains and intent.store is not self._records:
+                await self.needs.store(intent.store)
             await groups_for(intent, settings.domains)
             for group in settings.groups:
                 await intent.groups.get(group)
 
+        self.needs.expect(groups_needed(settings, project))
         await self._site.transact(project, provide)
 
     @contextmanager
@@ -164,6 +170,7 @@ class ContainerReconciler(Part):
     def forget(self, id: str) -> None:
         """Drop a container that has ended."""
         self._release_ports(id)
+        self.needs.put_running(id, self.record(id), None)
         self._tracked.pop(id, None)
         self.listing.remove(id)
         self._records.note(_NOTES, id, None)
@@ -191,6 +198,7 @@ class ContainerReconciler(Part):
 
     def _track(self, container: Container) -> None:
         self._release_ports(container.id)
+        self.needs.put_running(container.id, self.record(container.id), container)
         self._at_port.update((endpoint.port, container.id) for endpoint in container.endpoints)
         self._tracked.setdefault(container.id, _Tracked(container)).container = container
         self._records.note(_NOTES, container.id, container)
@@ -400,11 +408,15 @@ class ContainerReconciler(Part):
         if not all(map(self._records.port, ports)):
             self.queue.add(id, self._apply)
             return True
+
+        async def write(store: Store) -> Refusals:
+            with suppress(Stale):  # The report has its own step, too.
+                await self.needs.store(store)
+            return await StoredBackends(self._site, store).write(owner, wanted)
+
         try:
             if wanted.backends or owner.swarm_service or self._records.pending_backends(ports):
-                refusals = await self._site.store_backends(
-                    ports, lambda store: StoredBackends(self._site, store).write(owner, wanted)
-                )
+                refusals = await self._site.store_backends(ports, write)
             for endpoint in container.endpoints:
                 asked = (endpoint.options, *(member.settings for member in container.members))
                 for domains in filter(None, (settings.domains for settings in asked)):
@@ -436,6 +448,7 @@ class ContainerReconciler(Part):
         for id in self._tracked:
             self.queue.add(id, self._apply)
         self.services.settle_all()
+        self.needs.begin()
         await self.queue.run()
 
     def _records_changed(self, changed: Collection[str]) -> None:

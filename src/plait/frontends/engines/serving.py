@@ -1,8 +1,7 @@
 """The services and published ports that a container's labels declare.
 
 Each function asks for a state, so repeating it changes nothing. A service has the ports that its containers
-declare (`intent/services/merging.py`). It keeps its address until its network is removed: containers are
-replaced, clients are not.
+declare (`intent/services/merging.py`). It ends after its last container (`label_needs.py`).
 
 A service is settled after one of its containers is gone, whatever removed the container's port. Every host
 that has the service in its view does so, because the container's host may be gone, too. A host does not read
@@ -17,9 +16,11 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.labels import OF_FEATURES, ContainerSettings, feature_label
+from plait.frontends.engines.provisioning import beside_swarm
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.frontends.publishing import egress_network, outside_name
 from plait.intent import Intent, IntentError, NotFound, Taken
+from plait.intent.commit import kept_addresses, spares
 from plait.intent.errors import Stale
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
@@ -94,15 +95,21 @@ async def service_for_task(intent: Intent, port: Port, settings: ContainerSettin
     if (service := await find_service(intent, port, settings.service or "")) is not None:
         return service
     subnet = await intent.subnets.get(port.addresses[0].subnet)
-    claims, pool = (
-        (await intent.store.snapshot(keys.address.prefix(subnet.id))).items,
-        addresses.space(subnet),
-    )
+    if await kept_addresses.kept_for(intent.store, [subnet], (settings.service or "").lower()):
+        return await service_for(intent, port, settings)
+    claims = (await intent.store.snapshot(keys.address.prefix(subnet.id))).items
+    pool, own, ended = addresses.space(subnet), beside_swarm(subnet.prefix), dict[str, int]()
     for number in range(pool.last, pool.first - 1, -1):
-        address = addresses.text(subnet, number)
-        if number in pool and keys.address(subnet.id, address) not in claims:
+        claim = claims.get(keys.address(subnet.id, address := addresses.text(subnet, number)))
+        if ended and number not in own:
+            break
+        if number in pool and claim is None:
             return await service_for(intent, port, replace(settings, addresses=(address,)))
-    return await service_for(intent, port, settings)
+        if number in pool and claim is not None and claim.value == spares.ENDED_OWNER:
+            ended[address] = claim.revision
+    return await service_for(
+        intent, port, replace(settings, addresses=tuple(sorted(ended, key=ended.__getitem__)[:1]))
+    )
 
 
 def virtual_name(service: str, network: str) -> str:

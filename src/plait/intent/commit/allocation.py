@@ -6,12 +6,14 @@ Rule 1: a choice is only a proposal; the transaction that claims it decides.
 Rule 2: a search begins at a cursor that the last one left: the usual case reads one key, whatever is claimed.
 Rule 3: all claims are read only at the end of the space, or when a whole run of numbers was taken; and then
 once for all numbers of a request.
+Rule 4: a subnet without a free address frees that of the service that has ended first, and then asks hosts.
 """
 
 import random
 from collections.abc import Callable, Iterable, Sequence
 
 from plait.intent.commit import spares
+from plait.intent.commit.address_holders import AddressHolders, address_holders, in_pool
 from plait.intent.commit.transactions import Failed
 from plait.intent.errors import Full, Taken
 from plait.model import addresses
@@ -66,6 +68,8 @@ class NumberSearch:
         self._collisions = 0
         self._spares: list[str] = []
         """One spare address of each host that has any."""
+        self._ended: dict[int, str] = {}
+        """The addresses of ended services with their keys below `keys.SPARES`, the newest first."""
         self.may_recall = True
         self._lock = asyncio.Lock()
 
@@ -101,6 +105,10 @@ class NumberSearch:
             if number is None:
                 await self._read_all()
                 number = self._space.after(None, self._unavailable)
+            if number is None and self._ended:
+                number, kept = self._ended.popitem()
+                await spares.release(self._store, [kept])
+                self._claimed.discard(number)
             if number is None and self._spares and self.may_recall:
                 await spares.recall(self._store, self._spares)
                 await self._read_all()
@@ -136,7 +144,11 @@ class NumberSearch:
         self._claimed = {self._number(key.removeprefix(self._claims)) for key in claimed}
         self._unavailable = self._mine | self._claimed
         held = spares.spares_among(claimed)
-        usable = (key for key in held if self._number(key.removeprefix(self._claims)) in self._space)
+        numbers = {key: self._number(key.removeprefix(self._claims)) for key in held}
+        usable = [key for key in held if numbers[key] in self._space]
+        ended = [key for key in usable if claimed[key].value == spares.ENDED_OWNER]
+        ended.sort(key=lambda key: claimed[key].revision, reverse=True)
+        self._ended = {numbers[key]: held[key] for key in ended if numbers[key] not in self._mine}
         self._spares = list({claimed[key].value: key for key in usable}.values())
 
 
@@ -159,6 +171,11 @@ class AddressSearches(dict[Subnet, NumberSearch]):
         """`may_recall`: hosts are asked for their spare addresses when a subnet has no other."""
         self._store = store
         self._may_recall = may_recall
+
+    async def holders(self, subnet: Subnet) -> AddressHolders:
+        """Return the holders of a subnet's addresses."""
+        claims = (await self._store.snapshot(keys.address.prefix(subnet.id))).items
+        return await address_holders(self._store, subnet, in_pool(subnet, claims))
 
     async def begin(self, subnets: Iterable[Subnet], avoided: Sequence[IPAddress] = ()) -> None:
         """Add the subnets that were not searched yet, with one read for their cursors."""

@@ -18,6 +18,9 @@ RECALLED = b""
 RECALL_TIMEOUT_S = 5.0
 _OWNER = b"spare/"
 _TOGETHER = 50
+ENDED = "_ended"
+"""No host has this name. Its spare addresses are those of ended services (`kept_addresses.py`)."""
+ENDED_OWNER = _OWNER + ENDED.encode()
 
 
 def owner(host: str) -> bytes:
@@ -63,6 +66,7 @@ async def recall(store: Store, claims: Iterable[str]) -> bool:
     clock = asyncio.get_running_loop().time
     found = await read_all(store, claims)
     spares = spares_among(found)
+    await release(store, [spares.pop(claim) for claim in list(spares) if found[claim].value == ENDED_OWNER])
     for claim, spare in spares.items():
         await store.commit([KeyAt(claim, found[claim].revision)], [Put(spare, RECALLED)])
     deadline, retry = clock() + RECALL_TIMEOUT_S, Retry(first_s=0.01, last_s=0.2)

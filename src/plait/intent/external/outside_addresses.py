@@ -67,8 +67,10 @@ class AddressChoice:
             f"{each.prefix}" if each.pool is None else f"{each.pool[0]}-{each.pool[1]} of {each.prefix}"
             for each in candidates
         )
+        holders = "; ".join(filter(None, [(await self._searches.holders(each)).text for each in candidates]))
         raise Full(
-            f"no address of network {view.network.name!r} is left, all of {pools} are in use",
+            f"no address of network {view.network.name!r} is left, all of {pools} are in use"
+            + (f" by {holders}" if holders else ""),
             "delete floating IPs, widen the pool ('plait subnet set SUBNET --pool FIRST-LAST'), or "
             f"'plait subnet create PREFIX --network {view.network.name}'",
         )

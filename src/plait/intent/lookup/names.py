@@ -257,6 +257,10 @@ def qualified_name(thing: ProjectObject, *, project: str) -> str:
 async def describe_port(store: Reader, owner: bytes) -> str:
     """A port, or whatever else holds a claim of a network's, as people know it."""
     id = owner.decode()
+    from plait.intent.commit import spares  # Listings import this module, and start faster without it.
+
+    if owner == spares.ENDED_OWNER:
+        return "an ended service"
     if "/" in id:
         return f"host {id.partition('/')[2]!r}"
     if len(id) == _ID_LENGTH:

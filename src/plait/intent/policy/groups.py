@@ -8,6 +8,7 @@ port (`keys.member`). The port's `sequence` stays, because the port stays on its
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -48,7 +49,7 @@ from plait.model.policy import (
     Rule,
 )
 from plait.store import keys
-from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store, Write
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.kinds import all_kinds, records_of_all
 from plait.store.reads import as_read, decode_all, portions, read_item, read_objects
 
@@ -152,7 +153,7 @@ class Groups(NamedObjects[Group]):
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
             return await self._update(ref, wanted)
         wanted["stateful"] = stateful
-        return await self._update(ref, wanted, check=self._without_members)
+        return await self._update(ref, wanted, check=partial(_without_members, self.store))
 
     async def set_isolated(self, ref: str, *, isolated: bool) -> None:
         """Remove or add the rule that lets the members reach each other. Raises NotFound, Taken."""
@@ -172,16 +173,7 @@ class Groups(NamedObjects[Group]):
         """
 
         async def make(failed: Failed) -> Plan[tuple[Group, Sequence[str]]]:
-            group, revision = await self._resolve(Group, ref)
-            unused = (*await self._without_members(group), await self._unreferenced(group))
-            rules = await self.store.snapshot(keys.rule.prefix(group.id))
-            compares = (
-                KeyAt(keys.group(group.id), revision),
-                *unused,
-                PrefixUnchanged(keys.rule.prefix(group.id), rules.revision),
-            )
-            removed = [*records_of_all((group, *decode_all(Rule, rules.items)))]
-            return Plan((group, removed[MAX_COMMIT_OPS:]), compares, gone(removed[:MAX_COMMIT_OPS]))
+            return await plan_group_deletion(self.store, *await self._resolve(Group, ref))
 
         group, rest = await carry_out(self.store, make, f"group {ref!r}")
         await remove_all(self.store, rest)
@@ -206,39 +198,56 @@ class Groups(NamedObjects[Group]):
             )
         return named
 
-    async def _without_members(self, group: Group) -> Sequence[Compare]:
-        """Return compares that hold while a group has no ports. Raises InUse."""
-        prefix = keys.member.prefix(group.id)
-        members = await self.store.snapshot(prefix)
-        if members.items:
-            called = [item.value.decode() for item in members.items.values()]
-            raise InUse(
-                f"group {group.name!r} is in use by {some('port', called)}",
-                f"'plait group member remove {group.name} PORT...' removes them",
-            )
-        return [PrefixUnchanged(prefix, members.revision)]
 
-    async def _unreferenced(self, group: Group) -> Compare:
-        """Return a compare that holds while no other group's rule refers to a group. Raises InUse."""
-        prefix = keys.reference.prefix(group.id)
-        references = await self.store.snapshot(prefix)
-        for kind in all_kinds():
-            if kind.refuse_delete is not None:
-                await kind.refuse_delete(self.store, group)
-        others: dict[str, str] = {}
-        for key, item in references.items.items():
-            of_group, _ = key.removeprefix(prefix).split("/", 1)
-            if of_group != group.id:
-                others[item.value.decode()] = of_group
-        if others:
-            rule, of_group = min(others.items())
-            where = await group_called(self.store, of_group)
-            more = f" and {len(others) - 1} more" if len(others) > 1 else ""
-            raise InUse(
-                f"group {group.name!r} is in use by rule {rule!r} of {where}{more}",
-                "remove these rules, and 'plait disconnect --forget' those that were connected",
-            )
-        return PrefixUnchanged(prefix, references.revision)
+async def plan_group_deletion(
+    store: Store, group: Group, revision: Revision
+) -> Plan[tuple[Group, Sequence[str]]]:
+    """Return the first commit of a deletion, with the keys that it can't take along. Raises InUse."""
+    unused = (*await _without_members(store, group), await _unreferenced(store, group))
+    rules = await store.snapshot(keys.rule.prefix(group.id))
+    compares = (
+        KeyAt(keys.group(group.id), revision),
+        *unused,
+        PrefixUnchanged(keys.rule.prefix(group.id), rules.revision),
+    )
+    removed = [*records_of_all((group, *decode_all(Rule, rules.items)))]
+    return Plan((group, removed[MAX_COMMIT_OPS:]), compares, gone(removed[:MAX_COMMIT_OPS]))
+
+
+async def _without_members(store: Store, group: Group) -> Sequence[Compare]:
+    """Return compares that hold while a group has no ports. Raises InUse."""
+    prefix = keys.member.prefix(group.id)
+    members = await store.snapshot(prefix)
+    if members.items:
+        called = [item.value.decode() for item in members.items.values()]
+        raise InUse(
+            f"group {group.name!r} is in use by {some('port', called)}",
+            f"'plait group member remove {group.name} PORT...' removes them",
+        )
+    return [PrefixUnchanged(prefix, members.revision)]
+
+
+async def _unreferenced(store: Store, group: Group) -> Compare:
+    """Return a compare that holds while no other group's rule refers to a group. Raises InUse."""
+    prefix = keys.reference.prefix(group.id)
+    references = await store.snapshot(prefix)
+    for kind in all_kinds():
+        if kind.refuse_delete is not None:
+            await kind.refuse_delete(store, group)
+    others: dict[str, str] = {}
+    for key, item in references.items.items():
+        of_group, _ = key.removeprefix(prefix).split("/", 1)
+        if of_group != group.id:
+            others[item.value.decode()] = of_group
+    if others:
+        rule, of_group = min(others.items())
+        where = await group_called(store, of_group)
+        more = f" and {len(others) - 1} more" if len(others) > 1 else ""
+        raise InUse(
+            f"group {group.name!r} is in use by rule {rule!r} of {where}{more}",
+            "remove these rules, and 'plait disconnect --forget' those that were connected",
+        )
+    return PrefixUnchanged(prefix, references.revision)
 
 
 def check_group_name(name: str) -> None:

@@ -147,7 +147,7 @@ class PortDraft:
                 return self.chosen[index]
             except SpaceExhausted:
                 self.full.add(subnet)
-        raise _full(candidates, network)
+        raise await _full(candidates, network, searches)
 
     def _preferred(
         self, subnets: Sequence[Subnet], kept_free: Sequence["_Range"]
@@ -296,13 +296,16 @@ def refuse_more_than_fit(view: NetworkView, ports: int) -> None:
             )
 
 
-def _full(candidates: tuple[Subnet, ...], network: Network) -> Full:
-    spaces = [addresses.space(each) for each in candidates]
-    which = ", ".join(
-        f"subnet {each.prefix} is full: {space.size} of {space.size} addresses in use"
-        for each, space in zip(candidates, spaces, strict=True)
+async def _full(candidates: tuple[Subnet, ...], network: Network, searches: AddressSearches) -> Full:
+    holders = {subnet: await searches.holders(subnet) for subnet in candidates}
+    problems = []
+    for subnet, held in holders.items():
+        size, by = addresses.space(subnet).size, f" by {held.text}" if held.text else ""
+        problems.append(f"subnet {subnet.prefix} is full: {size} of {size} addresses in use{by}")
+    return Full(
+        "; ".join(problems),
+        max(holders.values(), key=lambda held: held.has_idle_services).remedy(network.name),
     )
-    return Full(which, f"delete ports, or 'plait subnet create PREFIX --network {network.name}'")
 
 
 async def refuse_taken(

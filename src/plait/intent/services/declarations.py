@@ -14,14 +14,13 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from plait.intent.commit.transactions import Failed, Plan, carry_out, changed, gone
-from plait.intent.errors import IntentError, InUse, NotFound, Taken
+from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.external.publishing import PortNumber, PublishedPorts
 from plait.intent.lookup.names import network_names
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import InProject
 from plait.intent.services import merging, service_spec
 from plait.intent.services.backends import Backends
-from plait.intent.services.services import delete_service
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.external import Publication
@@ -110,10 +109,7 @@ class Declarations(InProject):
             return _State(replace(state.service, is_retired=is_retired), state.backends, state.publications)
 
         with suppress(NotFound):
-            await self._publish(state := await self._commit(service, marked))
-            if state.service.is_auxiliary and not state.backends:
-                with suppress(InUse):
-                    await delete_service(self.store, self.project, service, cascade=False, if_empty=True)
+            await self._publish(await self._commit(service, marked))
 
     async def _publish(self, state: _State) -> dict[DeclaredPublication, IntentError | Invalid]:
         """Publish the declared ports that are missing; return the refusals."""

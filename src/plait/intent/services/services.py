@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from plait.intent.commit import kept_addresses
 from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import (
     Failed,
@@ -22,7 +23,7 @@ from plait.intent.commit.transactions import (
 from plait.intent.errors import IntentError, InUse, NotFound, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.known_hosts import refuse_older_agents
-from plait.intent.lookup.network_view import load, touched
+from plait.intent.lookup.network_view import NetworkView, load, touched
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
 from plait.intent.ports.address_pairs import refuse_covered
@@ -48,7 +49,7 @@ from plait.model.services import (
     ServicePort,
 )
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
+from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 from plait.store.kinds import records_of
 
 
@@ -110,6 +111,8 @@ class Services(NamedObjects[Service]):
                 await _refuse_older_agents(self.store, self.project)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
+                if after.declared is not None and after.orchestration is None:
+                    after = msgspec.structs.replace(after, is_kept=True)
             compares, writes = updated(before, after, revision)
             if after.ports != before.ports:
                 compares.append(await self._refuse_published(before, after))
@@ -164,6 +167,7 @@ class _Making:
         self._id = names.new_id()
         self._mac_attempt = 0
         self._last: Service | None = None
+        self._kept: list[kept_addresses.KeptAddress] = []
 
     async def plan(self, failed: Failed) -> Plan[Service]:
         """See `Services.create`."""
@@ -176,6 +180,8 @@ class _Making:
                 f"network {view.network.name!r} is external, so it can't have a service",
                 "choose a network that is not external, and expose the service with 'plait publish'",
             )
+        if spec.is_declared and not spec.addresses and self._last is None:
+            await self._succeed(view)
         if spec.subnets or not spec.addresses:
             await self._searches.begin(view.subnets, [checks.ip(each) for each in spec.addresses])
         mac = addresses.mac_of(self._id, self._mac_attempt)
@@ -211,7 +217,19 @@ class _Making:
             await refuse_covered(self._store, view, checks.ip(each.address), f"address {each.address}")
         named = await check_service(self._store, view, service)
         cursors = self._searches.cursors(self._draft.searched)
-        return plan_creation(service, view.unchanged, *named, writes=(*cursors, touched(view.network)))
+        plan = plan_creation(service, view.unchanged, *named, writes=(*cursors, touched(view.network)))
+        kept = [own for own in self._kept if own.address in service.ips and own.unchanged.key not in failed]
+        self._kept, claims = kept, {KeyAt(own.unchanged.key, ABSENT): own.unchanged for own in kept}
+        compares = [claims.get(test, test) if isinstance(test, KeyAt) else test for test in plan.compares]
+        return Plan(service, compares, (*plan.writes, *(own.removal for own in kept)))
+
+    async def _succeed(self, view: NetworkView) -> None:
+        """Prefer the addresses of an ended service of this name, and its id, from which its MAC follows."""
+        name = kept_addresses.label_name(self._spec.name, self._spec.aliases)
+        self._kept = await kept_addresses.kept_for(self._store, view.subnets, name)
+        preferred = tuple(own.address for own in self._kept)
+        self._draft.spec = msgspec.structs.replace(self._draft.spec, preferred=preferred)
+        self._id = next((own.service for own in self._kept), self._id)
 
     async def _learn(self, last: Service, failed: Failed) -> None:
         """Choose again the values that another writer took first. Raises Taken for requested ones."""
@@ -242,12 +260,10 @@ async def delete_service(
     *,
     cascade: bool,
     missing_is_fine: bool = False,
-    if_empty: bool = False,
 ) -> None:
     """Remove a service. Raises InUse if it has uses, unless `cascade`; NotFound unless `missing_is_fine`.
 
-    It is gone by the first commit, which takes as many of its backends along as it can. With `if_empty`, a
-    service that has a backend stays.
+    It is gone by the first commit, which takes as many of its backends along as it can.
     """
 
     async def make(failed: Failed) -> Plan[Sequence[str]]:
@@ -274,8 +290,6 @@ async def delete_service(
         removed = [*records_of(now), *(write.key for use in uses.found for write in use.release())]
         removed += [key for key in own.items if key not in removed]
         prefix = keys.backend.prefix(now.id)
-        if if_empty and any(key.startswith(prefix) for key in own.items):
-            return Plan([])
         for key, item in own.items.items():
             if key.startswith(prefix):
                 removed += [each for each in records_of(decode(Backend, item.value)) if each != key]

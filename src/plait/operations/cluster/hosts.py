@@ -202,8 +202,11 @@ async def _known_or_admitted(intent: Intent, name: str) -> HostState:
 
 
 async def _delete(context: Context, name: str) -> None:
+    from plait.intent.label_objects import end_all_unused  # Listings start faster without it.
+
     try:
         await context.intent.hosts.delete(name)
+        await end_all_unused(context.intent.store)
     except StoreDenied:
         from plait.cluster.admission.leaving import delete_by_manager
         from plait.cluster.files import Files

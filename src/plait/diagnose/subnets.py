@@ -1,0 +1,46 @@
+"""The notices of subnets that are filling up."""
+
+from plait.intent.commit.address_holders import address_holders, in_pool
+from plait.intent.commit.spares import holder
+from plait.intent.errors import some
+from plait.intent.label_objects import read_census
+from plait.model import addresses, fault_kinds
+from plait.model.entities import Network, Problem, Subnet
+from plait.store import keys
+from plait.store.api import Item, Store
+from plait.store.reads import below, readable
+
+NEARLY_FULL = 0.9
+TINY = 8
+"""A subnet with at most so many addresses was made for the endpoints that it has."""
+
+
+async def subnet_notices(store: Store) -> list[Problem]:
+    """Spare addresses and those of ended services count as free, because any endpoint can have them."""
+    networks, claims = await store.snapshots([keys.NETWORKS, keys.ADDRESSES])
+    used: dict[str, dict[str, Item]] = {}
+    for key, item in claims.items.items():
+        if holder(item.value) is None:
+            used.setdefault(key.removeprefix(keys.ADDRESSES).partition("/")[0], {})[key] = item
+    notices = []
+    for subnet in readable(
+        Subnet, {key: item for key, item in networks.items.items() if keys.is_subnet(key)}
+    ):
+        size, own = addresses.space(subnet).size, used.get(subnet.id, {})
+        if (
+            size <= TINY
+            or len(own) < NEARLY_FULL * size
+            or len(owners := in_pool(subnet, own)) < NEARLY_FULL * size
+        ):
+            continue
+        holders = await address_holders(store, subnet, owners)
+        network = next(readable(Network, below(networks.items, keys.network(subnet.network))), None)
+        remedy = holders.remedy(network.name if network else subnet.network)
+        if holders.has_idle_services and (hosts := (await read_census(store)).unreported.get(subnet.project)):
+            remedy = (
+                f"services of labels can't end without the report of {some('host', list(hosts))}: "
+                "start Docker and the agent there, upgrade the agent, or delete the host"
+            )
+        fault = fault_kinds.SUBNET_NEARLY_FULL(used=len(owners), size=size, holders=holders.text)
+        notices.append(fault.with_remedy(remedy).of(Subnet.kind, subnet.prefix, subnet.project))
+    return notices
