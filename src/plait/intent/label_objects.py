@@ -12,7 +12,7 @@ service is retired, and so no problem.
 Rule 4: an ended service leaves only its addresses (`commit/kept_addresses.py`).
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -22,13 +22,15 @@ from msgspec.structs import replace
 from plait.intent import domain_groups
 from plait.intent.commit import kept_addresses
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, remove_all
-from plait.intent.errors import InUse, NotFound, Stale
+from plait.intent.errors import InUse, NotFound, NotGranted, Stale
 from plait.intent.intent import Intent
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.policy.groups import plan_group_deletion
+from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network
+from plait.model.grants import Confinement, NetworkGrant
 from plait.model.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.policy import Group, Rule
 from plait.model.services import Service
@@ -42,19 +44,22 @@ from plait.store.reads import Items, below, read_all, read_object, readable
 class Census:
     """All hosts' reports. `unchanged` holds while no host writes one.
 
-    `unreported`: the hosts of rule 2, by project. `granted`: the ids of the groups that confined hosts may
-    use, which managers create for them.
+    `unreported`: the hosts of rule 2, by project. `confined`: by host.
     """
 
     reports: Collection[LabelReport]
     unreported: dict[str, set[str]]
-    confined: Collection[str]
-    granted: Collection[str]
+    confined: Mapping[str, Confinement]
     unchanged: Compare
 
     @property
     def needs(self) -> set[LabelNeed]:
         return {need for report in self.reports for need in (*report.needs, *report.leaving)}
+
+    def grants(self, host: str = "") -> Iterator[NetworkGrant]:
+        """Yield the rights of a confined host, or of all."""
+        for name, confinement in self.confined.items():
+            yield from confinement.networks.values() if host in ("", name) else ()
 
 
 def reports_among(items: Items) -> dict[str, LabelReport]:
@@ -80,10 +85,8 @@ async def read_census(store: Store) -> Census:
     unreported: dict[str, set[str]] = {}
     for docker in readable(DockerNetwork, of_others):
         unreported.setdefault(docker.project, set()).add(docker.host)
-    grants = (grant for confinement in confinements.values() for grant in confinement.networks.values())
-    granted = {group for grant in grants for group in grant.groups}
     unchanged = PrefixUnchanged(keys.HOST_REPORTS, reported.revision)
-    return Census(list(reports.values()), unreported, confinements.keys(), granted, unchanged)
+    return Census(list(reports.values()), unreported, confinements, unchanged)
 
 
 def is_as_labelled(service: Service) -> bool:
@@ -166,12 +169,12 @@ class _Ending:
             return
         await self._read_census()
         for id in labelled:
-            with suppress(NotFound):  # Its network is being removed.
+            with suppress(NotFound, NotGranted, Invalid):  # Its network or grant is gone, or unreadable.
                 for subnet in await carry_out(store, partial(self._plan_service, id), f"service {id}"):
                     await kept_addresses.trim(store, subnet)
         for key, claim in of_groups.items.items():
             make = partial(self._plan_group, key.rpartition("/")[2], claim.value.decode(errors="replace"))
-            with suppress(InUse):
+            with suppress(InUse, Invalid):
                 await remove_all(store, await carry_out(store, make, "a group of domains"))
 
     async def _read_census(self) -> None:
@@ -179,6 +182,10 @@ class _Ending:
         self._needs = census.needs
         self._needed = services_named(self._needs, self._services)
         self._dropped = services_named(self._released, self._services)
+        if self._host in census.confined:
+            self._dropped &= {id for grant in census.grants(self._host) for id in grant.services}
+        # Managers create the groups that confined hosts may use, and would create them again.
+        self._granted = {id for grant in census.grants() for id in grant.groups}
         self._may_end = self._project not in census.unreported and self._host not in census.confined
 
     async def _plan_service(self, id: str, failed: Failed) -> Plan[list[str]]:
@@ -210,7 +217,7 @@ class _Ending:
         """The result has the keys that the commit can't take along. Raises InUse."""
         if keys.HOST_REPORTS in failed:
             await self._read_census()
-        if not self._may_end or LabelNeed(self._project, name) in self._needs or id in self._census.granted:
+        if not self._may_end or LabelNeed(self._project, name) in self._needs or id in self._granted:
             return Plan(())
         key, own = keys.group(id), await self._store.snapshot(keys.group.folder(id))
         group, stored = (

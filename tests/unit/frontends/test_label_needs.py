@@ -1,0 +1,77 @@
+"""A stopped container of podman or CNI keeps its service while its removal is unknown."""
+
+import asyncio
+import sqlite3
+from contextlib import closing
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+from tests.histories.test_containers import cluster
+from tests.histories.test_stores import rush
+
+from plait.frontends.engines import label_needs, labels, podman
+from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
+from plait.intent import PortSpec
+
+pytestmark = pytest.mark.ci
+
+
+async def run_and_stop(host, namespace, podman_id=""):
+    port = await host.own.create("default", PortSpec(network="web", host=host.name, device="p0000-000000001"))
+    options = replace(labels.read({"plait.service": "shop:80"}), podman_id=podman_id)
+    endpoint = ContainerEndpoint(port=port.id, project="default", network=port.network, options=options)
+    container = Container(
+        id="c", members=(Member(name="c"),), endpoints=(endpoint,), namespace=str(namespace)
+    )
+    with patch.object(host.reconciler, "_follow_namespace", lambda id: asyncio.sleep(0, True)):
+        await host.reconciler.put(container)
+        await asyncio.sleep(3)
+    host.sweep()
+    await asyncio.sleep(1)
+    await host.halt()
+    host.boot()
+
+
+async def services(intent) -> list[str]:
+    await asyncio.sleep(60)
+    return [service.name for service in await intent.services.list()]
+
+
+def test_podman_s_database_decides(tmp_path, monkeypatch):
+    def execute(statement):
+        with closing(sqlite3.connect(tmp_path / "db.sql")) as database:
+            database.executescript(statement)
+
+    async def at_once(work):
+        return work()
+
+    async def play():
+        async with cluster() as (intent, host, _):
+            await run_and_stop(host, tmp_path, "abc")
+            assert await services(intent) == ["shop"], "there is no database"
+            execute("CREATE TABLE Other (ID)")
+            assert await services(intent) == ["shop"], "it can't be read"
+            execute(
+                "CREATE TABLE ContainerConfig (ID, JSON); INSERT INTO ContainerConfig VALUES ('abc', '{}')"
+            )
+            assert await services(intent) == ["shop"]
+            execute("DELETE FROM ContainerConfig")
+            assert await services(intent) == []
+            assert host.own.records.notes("labels of stopped", list) == {}
+
+    monkeypatch.setattr(podman, "storage_folders", lambda option: (tmp_path,))
+    monkeypatch.setattr(label_needs, "to_its_end", at_once)
+    rush(play())
+
+
+def test_a_container_of_cni_counts_until_an_operator_deletes_its_service(tmp_path):
+    async def play():
+        async with cluster() as (intent, host, _):
+            await run_and_stop(host, tmp_path)
+            assert await services(intent) == ["shop"]
+            await intent.services.delete("shop")
+            assert await services(intent) == []
+            assert host.own.records.notes("labels of stopped", list) == {}
+
+    rush(play())
