@@ -16,8 +16,10 @@ from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale, label_objects
 from plait.intent.policy.barriers import confirming_hosts, not_confirmed, wait_all_in_force, wait_for_members
 from plait.intent.policy.expected_drops import restate
+from plait.manifest.kinds.endpoints import ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
+from plait.manifest.kinds.policy import GroupObject
 from plait.manifest.kinds.project import StoredProject
 from plait.manifest.plan import expectations
 from plait.manifest.plan.changes import (
@@ -183,11 +185,12 @@ class Applier:
 
     async def _keep_stated(self, entities: Entities) -> None:
         """A service or group that the files describe stays, although a label may have created it."""
-        stated = {given.object.key for given in self.statements if isinstance(given, Statement)}
+        objects = [given.object for given in self.statements if isinstance(given, Statement)]
+        stated = {thing.key for thing in objects if isinstance(thing, ServiceObject | GroupObject)}
         await label_objects.keep(
             self.intent,
-            [own for own in entities.own(Service) if ObjectKey(Service.kind, own.name) in stated],
-            [own for own in entities.own(Group) if ObjectKey(Group.kind, own.name) in stated],
+            [own for own in entities.own(Service) if ObjectKey(ServiceObject.kind, own.name) in stated],
+            [own for own in entities.own(Group) if ObjectKey(GroupObject.kind, own.name) in stated],
         )
 
     async def _commit(self, plan: ApplyPlan, earlier: int, count: Callable[[int, int], None]) -> int:

@@ -9,7 +9,6 @@ from plait.cluster.confinement.commit import SITE_RULES
 from plait.docker.compose.client import Config
 from plait.frontends.engines import labels
 from plait.frontends.engines.backends import service_names
-from plait.frontends.engines.containers import Member
 from plait.intent.domain_groups import group_name
 from plait.model import traefik
 from plait.model.applications import Application
@@ -34,7 +33,7 @@ def of_labels(given: Mapping[str, str]) -> Grant:
         names=(_TRAEFIK_ALIAS,) if traefik.is_enabled(given) else (),
         groups=(group_name(domains),) if domains else (),
         domains=(",".join(sorted(words)),) if domains else (),
-        services=tuple(sorted(service_names(Member(name="", settings=settings)))),
+        services=tuple(sorted(service_names(settings))),
         sites=tuple(site for rules in SITE_RULES for site in rules.of_labels(given)),
         published=tuple(
             entry

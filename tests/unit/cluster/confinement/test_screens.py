@@ -50,6 +50,7 @@ UNSCREENED_READERS = {
     "doctor/facts.py": "It reads a cached view.",
     "features/devices/reports.py": "It reads its own report.",
     "features/suggest/agent.py": "It reads its own report.",
+    "frontends/engines/label_needs.py": "It reads its own report.",
     "diagnose/connectivity/conduct.py": "A test's reports count whole.",
     "intent/ports/creation.py": "The uplinks decide only about that host's ports.",
     "operations/diagnose/agent_knowledge.py": "It reads an agent's view.",

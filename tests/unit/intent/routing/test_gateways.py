@@ -140,8 +140,8 @@ async def test_gateway_hosts_translate_with_addresses_of_the_routers_own(
     await refused(
         intent.gateways.set("third", "ext", hosts=["h1"]),
         Full,
-        "no address of network 'ext' is left, all of 203.0.113.10-203.0.113.11 of 203.0.113.0/24 are in use: "
-        "delete floating IPs, widen the pool",
+        "no address of network 'ext' is left, all of 203.0.113.10-203.0.113.11 of 203.0.113.0/24 are in use "
+        "by 2 routers: delete floating IPs, widen the pool",
     )
     await intent.routers.delete("second")
     await intent.gateways.set("third", "ext", hosts=["h1"])
