@@ -19,7 +19,7 @@ def services(lab: Lab) -> dict[str, Service]:
 
 
 def await_page(engines: Engines, name: str) -> None:
-    command = "exec", "client", "wget", "-T", "2", "-qO-", f"http://{name}/"
+    command = "exec", "client", "busybox", "timeout", "5", "wget", "-qO-", f"http://{name}/"
     wait_until(lambda: says(engines["h3"], *command) == PAGE.decode(), f"{name} answers")
 
 

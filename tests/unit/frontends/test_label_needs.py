@@ -3,7 +3,6 @@
 import asyncio
 import sqlite3
 from contextlib import closing
-from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -17,16 +16,12 @@ from plait.intent import PortSpec
 pytestmark = pytest.mark.ci
 
 
-async def run_and_stop(host, namespace, podman_id=""):
+async def run_and_stop(host, podman_id=""):
     port = await host.own.create("default", PortSpec(network="web", host=host.name, device="p0000-000000001"))
     options = replace(labels.read({"plait.service": "shop:80"}), podman_id=podman_id)
     endpoint = ContainerEndpoint(port=port.id, project="default", network=port.network, options=options)
-    container = Container(
-        id="c", members=(Member(name="c"),), endpoints=(endpoint,), namespace=str(namespace)
-    )
-    with patch.object(host.reconciler, "_follow_namespace", lambda id: asyncio.sleep(0, True)):
-        await host.reconciler.put(container)
-        await asyncio.sleep(3)
+    await host.reconciler.put(Container(id="c", members=(Member(name="c"),), endpoints=(endpoint,)))
+    await asyncio.sleep(3)
     host.sweep()
     await asyncio.sleep(1)
     await host.halt()
@@ -48,7 +43,7 @@ def test_podman_s_database_decides(tmp_path, monkeypatch):
 
     async def play():
         async with cluster() as (intent, host, _):
-            await run_and_stop(host, tmp_path, "abc")
+            await run_and_stop(host, "abc")
             assert await services(intent) == ["shop"], "there is no database"
             execute("CREATE TABLE Other (ID)")
             assert await services(intent) == ["shop"], "it can't be read"
@@ -65,10 +60,10 @@ def test_podman_s_database_decides(tmp_path, monkeypatch):
     rush(play())
 
 
-def test_a_container_of_cni_counts_until_an_operator_deletes_its_service(tmp_path):
+def test_a_container_of_cni_counts_until_an_operator_deletes_its_service():
     async def play():
         async with cluster() as (intent, host, _):
-            await run_and_stop(host, tmp_path)
+            await run_and_stop(host)
             assert await services(intent) == ["shop"]
             await intent.services.delete("shop")
             assert await services(intent) == []

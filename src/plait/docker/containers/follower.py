@@ -322,7 +322,7 @@ class ContainerFollower:
         self._health.note_list(of_compose, self.guard.data.machine.id)
         self._dns_servers.keep(self._started)
         self._leftovers.begin(search, self._titles)
-        self._roster.expect(container.id for container in listed if any(map(is_ours, container.labels)))
+        self._roster.expect(container.id for container in listed if any(map(is_ours, container.labels or ())))
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in {
             *self._titles,

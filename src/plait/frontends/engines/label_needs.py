@@ -106,7 +106,8 @@ class LabelNeeds:
     def put_running(self, id: str, before: Container | None, after: Container | None) -> None:
         """Replace the record of a running container; None: it has none."""
         needs = _needs_of(after)
-        if before is not None and before.namespace and (ended := _needs_of(before) - needs):
+        is_of_docker = before is not None and any(endpoint.engine_network for endpoint in before.endpoints)
+        if before is not None and not is_of_docker and (ended := _needs_of(before) - needs):
             holder = max(endpoint.options.podman_id for endpoint in before.endpoints) or _OF_CNI
             self._hold_stopped(holder, ended.union(self._held.get(f"stopped {holder}", ())))
         self.put(f"running {id}", needs)
