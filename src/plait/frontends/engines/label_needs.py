@@ -30,7 +30,7 @@ from plait.model.policy import Group
 from plait.model.services import Service
 from plait.net.threads import to_its_end
 from plait.store import keys
-from plait.store.api import Put, Store
+from plait.store.api import Delete, Put, Store
 from plait.store.reads import as_read, readable
 
 GRACE_S = 2.0
@@ -127,12 +127,14 @@ class LabelNeeds:
         return self._knows_docker or all(is_podman_id(docker.id) for docker in self._dockers())
 
     def _wanted(self) -> LabelReport | None:
-        """Return the report to store. A missing one means that this host may need anything."""
+        """Return the report to store. Without one, the host may need anything in its networks' projects."""
         needs = set(self._counts)
-        if self._stored is None and not (self._is_complete() and (needs or self._leaving or self._dockers())):
-            return None
-        if self._stored is not None and not self._is_complete():
+        if not self._is_complete():
+            if self._stored is None:
+                return None
             needs.update(self._stored.needs)
+        elif not (needs or self._leaving or self._dockers()):
+            return None
         leaving = self._leaving - needs
         return LabelReport(host=self._host, needs=tuple(sorted(needs)), leaving=tuple(sorted(leaving)))
 
@@ -147,9 +149,9 @@ class LabelNeeds:
                 self._leaving |= (
                     {*self._stored.needs, *self._stored.leaving} - self._released - {*self._counts}
                 )
-            if (wanted := self._wanted()) is None or wanted == self._stored:
-                return Plan(self._stored)
-            return Plan(wanted, [as_read(items, key)], [Put(key, encode(wanted))])
+            if (wanted := self._wanted()) == self._stored:
+                return Plan(wanted)
+            return Plan(wanted, [as_read(items, key)], [Put(key, encode(wanted)) if wanted else Delete(key)])
 
         async with self._storing:
             if not self._is_read or self._wanted() != self._stored:
@@ -191,8 +193,9 @@ class LabelNeeds:
     def _records_changed(self, changed: Collection[str]) -> None:
         prefix, items = keys.docker.prefix(self._host), self._records.items
         for key in changed:
-            if key.startswith(prefix) and (self._stored is None or not self._knows_docker):
-                self._projects.update(docker.project for docker in self._dockers())
+            if key.startswith(prefix):
+                if self._stored is None:  # The lack of its report may have kept objects from ending.
+                    self._projects.update(docker.project for docker in self._dockers())
                 self._queue.add("", self._report)
             elif key.endswith("/info") and key not in items and f"stopped {_OF_CNI}" in self._held:
                 self._queue.add(_OF_CNI, self._follow_stopped)

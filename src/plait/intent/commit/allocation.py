@@ -69,7 +69,9 @@ class NumberSearch:
         self._spares: list[str] = []
         """One spare address of each host that has any."""
         self._ended: dict[int, str] = {}
-        """The addresses of ended services with their keys below `keys.SPARES`, the newest first."""
+        """The addresses of ended services with the keys of their claims, the newest first."""
+        self._is_fresh = False
+        """All claims were read since the last proposal."""
         self.may_recall = True
         self._lock = asyncio.Lock()
 
@@ -103,11 +105,13 @@ class NumberSearch:
         async with self._lock:
             number = self._space.after(self._position, self._unavailable)
             if number is None:
-                await self._read_all()
+                if not (self._is_fresh and self._ended):
+                    await self._read_all()
                 number = self._space.after(None, self._unavailable)
+            self._is_fresh = False
             if number is None and self._ended:
-                number, kept = self._ended.popitem()
-                await spares.release(self._store, [kept])
+                number, claim = self._ended.popitem()
+                await spares.release(self._store, [spares.spare_key(spares.ENDED, claim)])
                 self._claimed.discard(number)
             if number is None and self._spares and self.may_recall:
                 await spares.recall(self._store, self._spares)
@@ -141,15 +145,19 @@ class NumberSearch:
 
     async def _read_all(self) -> None:
         claimed = (await self._store.snapshot(self._claims)).items
-        self._claimed = {self._number(key.removeprefix(self._claims)) for key in claimed}
+        by_number = {self._number(key.removeprefix(self._claims)): key for key in claimed}
+        self._claimed = set(by_number)
         self._unavailable = self._mine | self._claimed
-        held = spares.spares_among(claimed)
-        numbers = {key: self._number(key.removeprefix(self._claims)) for key in held}
-        usable = [key for key in held if numbers[key] in self._space]
-        ended = [key for key in usable if claimed[key].value == spares.ENDED_OWNER]
-        ended.sort(key=lambda key: claimed[key].revision, reverse=True)
-        self._ended = {numbers[key]: held[key] for key in ended if numbers[key] not in self._mine}
-        self._spares = list({claimed[key].value: key for key in usable}.values())
+        self._is_fresh = True
+        held = {
+            number: key
+            for number, key in by_number.items()
+            if spares.holder(claimed[key].value) and number in self._space
+        }
+        ended = [number for number, key in held.items() if claimed[key].value == spares.ENDED_OWNER]
+        ended.sort(key=lambda number: claimed[held[number]].revision, reverse=True)
+        self._ended = {number: held[number] for number in ended if number not in self._mine}
+        self._spares = list({claimed[key].value: key for key in held.values()}.values())
 
 
 def address_search(store: Store, subnet: Subnet) -> NumberSearch:
