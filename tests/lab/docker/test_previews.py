@@ -45,7 +45,7 @@ def test_a_service_ends_after_its_last_container_and_its_successor_has_the_addre
 @needs_store("a new service")
 def test_previews_pass_through_one_subnet(lab: Lab, engines: Engines, network: MakeNetwork) -> None:
     web = network("--subnet", "10.77.0.0/24")
-    start(engines["h3"], web, "client")
+    start(engines["h3"], web, "client", command=("sleep", "7200"))
 
     def preview(number: int) -> None:
         engine, name = engines[f"h{1 + number % 2}"], f"pr-{number}"
