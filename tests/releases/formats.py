@@ -51,7 +51,7 @@ from plait.store.moving import dump_file
 
 LAST_RELEASE = Path(__file__).parent / "65159631"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
-_MAPS |= {"labels", "networks", "options", "own_addresses", "records", "silent_s"}
+_MAPS |= {"exits", "labels", "networks", "options", "own_addresses", "records", "silent_s"}
 """The fields whose values have any keys, so that a further key is no unknown field."""
 
 
@@ -165,6 +165,14 @@ def _write_export(folder: Path) -> bytes:
 
 def _read_export(file: Path) -> Any:
     return [each.object.key for each in manifest.read([(file.name, file.read_text())], "default")]
+
+
+def _write_order(folder: Path) -> bytes:
+    return _numbered(import_module("tests.unit.controller.test_host_uplink").order(80))
+
+
+def _read_order(file: Path) -> Any:
+    return import_module("plait.controller.docker.host_uplink").read_order(file)
 
 
 # -- journals
@@ -415,6 +423,7 @@ FORMATS = (
         lambda folder: _numbered(docker_dns.with_resolver("{}", ["192.0.2.53", "192.0.2.54"])),
         lambda file: docker_dns.read_record(file.with_name("daemon.json")),
     ),
+    Format("host-uplink.json", "controller.docker.host_uplink", _write_order, _read_order, is_released=False),
     Format("last-valid-options", "agent.options.last_valid", _write_options, _read_options),
     Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts),
     Format(

@@ -15,6 +15,7 @@ from plait.agent.free_memory import FreeMemory
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.health_ports import HealthPorts
+from plait.agent.host_uplink.machine import machine_of
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part
@@ -113,7 +114,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     yield SwitchSockets(config.ovs_rundir, driver.appear_again)
     yield KernelPackets(engine)
     yield FreeMemory(engine)
-    yield HostUplink(engine, config, on_addresses=driver.appear_again)
+    yield HostUplink(engine, machine_of(config), on_addresses=driver.appear_again)
     yield HealthPorts(engine)
     yield SmallMtus(
         engine, checks_routes=config.encryption is Encryption.OFF and config.ovsdb.startswith("unix:")

@@ -115,6 +115,7 @@ class Driver:
         extensions: Iterable[Extension] = (),
         tenure: HostClaim | None = None,
         replica_disk: DiskView | None = None,
+        can_have_host_uplink: bool = True,
     ) -> None:
         self.config = config
         self.vtep = vtep
@@ -129,7 +130,7 @@ class Driver:
         self._leaves_by: tuple[Underlay, BridgeInfo] | None = None
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_replica(replica_disk)
-        self._wire_feeds(tenure)
+        self._wire_feeds(tenure, can_have_host_uplink=can_have_host_uplink)
         self.parts.add(PacketServices(self.engine, self.switch, query_interval_s=config.multicast_query_s))
         self._wire_switch(access)
         self._wire_reports()
@@ -177,7 +178,7 @@ class Driver:
                 engine.on_endpoint(endpoint.port, endpoint)
         self.parts.add(self.own)
 
-    def _wire_feeds(self, tenure: HostClaim | None) -> None:
+    def _wire_feeds(self, tenure: HostClaim | None, *, can_have_host_uplink: bool) -> None:
         """The sources of the view: hosts, reach planes, then intent, which decides what planes follow."""
         self._hosts, interest = FollowedHosts(self, may_probe=tenure is None), Interest()
         planes = ReachPlanes(
@@ -194,7 +195,7 @@ class Driver:
             reaches=self.vtep.reaches,
             physicals=[uplink.physical for uplink in self.config.bridge_mappings],
             on_strangers=self._report_incompatible_hosts,
-            can_have_host_uplink=tenure is None,
+            can_have_host_uplink=can_have_host_uplink,
             read_additions=self.store.additions,
             replica=self.own.replica,
         )

@@ -46,7 +46,7 @@ class Site:
 
     `others`: None if there are no other hosts. `takes_offloads`: whether endpoints may leave
     checksums and segments to the host. `ask_docker`: None if Docker answers on this machine, at the socket of
-    the options. `host_uplink`: None on a host without an agent."""
+    the options. `host_uplink`: None on a host with neither an agent nor a relay."""
 
     config: Config
     own: OwnPorts

@@ -31,6 +31,7 @@ from plait.model.external import HostSnatAddresses, uplink_mtu_bytes
 from plait.model.routers import Router, StaticRoute
 from plait.model.topology import Route, span
 from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.wire.openflow.actions import apply, dec_ttl, goto, instructions
 from plait.wire.openflow.oxm import match
 
@@ -113,6 +114,11 @@ def egress_route_flows(
         for snat in () if owner is None else owner.addresses:
             ping = prefix_match(snat.address, "dst") | ECHO_REQUESTS[version_of(snat.address)]
             yield RouteTable.OWN_ADDRESS.flow(match(**in_router, **ping), goto(Table.LOCAL))
+
+
+def lacks_host_uplink(lens: Lens, endpoint: ResolvedEndpoint) -> bool:
+    """Return whether a local endpoint gets no flows to and from the host uplink: see `Port`."""
+    return (port := lens.port(endpoint.id)) is not None and port.lacks_host_uplink
 
 
 def transit_route_flows(lens: Lens, router: Router, route: Route, largest_bytes: int) -> Iterator[Flow]:

@@ -21,7 +21,7 @@ new connections to the host's tunnel and BGP ports are dropped.
 
 from collections.abc import Iterator
 
-from plait.apps.egress import LocalUplink, local_uplink
+from plait.apps.egress import LocalUplink, lacks_host_uplink, local_uplink
 from plait.apps.ingress import (
     delivery_instructions,
     enter_instructions,
@@ -145,6 +145,8 @@ def routed_addresses(
 ) -> Iterator[tuple[str, RoutedSubnet, LocalUplink]]:
     """Yield (address, subnet, host uplink) for each address that `endpoint` has in a host-routed subnet."""
     for subnet, external in _host_routed_subnets(lens, endpoint.network):
+        if lacks_host_uplink(lens, endpoint):
+            return
         addresses = (address for address in endpoint.ips if span(subnet.prefix).covers(span(address)))
         yield from ((address, subnet, external) for address in dict.fromkeys(addresses))
 

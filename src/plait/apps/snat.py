@@ -26,7 +26,7 @@ from collections.abc import Iterator, Mapping
 from itertools import chain
 
 from plait.apps import nat_exceptions
-from plait.apps.egress import LocalUplink, local_uplink
+from plait.apps.egress import LocalUplink, lacks_host_uplink, local_uplink
 from plait.apps.external import hairpin_flow, on_link_hairpin_flows, smallest_mtu_bytes
 from plait.apps.ingress import (
     IngressTarget,
@@ -50,6 +50,7 @@ from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
 from plait.model.external import ours
+from plait.model.host_uplink import is_host_uplink
 from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -148,7 +149,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     gateways = list(egress_gateways(lens, endpoint.network))
     for interface, router, gateway in gateways:
         uplink = local_uplink(lens, gateway.network)
-        if uplink is None:
+        if uplink is None or (is_host_uplink(uplink.network) and lacks_host_uplink(lens, endpoint)):
             continue
         addresses = [address for address in endpoint.ips if span(interface.prefix).covers(span(address))]
         target = ingress_target(lens, endpoint, addresses[0], uplink.network) if addresses else None

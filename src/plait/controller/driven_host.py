@@ -9,6 +9,7 @@ import structlog
 from plait.agent.api.calls import listening
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
+from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import ConnectionPart, Part, Turn
@@ -16,6 +17,7 @@ from plait.agent.report.presence import HostClaim
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
+from plait.controller.docker.host_uplink import RelayedMachine
 from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
 from plait.controller.options import ControllerOptions
@@ -73,6 +75,7 @@ class DrivenHost:
         self._tenure = tenure
         self._store = store
         self._options = options
+        self._machine = RelayedMachine(line)
         self._access = RemoteSwitch(host, line, generation=tenure.claim.revision, is_claimed=self._is_claimed)
 
     async def run(self) -> None:
@@ -100,6 +103,9 @@ class DrivenHost:
             dns_upstreams=options.dns_upstreams,
             image_labels=options.image_labels,
         )
+        self._machine = RelayedMachine(self._line)
+        if self._host.docker:
+            await self._machine.recall()
         driver = Driver(
             config,
             self._store,
@@ -107,8 +113,9 @@ class DrivenHost:
             access=self._access,
             last_view=memory,
             boot="",
-            extensions=[self._neighbours, *EXTENSIONS, self._frontends],
+            extensions=[self._neighbours, self._host_uplink, *EXTENSIONS, self._frontends],
             tenure=self._tenure,
+            can_have_host_uplink=self._host.docker,
         )
         async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
             saving = tasks.create_task(memory.run())
@@ -119,8 +126,13 @@ class DrivenHost:
         is_userspace = driver.config.datapath is Datapath.NETDEV
         return [TunnelNeighbours(driver.engine, driver.switch, driver.vtep.address)] if is_userspace else []
 
+    def _host_uplink(self, driver: Driver) -> list[Part]:
+        if not self._host.docker:  # Only Docker's relay reaches the host's kernel.
+            return []
+        return [HostUplink(driver.engine, self._machine, on_addresses=driver.appear_again)]
+
     def _frontends(self, driver: Driver) -> list[Part]:
-        return [RemoteDocker(driver.site, self._line)] if self._host.docker else []
+        return [RemoteDocker(driver.site, self._line, self._machine)] if self._host.docker else []
 
     async def _recall(self) -> SwitchMemory:
         memory = SwitchMemory(self._access)

@@ -47,6 +47,12 @@ class HostConnections:
     relay: Channel | None = None
     relay_calls: asyncio.Event = field(default_factory=asyncio.Event)
 
+    def need_relay(self) -> Channel:
+        """Return the last connection of Docker's relay. Raises ConnectionError if there has been none."""
+        if self.relay is None:
+            raise ConnectionError(f"Docker's relay on host {self.host!r} is not connected")
+        return self.relay
+
     async def next_relay(self) -> Channel:
         """Return the connection of Docker's relay, as soon as there is an open one."""
         while self.relay is None or self.relay.ended.is_set():

@@ -80,6 +80,9 @@ def leave(
             leaving = _by_host_uplink(stored, leaving, "", external, target, opens)
             note = f"Docker and the firewall of host {sender.host!r} decide from there on"
             return replace(leaving, host=sender.host, whose=f"the address of host {sender.host!r}", note=note)
+        if sender.lacks_host_uplink:
+            reason = f"port {sender.name!r} is older than the host uplink of its host: create it again"
+            return replace(leaving, host=sender.host or "", reason=reason)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
             return leaving
@@ -343,9 +346,10 @@ def _floating_ip_of(stored: Stored, sender: Port, source: str, external: Network
 
 
 def _has_host_gateway(stored: Stored, sender: Port) -> bool:
-    """Whether Docker's gateway bridge stands in for the host uplink, as on a host without an agent."""
+    """Whether Docker's gateway bridge stands in for the host uplink, as it did before version 0.5."""
     host = stored.hosts.get(sender.host or "")
-    return host is not None and ABILITY not in host.abilities and GATEWAY_BRIDGE in sender.foreign_networks
+    is_earlier = sender.lacks_host_uplink or (host is not None and ABILITY not in host.abilities)
+    return is_earlier and GATEWAY_BRIDGE in sender.foreign_networks
 
 
 def _by_host_uplink(
@@ -477,7 +481,7 @@ def _next_hop(stored: Stored, router: Router, external: Network, target: str) ->
 def missing_link(stored: Stored, host: str) -> str:
     """Return why a host has no address on the host uplink's private link."""
     if (live := stored.hosts.get(host)) is not None and ABILITY not in live.abilities:
-        return f"host {host!r} can't have the host uplink: run the newest agent there"
+        return f"host {host!r} can't have the host uplink: run the newest agent or relay there"
     return f"the host uplink of host {host!r} is not ready: 'plait status' shows why"
 
 

@@ -107,7 +107,8 @@ TOPICS = (
     Topic(
         "Hosts without an agent",
         "how-to/controllers.md",
-        "container-no-egress container-ports-closed container-replies no-controller switch-disconnected",
+        "container-former-gateway container-no-egress container-ports-closed container-replies "
+        "container-will-lose-egress host-uplink-unsaved no-controller switch-disconnected",
     ),
     Topic("Service chains", "how-to/service-chains.md", "chain function"),
     Topic("Plugins", "how-to/plugins.md", "plugin"),
@@ -151,7 +152,7 @@ MEANINGS = {
 
 _RAISE_CONNTRACK = "raise the limit of the table; the message has the command for this host's datapath"
 _OPEN_FIREWALL = "allow the traffic before that rule; the message has the command where Plait knows it"
-_NEEDS_AGENT = "run the container on a host with an agent, or remove the cause that the message gives"
+_RECREATE = "create the container again, or remove the cause that the message gives"
 _REPLACE_PAIR = "replace the certificate and its key, as the message describes"
 REMEDIES = {
     "bgp-neighbor-unused": "correct the host or the neighbor, as the message describes",
@@ -159,8 +160,9 @@ REMEDIES = {
     "conntrack-full": _RAISE_CONNTRACK,
     "conntrack-nearly-full": _RAISE_CONNTRACK,
     "conntrack-zones-shared": "separate the zones of OVN and Plait, as the message describes",
-    "container-no-egress": _NEEDS_AGENT,
-    "container-ports-closed": _NEEDS_AGENT,
+    "container-no-egress": _RECREATE,
+    "container-ports-closed": _RECREATE,
+    "container-will-lose-egress": _RECREATE,
     "container-ports-unshown": "write the ports into the settings of the program that asks Docker for them",
     "docker-lacks-resolver": "run 'plait docker setup'",
     "docker-server-lost": "run 'plait docker setup --undo', and start Plait's containers with '--dns'",

@@ -11,6 +11,7 @@ from functools import partial
 
 from plait.agent.frontend import Site
 from plait.intent import Intent, IntentError, NotFound
+from plait.intent.errors import NotUp
 from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.names import network_names
@@ -51,12 +52,18 @@ async def publish_here(
     wanted, transact = merged(numbers), partial(site.transact, port.project, network=port.network)
     network = (await transact(lambda intent: load_external(intent.store, port.project, external))).network
     uplink = site.host_uplink if is_host_uplink(network) else None
+    if uplink is not None and port.lacks_host_uplink:
+        raise NotUp(
+            f"port {wanted[0].number} can't be published, because the container may be older than "
+            "the host uplink here",
+            "create it again",
+        )
     if uplink is not None:
         listeners = [listener for number in wanted for listener in number.listeners]
         await uplink.refuse_taken(listeners, engines=_OF_PODMAN if wanted[0].is_bound else ())
     elif is_host_uplink(network):
         raise IntentError(
-            f"port {wanted[0].number} can't be published, because a host without an agent has no host uplink",
+            f"port {wanted[0].number} can't be published, because this host has no host uplink",
             "create the network with '-o plait.external=NETWORK'",
         )
     made = await transact(

@@ -122,8 +122,9 @@ class LabPool:
     def start_relay(self, host: LabHost) -> Process:
         """Start `plait docker relay` on a host."""
         places = f"--ovsdb=unix:{host.switch.db_socket}", f"--plugins={host.directory / 'plugins'}"
+        state = f"--state-dir={host.directory / 'state'}"
         return spawn(
-            [plait_command(), "docker", "relay", *places, f"--engine={host.docker_socket}"],
+            [plait_command(), "docker", "relay", *places, f"--engine={host.docker_socket}", state],
             name=f"{host.name}/relay",
             journal=host.journal.path,
             log=host.directory / "relay.log",

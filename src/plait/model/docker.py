@@ -14,6 +14,8 @@ _SANDBOX = re.compile(r".*/netns/[0-9a-f]{12}")
 
 OVERRIDE_FILE = "compose.plait.yaml"
 """The file that moves a Compose project to Plait."""
+UNLISTED = ("*",)
+"""`DockerNetwork.earlier_containers` until Docker has listed them."""
 GATEWAY_BRIDGE = "docker_gwbridge"
 """The network that Docker adds to a container whose other networks have no gateway."""
 DRIVER, BRIDGE = "plait", "bridge"
@@ -154,7 +156,9 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     and is deleted with its last Docker network. `router`: the id of the router that its options name.
     `listen`: the host address for ports that are published without one; "": all addresses.
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
-    `allows_host_gateway`: its host has no agent, and gives that bridge to containers without rules.
+    `allows_host_gateway`: before version 0.5, its host without an agent gave containers that bridge.
+    `earlier_containers`: the ids of its containers from that time, or `UNLISTED`; None: its host has an
+    agent, or no later version has served it yet.
     `bridge`: the bridge that it replaces, if it is adopted.
 
     A podman network has this record, too, with a `podman_id` and without pools. `given`: its arguments, like
@@ -178,6 +182,11 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     bridge: NetworkDefinition | None = None
     allows_host_gateway: bool = False
     given: tuple[str, ...] = ()
+    earlier_containers: tuple[str, ...] | None = None
+
+    def had_container(self, id: str) -> bool:
+        """Whether a container may be from before its host without an agent had the host uplink."""
+        return self.earlier_containers in (None, UNLISTED) or id in (self.earlier_containers or ())
 
     @property
     def is_of_podman(self) -> bool:

@@ -385,8 +385,20 @@ WITHOUT_GATEWAY = _warning(
 )
 REPLIES_BY_GATEWAY = FaultKind(
     "container-replies-lost",
-    "container {container!r} uses its host's gateway, so it can't answer at ports that other hosts publish",
-    "publish it with -p, or create its network again with '-o plait.gateway=plait'",
+    "container {container!r} still uses docker_gwbridge, so it can't answer at Plait's published ports",
+    "create it again, so that it gets the host uplink",
+    subject="{container}",
+)
+FORMER_GATEWAY = _notice(
+    "container-former-gateway",
+    "container {container!r} still uses docker_gwbridge, and loses its egress if it joins a security group",
+    "restart it, so that it gets the host uplink",
+    subject="{container}",
+)
+GATEWAY_RULE_MISSES = _warning(
+    "container-will-lose-egress",
+    "container {container!r} will have no egress after its next start, because {reason}",
+    "{remedy}",
     subject="{container}",
 )
 PORTS_WITHOUT_GATEWAY = FaultKind(
@@ -394,6 +406,11 @@ PORTS_WITHOUT_GATEWAY = FaultKind(
     "container {container!r} has neither egress nor its published ports, because {reason}",
     "{remedy}",
     subject="{container}",
+)
+UPLINK_UNSAVED = _warning(
+    "host-uplink-unsaved",
+    "the relay can't write {file} ({reason}), so after a restart it needs a controller for the host uplink",
+    "free disk space there, or correct the relay's --state-dir",
 )
 _MISSES = "firewall rule {rule} misses network {network!r}, "
 RULE_MISSES_TRANSLATED = _warning(

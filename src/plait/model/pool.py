@@ -21,7 +21,6 @@ _LACKS = (
     "metadata for guests",
     "DNS over TCP",
     "encryption",
-    "the host uplink (only Docker's containers without security groups have egress and -p)",
     "metrics for Prometheus",
     "confirmation by the switch's cache (--wait may return a moment early)",
 )
@@ -74,7 +73,8 @@ class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def lacks(self) -> tuple[str, ...]:
         """The features that an agent would provide on this host, and that controllers do not."""
-        return (*_USERSPACE_LACKS, *_LACKS) if self.datapath == "netdev" else _LACKS
+        lacks = _LACKS if self.docker else (*_LACKS, "the host uplink (it needs --docker)")
+        return (*_USERSPACE_LACKS, *lacks) if self.datapath == "netdev" else lacks
 
 
 class Controller(Entity, frozen=True, kw_only=True, gc=False):

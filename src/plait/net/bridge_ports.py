@@ -8,28 +8,17 @@ import socket
 import struct
 from typing import NamedTuple
 
-from plait.net.netlink_messages import (
-    ACKNOWLEDGE,
-    CREATE,
-    DUMP,
-    REPLACE,
-    ask,
-    attribute,
-    attributes,
-    request_change,
-)
+from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes, request_change
 
 _LINK = struct.Struct("=BxHiII")  # ifinfomsg: family, type, index, flags, which flags
 _ADDRESS = struct.Struct("=BBBBI")  # ifaddrmsg: family, prefix length, flags, scope, index
-_NEIGHBOUR = struct.Struct("=BxxxiHBB")  # ndmsg: family, index, state, flags, type
 _NUMBER = struct.Struct("=i")
-_RTM_NEWLINK, _RTM_GETLINK, _RTM_SETLINK, _RTM_GETADDR, _RTM_NEWNEIGH = 16, 18, 19, 22, 28
+_RTM_NEWLINK, _RTM_GETLINK, _RTM_SETLINK, _RTM_GETADDR = 16, 18, 19, 22
 _IFLA_ADDRESS, _IFLA_IFNAME, _IFLA_LINK, _IFLA_MASTER, _IFLA_IFALIAS, _IFLA_GROUP = 1, 3, 5, 10, 20, 27
 _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID = 37, 46
 _IFLA_LINKINFO, _IFLA_INFO_KIND, _IFLA_INFO_DATA = 18, 1, 2
 _IFLA_BR_MULTI_BOOLOPT, _NO_LINK_LOCAL_LEARNING = 46, 1
 _IFA_LOCAL, _IFA_TARGET_NETNSID = 2, 10
-_NDA_DST, _NDA_LLADDR, _NUD_PROBE = 1, 2, 0x10
 _IFF_LOWER_UP = 0x10000
 
 
@@ -106,14 +95,6 @@ def addresses_behind(port: Link) -> Addresses | None:
     mac = dict(attributes(link[_LINK.size :]))[_IFLA_ADDRESS]
     ip = dict(attributes(ips[0][_ADDRESS.size :]))[_IFA_LOCAL]
     return Addresses(mac.hex(":"), socket.inet_ntoa(ip))
-
-
-def probe(bridge: str, neighbour: Addresses) -> None:
-    """Write a neighbour's entry, and have the kernel send it an ARP request, which names the host."""
-    header = _NEIGHBOUR.pack(socket.AF_INET, socket.if_nametoindex(bridge), _NUD_PROBE, 0, 0)
-    ip = attribute(_NDA_DST, socket.inet_aton(neighbour.ip))
-    mac = attribute(_NDA_LLADDR, bytes.fromhex(neighbour.mac.replace(":", "")))
-    request_change(_RTM_NEWNEIGH, CREATE | REPLACE, header + ip + mac)
 
 
 def _named(device: str) -> bytes:

@@ -20,7 +20,7 @@ from tests.lab.host_uplink.test_suggest import recorder
 from tests.lab.test_costs import traced
 from tests.support.flowwatch import FlowWatch
 
-from plait.agent.host_uplink.uplink import CHECK_S
+from plait.agent.host_uplink.machine import CHECK_S
 from plait.features.suggest.recording import decoded
 from plait.lab import netns
 from plait.lab.image import IMAGE

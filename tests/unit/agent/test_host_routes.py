@@ -1,19 +1,20 @@
 """A container starts only when its host routes it, because its packets would evade the host's firewall."""
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
 from tests.histories.test_stores import rush
 from tests.unit.agent.test_engine import OWN, RED, world
 
+from plait.agent.host_uplink.orders import Report
 from plait.agent.host_uplink.uplink import HostUplink
-from plait.agent.options.config import Config
 from plait.intent.errors import NotUp
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_uplink import PHYSICAL
-from plait.model.view.records import Attachment, Change
+from plait.model.view.records import Attachment, Change, RoutedSubnet
 from plait.model.view.routed_subnets import candidates
+from plait.net.host_uplink.link import TO_SWITCH
 
 
 def commit_flows(engine):
@@ -38,10 +39,19 @@ def engine():
 
 
 @pytest.fixture
-def uplink(engine, tmp_path):
-    uplink = HostUplink(engine, Config(host="h1", state_dir=tmp_path), on_addresses=lambda: None)
+def uplink(engine):
+    """Its machine has an order, and has not obeyed it yet."""
+    machine = Mock(report=Report(versions=(4,)), reached_otherwise=AsyncMock(side_effect=list))
+    uplink = HostUplink(engine, machine, on_addresses=lambda: None)
     uplink._vswitch = Mock()
+    rush(uplink._give_order())
     return uplink
+
+
+def obey(uplink):
+    (order,), _ = uplink._machine.obey.call_args
+    uplink._machine.report = Report(versions=(4,), routing=order.routing, is_linked=True)
+    uplink._machine.on_report()
 
 
 def test_a_port_waits_for_the_kernel_s_route(engine, uplink):
@@ -51,13 +61,43 @@ def test_a_port_waits_for_the_kernel_s_route(engine, uplink):
 
 
 def test_a_port_waits_for_its_flows(engine, uplink):
-    uplink._settled = set(candidates(engine.view))
+    obey(uplink)
     with pytest.raises(NotUp, match="does not route"):
         rush(uplink.routed(RED.id, OWN.id))
 
 
+def test_a_port_waits_for_a_route_that_has_left_and_returned_since_the_last_report(engine, uplink):
+    obey(uplink)
+    for port in (None, OWN):
+        engine.change([Change(Port, OWN.id, port)])
+        rush(uplink._give_order())
+    commit_flows(engine)
+    with pytest.raises(NotUp, match="does not route"):
+        rush(uplink.routed(RED.id, OWN.id))
+    obey(uplink)
+    rush(uplink.routed(RED.id, OWN.id))
+
+
+def test_a_port_does_not_trust_the_report_for_another_controller(engine, uplink):
+    uplink._machine.report = Report(versions=(4,), routing=1 << 60)
+    commit_flows(engine)
+    with pytest.raises(NotUp, match="does not route"):
+        rush(uplink.routed(RED.id, OWN.id))
+
+
+def test_the_switch_keeps_its_port_and_its_subnets_while_the_machine_is_silent(engine, uplink):
+    obey(uplink)
+    uplink._machine.reached_otherwise.side_effect = ConnectionError
+    uplink._machine.report = Report(versions=(4,), links_changed_at=1)
+    uplink._machine.on_report()
+    with pytest.raises(ConnectionError):
+        rush(uplink._give_order())
+    assert tuple(engine.view.all(RoutedSubnet)) == candidates(engine.view) != ()
+    assert {call.args for call in uplink._vswitch.lead_to_host.call_args_list} == {(TO_SWITCH,)}
+
+
 def test_a_port_does_not_wait_for_the_flows_of_a_new_neighbour(engine, uplink):
-    uplink._settled = set(candidates(engine.view))
+    obey(uplink)
     commit_flows(engine)
     neighbour = replace(OWN, id="new", name="new", mac="02:ff:00:00:00:02")
     engine.change([Change(Port, "new", neighbour), Change(Attachment, "new", Attachment("new", 2))])

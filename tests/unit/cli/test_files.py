@@ -165,6 +165,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines = {"other_names", "is_bound", "declared", "ipam", "workload", "labelled", "is_auxiliary"}
     of_engines |= {"is_declared", "containers", "other_ports"}  # Of HTTP routes; groups' are set above.
     of_engines |= {"pod", "of_device", "tap_owner", "foreign_networks", "has_foreign_egress", "is_secondary"}
+    of_engines.add("lacks_host_uplink")
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"tenant"}  # Of Neutron's ports.

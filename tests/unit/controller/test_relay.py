@@ -111,7 +111,7 @@ async def test_damaged_frames_raise_nothing(seed: int) -> None:
 
 
 async def test_without_a_controller_docker_finds_the_plugin_and_is_refused(tmp_path: Path) -> None:
-    relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock", patience_s=0)
+    relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock", tmp_path, patience_s=0)
     assert "Implements" in json.loads((await relay.answer("/Plugin.Activate", b"")).body)
     assert "no controller" in json.loads((await relay.answer("/NetworkDriver.Join", b"{}")).body)["Err"]
     assert "no controller" in json.loads((await relay.answer("/IpamDriver.RequestPool", b"{}")).body)["Error"]
@@ -128,7 +128,7 @@ def test_docker_waits_once_in_each_outage_of_the_controllers(tmp_path: Path) -> 
         return waits
 
     async def in_virtual_time() -> None:
-        relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock")
+        relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock", tmp_path)
         assert await waits_of_starts(relay) == [PATIENCE_S, 0, 0]
         here, there = [Channel(*await asyncio.open_connection(sock=end)) for end in socket.socketpair()]
         async with asyncio.TaskGroup() as tasks:

@@ -5,5 +5,7 @@ kernel        that state --> the link, nftables and forwarding
 firewall      the host's own firewall --> Plait's rules in it, and warnings
 missed_rules  the operator's firewall rules --> warnings
 ports         published ports --> the process that holds them
-uplink        the task that drives all this, and follows the view and other programs' changes
+machine       the task that drives all this by an order, and follows other programs' changes
+orders        what it is sent, and what it reports
+uplink        the driver's part: the view --> orders, and reports --> the switch, faults and frontends
 """

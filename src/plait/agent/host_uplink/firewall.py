@@ -16,7 +16,7 @@ _MOST_FAULTS = 8
 
 
 class HostFirewall:
-    """The firewall as it was last read. Calls block, and raise `UNUSABLE` of `uplink.py`.
+    """The firewall as it was last read. Calls block, and raise `UNUSABLE` of `machine.py`.
 
     `bridges`: Docker's, which may have any name. `judge` may run beside `open`, in another thread.
     """

@@ -1,4 +1,4 @@
-"""Gives the host's kernel its part of the host uplink. `UNUSABLE` is that of `uplink.py`."""
+"""Gives the host's kernel its part of the host uplink. `UNUSABLE` is that of `machine.py`."""
 
 import re
 import shutil
@@ -10,6 +10,8 @@ from plait.model.policy import Protocol
 from plait.net import conntrack, links, nftables
 from plait.net.host_uplink import docker_dns, firewalls, forwarding, link
 from plait.net.host_uplink.ruleset import HOST_NETWORKS, TABLE, Ruleset
+from plait.net.isolation import seal
+from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 
 _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman[0-9]+")
@@ -18,7 +20,7 @@ _ENGINES_BRIDGE = re.compile(r"docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?po
 class KernelUplink:
     """Gives the host's kernel the desired state of the host uplink. Calls block.
 
-    `owner` names this agent, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
+    `owner` marks the link, and `mesh` is the prefix of its mesh, if any. `addresses`: the host's own, at
     which clients reach published ports. `named_bridges`: Docker's, which may have any name.
     `has_resolver`: the host's resolver runs, and forwards to Docker's servers. `link_local`: see `LiveHost`.
 
@@ -30,7 +32,7 @@ class KernelUplink:
         self._has_resolver = has_resolver
         self.addresses: tuple[str, ...] = ()
         self.link_local: tuple[str, ...] = ()
-        self._owner = owner
+        self.owner = owner
         self._mesh = mesh
         self._table = nftables.Table(TABLE)
         self._ruleset: Ruleset | None = None
@@ -39,8 +41,10 @@ class KernelUplink:
     def ensure_link(self, desired: DesiredUplink, *, is_userspace: bool) -> None:
         """Create the link, with its addresses and routes. Raises `UNUSABLE`."""
         link.ensure(
-            self._owner, desired.exits, desired.routed, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace
+            self.owner, desired.exits, desired.routed, mtu_bytes=desired.mtu_bytes, is_userspace=is_userspace
         )
+        if is_userspace and (reason := seal([link.TO_SWITCH]).get(link.TO_SWITCH)):
+            raise LinkUnusable(f"device {link.TO_SWITCH} can't be isolated from its host: {reason}")
         self.addresses, self.link_local = link.public_addresses(), link.link_local_addresses()
 
     def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:

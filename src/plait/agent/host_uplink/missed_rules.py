@@ -59,4 +59,6 @@ def missed_rule(tables: Sequence[Table], subnet: ContainerSubnet) -> Fault | Non
 
 
 def _leaves_by_plait(port: object) -> bool:
-    return isinstance(port, Port) and is_of_docker(port) and GATEWAY_BRIDGE not in port.foreign_networks
+    if not isinstance(port, Port) or port.lacks_host_uplink:
+        return False
+    return is_of_docker(port) and GATEWAY_BRIDGE not in port.foreign_networks

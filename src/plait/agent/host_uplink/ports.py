@@ -146,6 +146,7 @@ class HeldPorts:
 
     def _start_relay(self, ports: Sequence[relay.Port]) -> bool:
         """Start the process. Return whether it has inherited all ports, so that nobody waits for it."""
+        self._control.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._control.unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX) as control, ExitStack() as stack:
             inherited: dict[int, relay.Port] = {}

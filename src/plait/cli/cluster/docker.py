@@ -355,20 +355,42 @@ def plugin(session: Session, folder: Path, agent: Path) -> None:
     show_default=True,
     help="Docker's socket.",
 )
-def relay(ovsdb: str, plugins: Path, engine: Path) -> None:
-    """Relay Docker's plugin calls to the controllers until SIGTERM, on a host without an agent."""
+@click.option(
+    "--state-dir",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path("/var/lib/plait-docker-relay"),
+    show_default=True,
+    help="The folder with the last state of the host uplink.",
+)
+@click.option(
+    "--remove", is_flag=True, help="Remove the host uplink that a stopped relay has left, and exit."
+)
+def relay(ovsdb: str, plugins: Path, engine: Path, state_dir: Path, remove: bool) -> None:
+    """Relay Docker's plugin calls to the controllers until SIGTERM, on a host without an agent.
+
+    The relay also keeps this host's end of the host uplink. That stays in force when the relay stops.
+    """
     import asyncio
 
     from plait.agent import log
+    from plait.agent.host_uplink.machine import UNUSABLE
+    from plait.controller.docker import host_uplink
     from plait.controller.docker.relay import run
     from plait.net.stream import Unreachable, parse_target
     from plait.net.unix_socket import SocketUnusable
 
+    if remove:
+        try:
+            return host_uplink.remove(state_dir)
+        except UNUSABLE as error:
+            raise click.ClickException(
+                f"the host uplink can't be removed ({error}): run this as root"
+            ) from None
     interrupts.leave()
     log.configure()
     try:
         parse_target(ovsdb)
-        asyncio.run(run(ovsdb=ovsdb, plugins=plugins, engine=engine))
+        asyncio.run(run(ovsdb=ovsdb, plugins=plugins, engine=engine, state_dir=state_dir))
     except (Unreachable, SocketUnusable) as error:
         raise click.ClickException(str(error)) from None
 

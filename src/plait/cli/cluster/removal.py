@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import click
 
-from plait.agent.host_uplink import uplink
+from plait.agent.host_uplink import machine
 from plait.agent.options.config import Config
 from plait.cli.cluster import firewall
 from plait.cluster.recovery.standby import Copies
@@ -43,9 +43,9 @@ def leave_mesh(config: Config) -> None:
     try:
         # A restart of the switch must not bring this cluster's flows back.
         saved_flows.file_of(config.socket, config.bridge).unlink(missing_ok=True)
-        if link.belongs_to(uplink.owner_of(config)):
+        if link.belongs_to(machine.owner_of(config)):
             run(*_vsctl(config), "--if-exists", "del-port", link.TO_SWITCH, may_fail=True)
-        uplink.leave(config)
+        machine.machine_of(config).leave()
         for remove in FEATURE_REMOVAL:
             remove(config)
         # The resolver outlives its agent, but not its socket.

@@ -4,8 +4,10 @@
     Docker, links <--------- relay.py <------- remote_docker.py <-- questions, veths
 
 channel.py           calls in both directions on the relay's connection
-gateway_rules.py     the rules for each port of Docker's gateway bridge
+host_uplink.py       both ends of the host uplink's orders and reports
+gateway_rules.py     the rules for containers that got Docker's gateway bridge before version 0.5
 gateway_guard.py     keeps them in force
+gateway_firewall.py  the operator's rules that close that bridge, but not the host uplink
 other_containers.py  DNS for the containers outside Plait's networks
 saved_containers.py  a starting container and fixed addresses, from Docker's files
 """

@@ -25,6 +25,8 @@ Handlers = Mapping[str, Callable[..., Awaitable[object]]]
 PROTOCOL = "plait-docker/1"
 """The ALPN name (RFC 7301) that identifies a relay, rather than a database, on the OVSDB port."""
 MAX_FRAME_BYTES = 2 * MAX_BODY_BYTES
+MAX_ORDER_BYTES = 64 * MAX_BODY_BYTES
+"""A relay takes longer frames, because an order of the host uplink names every published port."""
 MAX_OPEN_CALLS = 1024
 _LENGTH_BYTES = 4
 
@@ -50,7 +52,10 @@ _decoder = msgspec.msgpack.Decoder(_Call | _Result)
 class Channel:
     """One side of a connection. `run` has to run for calls to be answered, in either direction."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, max_bytes: int = MAX_FRAME_BYTES
+    ) -> None:
+        self._max_bytes = max_bytes
         self.handlers: Handlers = {}
         self.ended = asyncio.Event()
         self._reader = reader
@@ -82,7 +87,7 @@ class Channel:
         try:
             while len(self._answering) <= MAX_OPEN_CALLS:
                 length = int.from_bytes(await self._reader.readexactly(_LENGTH_BYTES))
-                if length > MAX_FRAME_BYTES:
+                if length > self._max_bytes:
                     break
                 self._take(_decoder.decode(await self._reader.readexactly(length)))
         except (OSError, EOFError, ValueError, RecursionError, msgspec.DecodeError):
@@ -127,6 +132,11 @@ class Channel:
         frame = msgspec.msgpack.encode(message)
         self._writer.write(len(frame).to_bytes(_LENGTH_BYTES) + frame)
         await self._writer.drain()
+
+
+def is_unknown_call(error: OSError) -> bool:
+    """Return whether the other side lacks a call, because it is of an earlier version."""
+    return str(error).startswith("no call ")
 
 
 def _checked(handler: Callable[..., object], arguments: list[Any]) -> list[Any]:

@@ -1,4 +1,7 @@
-"""Keeps `gateway_rules.py` in force on the relay's host. `docker/driver/host_gateway.py` decides for whom.
+"""Keeps `gateway_rules.py` in force on the relay's host. `docker/driver/former_gateway.py` decides for whom.
+
+That is the containers that a controller before version 0.5 has given Docker's gateway bridge. Relays are
+upgraded first, so such a controller may still start more of them.
 
 The kernel has all state, as the groups and aliases of links. So it outlives the relay, and ends with them.
 """
@@ -7,7 +10,6 @@ import asyncio
 import socket
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 
 from plait.controller.docker import gateway_rules as rules
 from plait.model.docker import GATEWAY_BRIDGE
@@ -89,8 +91,6 @@ class GatewayGuard:
             except (LinkUnusable, NamespaceUnusable) as error:
                 raise OSError(" ".join(str(error).split())) from None
             self._in_force = plan
-            if former is not None and former.holds_unknown:
-                _probe_released(former, plan)
             return plan
 
     async def run(self, on_failure: Callable[[], None]) -> None:
@@ -189,17 +189,6 @@ def _ports_beside(device: Link | None) -> list[Link]:
         if beside or ports == former:
             return beside
         former = ports
-
-
-def _probe_released(former: rules.Plan, plan: rules.Plan) -> None:
-    """Make up for the ARP packets that new ports have lost. Their containers then send at once."""
-    guarded_ips = {addresses.ip for addresses in plan.bound.values()}
-    for port, addresses in {**plan.open, **plan.bound}.items():
-        if addresses is None or port in former.bound or port in former.open:
-            continue
-        if port in plan.bound or addresses.ip not in guarded_ips:
-            with suppress(OSError):  # ARP repeats its requests anyway.
-                bridge_ports.probe(GATEWAY_BRIDGE, addresses)
 
 
 def _has_changed(notices: socket.socket) -> bool:

@@ -1,7 +1,8 @@
 """`plait docker relay`: Docker's plugin on a host without an agent, which forwards calls to the pool.
 
 It connects to the same controllers as the host's Open vSwitch, with the same certificate. The controller that
-drives the host announces itself, and gets Docker's calls from then on.
+drives the host announces itself, and gets Docker's calls from then on. The relay also keeps the
+host uplink, by that controller's orders.
 
 The relay has no access to the store. If it ran the frontend itself, each such host would hold a member's
 rights.
@@ -18,12 +19,13 @@ from pathlib import Path
 
 import structlog
 
-from plait.controller.docker import saved_containers
-from plait.controller.docker.channel import MAX_OPEN_CALLS, PROTOCOL, Channel, Handlers
+from plait.controller.docker import gateway_firewall, saved_containers
+from plait.controller.docker.channel import MAX_OPEN_CALLS, MAX_ORDER_BYTES, PROTOCOL, Channel, Handlers
 from plait.controller.docker.gateway_guard import GatewayGuard
+from plait.controller.docker.host_uplink import ORDER_FILE, RelaysUplink, relays_machine
 from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
-from plait.docker.driver.protocol import MEDIA_TYPE
+from plait.docker.driver.protocol import MEDIA_TYPE, PortBinding
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.engine import DockerEngine
@@ -36,7 +38,7 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import TlsFiles, Unreachable, dial, notice_silence
 from plait.net.unix_http import HttpError, serving
 from plait.retry import Reconnect
-from plait.tasks import closed_after
+from plait.tasks import SharedWork, closed_after
 from plait.wire.ovsdb.operations import OvsdbError
 from plait.wire.ovsdb.replica import Replica
 
@@ -65,7 +67,7 @@ _RECONNECT = re.compile(r"POST /containers/(\w+)/reconnect")
 class Relay:
     """Relays for the Docker at the socket `engine`; the switch's database is at `ovsdb`."""
 
-    def __init__(self, ovsdb: str, engine: Path, *, patience_s: float = PATIENCE_S) -> None:
+    def __init__(self, ovsdb: str, engine: Path, state_dir: Path, *, patience_s: float = PATIENCE_S) -> None:
         self._ovsdb = ovsdb
         self._engine = engine
         self._patience_s = patience_s
@@ -75,6 +77,7 @@ class Relay:
         """The deadline of the first call that has found no controller in this outage."""
         self._guard = GatewayGuard()
         self.translation = DnsTranslation()
+        self._uplink = RelaysUplink(relays_machine(state_dir), state_dir / ORDER_FILE)
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
@@ -101,9 +104,11 @@ class Relay:
     async def run(self) -> None:
         """Run for ever: keep one connection to each of the switch's managers."""
         calls: dict[tuple[str, TlsFiles], asyncio.Task[None]] = {}
+        self._uplink.recall()
         async with asyncio.TaskGroup() as tasks, aclosing(_pools(self._ovsdb)) as pools:
             tasks.create_task(self._guard.run(self._reconnect))
             tasks.create_task(self.translation.run())
+            tasks.create_task(self._uplink.run())
             async for pool in pools:
                 for former in calls.keys() - pool:
                     calls.pop(former).cancel()
@@ -120,7 +125,7 @@ class Relay:
             else:
                 reconnect.connected()
                 notice_silence(writer.transport)
-                await self._serve(Channel(reader, writer), target)
+                await self._serve(Channel(reader, writer, max_bytes=MAX_ORDER_BYTES), target)
 
     async def _serve(self, channel: Channel, target: str) -> None:
         async def ask_here() -> None:
@@ -129,7 +134,8 @@ class Relay:
             self._has_driver.set()
 
         host_side = HostSide(self._engine, self._guard)
-        channel.handlers = {**host_side.handlers(), "ask_here": ask_here}
+        of_uplink = self._uplink.handlers(lambda: self._driving is channel)
+        channel.handlers = {**host_side.handlers(), **of_uplink, "ask_here": ask_here}
         try:
             await channel.run()
         finally:
@@ -173,9 +179,9 @@ def _pool_in(replica: Replica) -> set[tuple[str, TlsFiles]]:
     }
 
 
-async def run(*, ovsdb: str, plugins: Path, engine: Path) -> None:
+async def run(*, ovsdb: str, plugins: Path, engine: Path, state_dir: Path) -> None:
     """Run until SIGTERM or SIGINT. Raises SocketUnusable."""
-    relay = Relay(ovsdb, engine)
+    relay = Relay(ovsdb, engine, state_dir)
     async with serving(plugins / protocol.SOCKET, relay.answer):
         relay.translation.reconcile()  # Docker starts its containers next.
         Notifier().ready()
@@ -193,6 +199,7 @@ class HostSide:
         self._engine = EngineSocket(engine)
         self._guard = guard
         self._links = HostLinks()
+        self._firewall = SharedWork(lambda: asyncio.to_thread(gateway_firewall.read))
         self._numbers = count()
         self._answers: dict[int, AsyncGenerator[bytes, None]] = {}
 
@@ -200,7 +207,8 @@ class HostSide:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
         of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
-        return {each.__name__: each for each in (*of_links, self.reached, *of_gateway, *of_engine)}
+        of_host = self.reached, self.rules_for_gateway
+        return {each.__name__: each for each in (*of_links, *of_host, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
         """End the requests that the controller has left open."""
@@ -237,7 +245,7 @@ class HostSide:
     async def reached(self) -> list[Reached]:
         return await self._links.reached()
 
-    # -- the gateway
+    # -- the former gateway
 
     async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
         await asyncio.to_thread(self._guard.guard, _ours(device), udp_ports)
@@ -247,6 +255,10 @@ class HostSide:
 
     async def set_gateway_link(self, device: str, is_up: bool) -> bool:
         return await asyncio.to_thread(self._guard.set_link, _ours(device), is_up=is_up)
+
+    async def rules_for_gateway(self, prefixes: list[str], ports: list[PortBinding]) -> list[str]:
+        """See `gateway_firewall.missed_rules`."""
+        return list(gateway_firewall.missed_rules(await self._firewall.after_now(), prefixes, ports))
 
     # -- Docker
 

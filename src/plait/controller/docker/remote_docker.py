@@ -10,15 +10,20 @@ import structlog
 
 from plait.agent.frontend import Site
 from plait.agent.part import Part
-from plait.controller.docker.channel import Channel
+from plait.controller.docker.channel import Channel, is_unknown_call
+from plait.controller.docker.host_uplink import RelayedMachine
 from plait.controller.listener import HostConnections
 from plait.docker.driver.plugin import DockerPlugin
+from plait.docker.driver.protocol import PortBinding
 from plait.frontends.attachments import Attachments
+from plait.intent import IntentError
 from plait.model.container_records import DOCKER
 from plait.model.messages import Message
 from plait.net.docker.containers import ListedContainer
 from plait.net.host_links import HostLinks
 from plait.net.links import Reached
+from plait.retry import Retry
+from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
 
@@ -34,7 +39,7 @@ class _RelayedLinks(HostLinks):
         self._line = line
 
     async def exists(self, device: str) -> bool:
-        return await _relay(self._line).call("exists", device, returns=bool)
+        return await self._line.need_relay().call("exists", device, returns=bool)
 
     async def make_veth(
         self,
@@ -45,22 +50,22 @@ class _RelayedLinks(HostLinks):
         offload: bool,
         mtu_bytes: int | None = None,
     ) -> None:
-        await _relay(self._line).call("make_veth", device, interface, alias, offload)
+        await self._line.need_relay().call("make_veth", device, interface, alias, offload)
 
     async def set_alias(self, device: str, alias: str) -> None:
-        await _relay(self._line).call("set_alias", device, alias)
+        await self._line.need_relay().call("set_alias", device, alias)
 
     async def set_mtu(self, interface: str, mtu_bytes: int) -> None:
-        await _relay(self._line).call("set_mtu", interface, mtu_bytes)
+        await self._line.need_relay().call("set_mtu", interface, mtu_bytes)
 
     async def remove(self, device: str) -> bool:
-        return await _relay(self._line).call("remove", device, returns=bool)
+        return await self._line.need_relay().call("remove", device, returns=bool)
 
     async def aliases(self, prefix: str) -> dict[str, str]:
-        return await _relay(self._line).call("aliases", prefix, returns=dict[str, str])
+        return await self._line.need_relay().call("aliases", prefix, returns=dict[str, str])
 
     async def reached(self) -> list[Reached]:
-        return await _relay(self._line).call("reached", returns=list[Reached])
+        return await self._line.need_relay().call("reached", returns=list[Reached])
 
     @contextmanager
     def watching(self, on_removed: Callable[[list[str] | None], None]) -> Iterator[None]:
@@ -76,27 +81,31 @@ class _RelayedBridge:
 
     async def saved_container(self, sandbox: str) -> ListedContainer | None:
         saved = cast(type[ListedContainer], ListedContainer | None)
-        return await _relay(self._line).call("saved_container", sandbox, returns=saved)
+        return await self._line.need_relay().call("saved_container", sandbox, returns=saved)
 
     async def guard_gateway(self, device: str, udp_ports: tuple[int, ...]) -> None:
-        await _relay(self._line).call("guard_gateway", device, udp_ports)
+        await self._line.need_relay().call("guard_gateway", device, udp_ports)
 
     async def exempt_gateway(self, device: str) -> None:
-        await _relay(self._line).call("exempt_gateway", device)
+        await self._line.need_relay().call("exempt_gateway", device)
 
     async def set_gateway_link(self, device: str, is_up: bool) -> bool:
         try:
-            return await _relay(self._line).call("set_gateway_link", device, is_up, returns=bool)
+            return await self._line.need_relay().call("set_gateway_link", device, is_up, returns=bool)
         except OSError as error:
-            if str(error).startswith("no call "):
+            if is_unknown_call(error):
                 return False  # A relay before version 0.3 gives no container the gateway.
             raise
+
+    async def rules_for_gateway(self, prefixes: list[str], ports: list[PortBinding]) -> list[str]:
+        return await self._line.need_relay().call("rules_for_gateway", prefixes, ports, returns=list[str])
 
 
 class RemoteDocker(Part):
     """Serves the relay of the host on `line`, each time that it connects."""
 
-    def __init__(self, site: Site, line: HostConnections) -> None:
+    def __init__(self, site: Site, line: HostConnections, machine: RelayedMachine) -> None:
+        self._machine = machine
         self._site = site = dataclasses.replace(site, links=_RelayedLinks(line), ask_docker=self._ask_engine)
         self._line = line
         self._attachments = Attachments(site)
@@ -125,6 +134,7 @@ class RemoteDocker(Part):
 
     async def _serve(self, relay: Channel) -> None:
         await self._docker.endpoints.remember()
+        await self._close_earlier_ports()
         self._knows_fixed_addresses = False
         relay.handlers = {"docker": self._answer}
         await relay.call("ask_here")
@@ -134,23 +144,35 @@ class RemoteDocker(Part):
                 self._attachments.run(),
                 self._attachments.containers.run(),
                 self._docker.follow(),
+                self._machine.serve(relay),
             )
             parts = [tasks.create_task(work) for work in works]
             await relay.ended.wait()
             for part in parts:
                 part.cancel()
 
+    async def _close_earlier_ports(self) -> None:
+        """This comes before the first order of the host uplink, and needs the store only once."""
+        async for retry in Retry():
+            try:
+                if self._docker.gateway is not None:
+                    await self._docker.gateway.close_ports()
+                break
+            except (IntentError, StoreError) as error:
+                if retry.is_new(str(error)):
+                    self._site.engine.faults.set_state(COMPONENT, f"its ports can't be upgraded: {error}")
+
     async def _answer(self, path: str, body: bytes) -> bytes:
         # Only now is it certain that dockerd runs, by which the relay finds its files.
         if path == "/IpamDriver.RequestAddress" and not self._knows_fixed_addresses:
             with suppress(OSError):  # A relay before version 0.4 lacks the call.
-                fixed = await _relay(self._line).call("fixed_addresses", returns=frozenset[str])
+                fixed = await self._line.need_relay().call("fixed_addresses", returns=frozenset[str])
                 self._site.own.addresses.withheld = fixed
             self._knows_fixed_addresses = True
         return (await self._docker.answer(path, body)).body
 
     async def _ask_engine(self, method: str, target: str) -> AsyncGenerator[bytes, None]:
-        relay = _relay(self._line)
+        relay = self._line.need_relay()
         request = await relay.call("begin_request", method, target, returns=int)
         try:
             yield b""
@@ -159,9 +181,3 @@ class RemoteDocker(Part):
         finally:
             with suppress(OSError):
                 await relay.call("end_request", request)
-
-
-def _relay(line: HostConnections) -> Channel:
-    if line.relay is None:
-        raise ConnectionError(f"Docker's relay on host {line.host!r} is not connected")
-    return line.relay

@@ -13,7 +13,7 @@ from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption
 from plait.docker.compose import obstacles, orphans, planner, steps
-from plait.docker.compose.client import Config, Network, Service
+from plait.docker.compose.client import Config, Network
 from plait.docker.compose.decision import decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
 from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
@@ -26,10 +26,11 @@ from plait.model.checks import Invalid
 from plait.model.docker import (
     BRIDGE,
     DRIVER,
+    AddressPool,
     plait_name,
 )
 from plait.model.messages import Message
-from plait.net.docker.containers import Container, grants_net_admin
+from plait.net.docker.containers import Container
 
 _WITHOUT_GATEWAY = "# This host is not the gateway, because its firewall had rules for the project's bridges."
 
@@ -82,50 +83,34 @@ def plan_move(
 
     is_new_split = decision.here != cluster.stored.services_of(cluster.host)
     warnings = list(file_warnings(project.files, texts, is_new_split=is_new_split, needs_file=True))
-    warnings += (
-        Message(
-            f"service {name} gets no egress and no -p by this host's gateway, because it has NET_ADMIN",
-            "run it on a host with an agent, or give its network the option plait.gateway=docker",
-        )
-        for name in sorted(decision.here & config.services.keys())
-        if _is_denied_gateway(config, config.services[name])
-    )
     if stale:
         warnings.append("no agent adopts networks here, so the containers are recreated from the files")
     return planner.as_plan(decision, planned, texts, warnings)
 
 
-def _is_denied_gateway(config: Config, service: Service) -> bool:
-    """Whether rule 5 of `driver/host_gateway.py` applies."""
-    networks = [network for key, network in config.networks.items() if key in service.networks]
-    if any(network.driver_opts.get("plait.gateway") == "docker" for network in networks):
-        return False
-    externals = {network.driver_opts.get("plait.external") for network in networks}
-    if externals - {None, host_uplink.NAME, f"{host_uplink.PROJECT}/{host_uplink.NAME}"}:
-        return False
-    has_net_admin = service.privileged or grants_net_admin(service.cap_add, service.cap_drop)
-    return has_net_admin and any(network.is_movable and not network.internal for network in networks)
-
-
 def _guarded_file(project: Project, kernel: Kernel) -> OverrideFile:
-    """Return the `network_file`, without the host's gateway if that would open what a bridge has closed."""
+    """Return the `network_file`. Raises Invalid if the host uplink would open what a bridge has closed."""
     trial = NetworkPlan()
     for network in project.config.movable_networks:
         if project.driver(network.name) == BRIDGE and not network.internal:
             bridge = project.networks[network.name].definition
-            wanted = msgspec.structs.replace(bridge, driver=DRIVER, options={"plait.gateway": "docker"})
+            # Unless the files name a subnet, Plait chooses one that no rule for the bridge's subnet covers.
+            pools = bridge.pools if network.ipam.config else (AddressPool(host_uplink.SUBNETS[4]),)
+            wanted = msgspec.structs.replace(bridge, driver=DRIVER, options=network.driver_opts, pools=pools)
             trial.steps.append(NetworkStep("adopt", Adoption(bridge=bridge, wanted=wanted)))
-    firewall.check(trial, Server(host="", networks=project.networks, containers=project.containers), kernel)
-    reasons = [Message.quoting(obstacle).problem for obstacle in trial.obstacles]
-    if trial.steps:
-        reasons += (f"the firewall can't be read ({failure})" for failure in kernel.failures)
-    if not reasons and _WITHOUT_GATEWAY not in project.files.before.override:
+    server = Server(host="", networks=project.networks, containers=project.containers)
+    firewall.check(trial, server, kernel, egress="allow")
+    for obstacle in trial.obstacles:
+        raise Invalid(
+            Message.quoting(obstacle).problem, f"give the device {host_uplink.DEVICE} the same rules"
+        )
+    if trial.steps and kernel.failures:
+        raise Invalid(f"the firewall can't be read ({kernel.failures[0]})", "run this as root")
+    if _WITHOUT_GATEWAY not in project.files.before.override:
         return network_file(project.config)
-
+    # Compose would create the networks again without the option of an earlier version.
     file = network_file(project.config, {"plait.gateway": "plait"})
-    remedy = "give docker_gwbridge the same rules, and the networks the option plait.gateway=docker"
-    remarks = (Message(f"the containers get no egress and no -p, because {why}", remedy) for why in reasons)
-    return replace(file, lines=(_WITHOUT_GATEWAY, *file.lines), remarks=(*file.remarks, *remarks))
+    return replace(file, lines=(_WITHOUT_GATEWAY, *file.lines))
 
 
 def network_file(config: Config, defaults: dict[str, str] | None = None) -> OverrideFile:

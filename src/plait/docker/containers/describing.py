@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.host_gateway import HostGateway
+from plait.docker.driver.former_gateway import FormerGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import interface_prefix
 from plait.docker.swarm.catalog import Catalogs
@@ -83,7 +83,7 @@ class Describer:
     engine: DockerEngine
     reconciler: ContainerReconciler
     catalogs: Catalogs
-    gateway: HostGateway | None
+    gateway: FormerGateway | None
 
     async def describe(
         self, container: Inspected, members: Sequence[Member], losses: Collection[str]
@@ -128,7 +128,7 @@ class Describer:
         endpoints = (*routed, *others)
         if self.gateway and await self.gateway.follow(container, has_foreign_egress=any(foreign.values())):
             foreign[GATEWAY_BRIDGE] = True
-        is_reported = self.gateway is not None and container.id in self.gateway.lacking
+        is_reported = self.gateway is not None and self.gateway.is_following(container.id)
         if endpoints and len(endpoints) == len(container.joined) and not foreign and not is_reported:
             problems += _route_problems(container, has_egress=bool(routed))
         egress = names[with_gateway[0].endpoint_id] if with_gateway else GATEWAY_BRIDGE

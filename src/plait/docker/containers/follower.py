@@ -33,7 +33,7 @@ from plait.docker.containers.placement import PlacementGuard
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster, RosterEntry
 from plait.docker.driver.endpoints import PREFIX, DockerEndpoints
-from plait.docker.driver.host_gateway import HostGateway
+from plait.docker.driver.former_gateway import FormerGateway
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.published import PublishedPorts
 from plait.docker.driver.starting import StartingContainers
@@ -96,7 +96,7 @@ class ContainerFollower:
         published: PublishedPorts,
         roster: Roster,
         identities: Identities,
-        gateway: HostGateway | None,
+        gateway: FormerGateway | None,
     ) -> None:
         self._site = site
         self._attachments = attachments
@@ -335,6 +335,8 @@ class ContainerFollower:
             *self._networks.inspections.by_id,
         }:
             self._inspect_later(id)
+        if self._gateway is not None:
+            self._queue.add("", self._gateway.list_earlier)
         self._queue.add("", self._keep_in)
         self._queue.add("", self._note_root)
 

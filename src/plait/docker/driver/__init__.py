@@ -7,6 +7,6 @@ starting      the container that is starting
 endpoints     a container's endpoint is an attachment of this host
 routes        the routes that an endpoint gives its container
 published     `docker run -p`
-host_gateway  egress and `-p` on a host without an agent
+former_gateway  the containers from before a host without an agent had the host uplink
 package       the plugin for swarms
 """

@@ -238,7 +238,14 @@ class DockerEndpoints:
             address_v6=chosen.get(6, ""),
         )
 
-    async def join(self, endpoint: str, namespace: str | None, groups: tuple[str, ...]) -> Attached:
+    async def join(
+        self,
+        endpoint: str,
+        namespace: str | None,
+        groups: tuple[str, ...],
+        *,
+        lacks_host_uplink: bool = False,
+    ) -> Attached:
         """Handle Join: return once it is up. `namespace` is its container's; `groups` (ids) filter it, too.
 
         Raises NotFound, IntentError (NotUp), StoreError.
@@ -252,6 +259,8 @@ class DockerEndpoints:
         if known.state is not _State.JOINED:
             # It comes up while the container's name and DNS servers become known.
             settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
+            if lacks_host_uplink:
+                settings["lacks_host_uplink"] = True
             if known.groups or groups:
                 settings["groups"] = (*named_groups(port), *known.groups, *groups)
             port = await self._own.intent(port.project).ports.set(port.id, **settings)

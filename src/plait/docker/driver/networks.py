@@ -269,7 +269,6 @@ class DockerNetworks:
     async def _provide(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
         """In the replica this succeeds only for a network that is as requested already."""
         pooled = [str(checks.prefix(pool.pool)) for pool in request.pools]
-        needs_host_gateway = self._site.ask_docker is not None and not request.is_internal
 
         async def note(provided: ProvisionedNetwork) -> None:
             taken = await self._pool_ids()
@@ -291,8 +290,7 @@ class DockerNetworks:
                 router=None if requested.router is None else (await intent.routers.get(requested.router)).id,
                 listen=requested.listen,
                 has_docker_gateway=requested.has_docker_gateway,
-                allows_host_gateway=needs_host_gateway
-                and options.allows_host_gateway(request.driver_options),
+                earlier_containers=None if self._site.ask_docker is None else (),
             )
             if docker.is_of_swarm and provided.is_new:
                 await _leave_reserve(intent, provided.subnets)

@@ -28,7 +28,7 @@ from plait.docker.containers.identities import Identities, Starting
 from plait.docker.containers.refused import RefusedStarts
 from plait.docker.containers.roster import Roster
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.driver.host_gateway import GatewayBridge, HostGateway
+from plait.docker.driver.former_gateway import FormerGateway, GatewayBridge
 from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
     FIXED,
@@ -114,9 +114,9 @@ class DockerPlugin(Part):
         self._identities = Identities(site, self._engine, self._roster.saved)
         self._identities.has_started = lambda: self._starting.has_started
         self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
-        self._gateway: HostGateway | None = None
+        self.gateway: FormerGateway | None = None
         if bridge is not None:
-            self._gateway = HostGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
+            self.gateway = FormerGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
         self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
         self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
@@ -131,7 +131,7 @@ class DockerPlugin(Part):
             self._published,
             self._roster,
             self._identities,
-            self._gateway,
+            self.gateway,
         )
         self._remove_network = self.networks.remove
         if site.ask_docker is None:
@@ -343,8 +343,6 @@ class DockerPlugin(Part):
 
     async def _delete_endpoint(self, request: EndpointRequest) -> Reply:
         await self.endpoints.remove(request.endpoint_id)
-        if self._gateway is not None:
-            self._gateway.forget_endpoint(request.endpoint_id)
         return NOTHING
 
     async def _join(self, request: EndpointRequest) -> Reply:
@@ -353,7 +351,7 @@ class DockerPlugin(Part):
             self._containers.guard.check_return(docker, returning.workload or "")
         await self._containers.guard.check_start(docker, endpoint=request.endpoint_id)
         is_gateway = await self._is_gateway(docker)
-        by_networks = is_gateway is None or docker.has_docker_gateway or docker.allows_host_gateway
+        by_networks = is_gateway is None or docker.has_docker_gateway
         candidates = await self._candidates(docker, request, by_networks=by_networks)
         if candidates is not None and len(candidates) == 1:
             _, identity, service = candidates[0]
@@ -368,14 +366,15 @@ class DockerPlugin(Part):
                 raise StoreUnavailable(
                     f"a project's first security group needs the store, but {error}"
                 ) from None
-        attached = await self.endpoints.join(request.endpoint_id, request.sandbox_key or None, tuple(groups))
+        is_withheld = False
+        if self.gateway is not None and (port := await self.endpoints.port(request.endpoint_id)):
+            port = msgspec.structs.replace(port, namespace=request.sandbox_key)
+            is_withheld = await self.gateway.withholds(docker, port, starting, groups, request.published)
+        attached = await self.endpoints.join(
+            request.endpoint_id, request.sandbox_key or None, tuple(groups), lacks_host_uplink=is_withheld
+        )
         others = other_networks(starting, docker.id, self.networks.names)
-        has_docker_gateway = docker.has_docker_gateway
-        if self._gateway is not None:
-            has_docker_gateway = await self._gateway.admits(
-                docker, request.endpoint_id, attached.port, starting
-            )
-        if has_docker_gateway:
+        if docker.has_docker_gateway:
             is_gateway = False
         elif is_gateway is None:
             publishes = request.published or any(labels.PUBLISH in (c.labels or {}) for c in starting or ())
@@ -402,15 +401,22 @@ class DockerPlugin(Part):
                 for route in routes
             ],
             # Docker adds a bridge of its own to every container whose network has no gateway.
-            "DisableGatewayService": not has_docker_gateway,
+            "DisableGatewayService": not docker.has_docker_gateway,
         }
 
     async def _candidates(
         self, docker: DockerNetwork, request: EndpointRequest, *, by_networks: bool
     ) -> list[Starting] | None:
-        """As `StartingContainers.candidates`. A relay has read the one container in Docker's files."""
-        if saved := await self._gateway.starting(request.sandbox_key) if self._gateway else None:
-            return [await self._identities.starting(container, is_saved=True) for container in saved]
+        """As `StartingContainers.candidates`. A relay reads the one container in Docker's files.
+
+        Docker answers no request while it starts containers after a boot, and a controller has no roster.
+        """
+        saved = None
+        if self.gateway is not None:
+            with suppress(OSError):
+                saved = await self.gateway.bridge.saved_container(request.sandbox_key)
+        if saved is not None:
+            return [await self._identities.starting(saved, is_saved=True)]
         return await self._starting.candidates(
             docker.id,
             request.endpoint_id,
@@ -463,7 +469,7 @@ class DockerPlugin(Part):
         return False if docker.is_internal and network and network.is_internal and not has_appliance else None
 
     async def _publish(self, request: EndpointRequest) -> Reply:
-        if request.published and not (self._gateway and self._gateway.publishes(request.endpoint_id)):
+        if request.published:
             docker = await self.networks.get(request.network_id)
             port = await self.endpoints.port(request.endpoint_id)
             if port is not None and not docker.has_docker_gateway:

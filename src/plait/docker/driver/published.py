@@ -76,7 +76,7 @@ class PublishedPorts:
             return []
         docker = await self._networks.find(gateway.network_id)
         port = await self._endpoints.port(gateway.endpoint_id)
-        if docker is None or port is None or docker.has_docker_gateway:
+        if docker is None or port is None or docker.has_docker_gateway or port.lacks_host_uplink:
             return []
         if not await has_router_egress(self._site, docker.project, docker.network, docker.external):
             return []  # The container's description has this problem.

@@ -155,11 +155,6 @@ def is_unsupported(name: str, value: str) -> bool:
     return name in _RESTRICTING and value.lower() not in _RESTRICTING[name][0]
 
 
-def allows_host_gateway(options: Mapping[str, Any]) -> bool:
-    """Whether options choose no gateway, and close nothing that Docker's would open. Raises Invalid."""
-    return "plait.gateway" not in options and not read(options).listen
-
-
 def may_filter(label: str) -> bool:
     """Whether a label of a network may be meant as the option that filters its containers."""
     return is_ours(label) and _OPTIONS.get(label, ("groups",))[0] == "groups"

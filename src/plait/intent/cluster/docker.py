@@ -85,6 +85,19 @@ async def write_docker(store: Store, docker: DockerNetwork) -> None:
     await carry_out(store, make, f"Docker network {docker.id}")
 
 
+async def set_earlier_containers(store: Store, docker: DockerNetwork, ids: tuple[str, ...]) -> None:
+    """Write `DockerNetwork.earlier_containers`, unless the record is gone. Raises Stale."""
+    key = keys.docker(docker.host, docker.id)
+
+    async def make(failed: Failed) -> Plan[None]:
+        if (item := (await store.get([key])).items.get(key)) is None:
+            return Plan(None, (), ())
+        changed = msgspec.structs.replace(decode(DockerNetwork, item.value), earlier_containers=ids)
+        return Plan(None, (KeyAt(key, item.revision),), (Put(key, encode(changed)),))
+
+    await carry_out(store, make, f"Docker network {docker.id}")
+
+
 async def withdraw_network(
     store: Store, id: str, *, is_made: bool, last: DockerNetwork | None = None
 ) -> Network | None:

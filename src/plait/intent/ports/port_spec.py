@@ -53,6 +53,7 @@ class PortSettings(TypedDict, total=False):
     foreign_networks: tuple[str, ...]
     has_foreign_egress: bool
     is_secondary: bool
+    lacks_host_uplink: bool
     migration: tuple[str, ...]
     tenant: str | None
 
@@ -103,6 +104,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     foreign_networks: tuple[str, ...] = ()
     has_foreign_egress: bool = False
     is_secondary: bool = False
+    lacks_host_uplink: bool = False
     tap_owner: int | None = None
     migration: tuple[str, ...] = ()
     tenant: str | None = None
@@ -191,6 +193,7 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "labelled": None,
     "pod": None,
     "is_secondary": None,
+    "lacks_host_uplink": None,
     "foreign_networks": None,
     "has_foreign_egress": None,
     "tap_owner": None,

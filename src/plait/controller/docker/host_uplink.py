@@ -1,0 +1,224 @@
+"""The host uplink of a host without an agent: the controller has the view's half, and the relay the machine.
+
+    HostUplink --> RelayedMachine --orders--> RelaysUplink --> UplinkMachine
+                                  <--reports--             +--> a file
+
+Rule 1: the relay keeps its last order in force without a controller, also after a restart or a boot.
+Rule 2: only the controller that has announced itself last gives orders.
+Rule 3: the text of an order reaches nftables, so the relay takes nothing but addresses there.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from ipaddress import ip_network
+from pathlib import Path
+from typing import cast
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from plait.agent.host_uplink.kernel import KernelUplink
+from plait.agent.host_uplink.machine import UplinkMachine
+from plait.agent.host_uplink.orders import Order, Report
+from plait.agent.host_uplink.ports import HeldPorts, Refusal
+from plait.controller.docker.channel import Channel, Handlers, is_unknown_call
+from plait.controller.listener import HostConnections
+from plait.model import checks, fault_kinds, formats
+from plait.model.checks import Invalid
+from plait.model.faults import Fault
+from plait.model.host_uplink import Listener
+from plait.net.files import write_secret
+from plait.net.threads import to_its_end
+from plait.tasks import until_one_ends
+
+log = structlog.get_logger("plait.uplink")
+
+ORDER_FILE = "host-uplink.json"
+_OF_OLD_RELAY = Report(versions=(), fault="the relay of this host is too old for it: upgrade Plait there")
+_RECALLS_WITHIN_S = 2.0
+_SAVES_AGAIN_S = 5.0
+
+
+def relays_machine(state_dir: Path) -> UplinkMachine:
+    """Return the machine's half for the relay with this folder."""
+    ports = HeldPorts(state_dir / "ports.sock", state_dir, {})
+    return UplinkMachine(ports, KernelUplink("host uplink of the relay", None))
+
+
+def remove(state_dir: Path) -> None:
+    """Remove all that a stopped relay has left of the host uplink. Blocks; raises `UNUSABLE`."""
+    (state_dir / ORDER_FILE).unlink(missing_ok=True)
+    relays_machine(state_dir).leave()
+
+
+def check(order: Order) -> None:
+    """Apply rule 3. Raises ValueError."""
+    if (desired := order.desired) is None:
+        return
+    addresses = [*desired.exits.values(), *(subnet.prefix for subnet in order.container_subnets)]
+    addresses += (text for subnet in desired.routed for text in (subnet.prefix, subnet.gateway))
+    for port in desired.ports:
+        addresses += port.listener.address, port.target.address, port.target.gateway, *port.target.routed_from
+        addresses += port.relayed.address, port.relayed.target, port.relayed.from_host
+    for address in set(addresses):
+        ip_network(address.replace("%", " "))  # The scope of an IPv6 address may be any text.
+    if not {*desired.exits, *desired.forwarded} <= {4, 6}:
+        raise ValueError("an IP version is unknown")
+
+
+def read_order(file: Path) -> Order:
+    """Return a saved order. Raises OSError, ValueError, msgspec.DecodeError, NewerFormat."""
+    check(order := formats.decode(Order, file.read_bytes(), file))
+    return order
+
+
+class RelaysUplink:
+    """The relay's side. It keeps the last order in `file`."""
+
+    def __init__(self, machine: UplinkMachine, file: Path) -> None:
+        self._machine = machine
+        self._file = file
+        self._order: Order | None = None
+        self._needs_saving = asyncio.Event()
+        self._unsaved: tuple[Fault, ...] = ()
+        self._has_news = asyncio.Event()
+        machine.on_report = self._on_report
+
+    def handlers(self, is_driving: Callable[[], bool]) -> Handlers:
+        """Return the calls of one controller."""
+        sent: Report | None = None
+
+        async def uplink_order(order: Order) -> None:
+            check(order)
+            if is_driving() and order != self._order:
+                self._order = order
+                self._machine.obey(order)
+                self._needs_saving.set()
+
+        async def uplink_report(only_news: bool) -> Report:
+            nonlocal sent
+            while only_news and self._report == sent:
+                await self._has_news.wait()
+            return (sent := self._report)
+
+        async def port_refusal(listeners: list[Listener]) -> Refusal | None:
+            return await self._machine.port_refusal(listeners, ())
+
+        calls = uplink_order, uplink_report, port_refusal, self._machine.reached_otherwise
+        return {each.__name__: each for each in calls}
+
+    def recall(self) -> None:
+        """Obey the order on the disk, if there is one."""
+        try:
+            order = read_order(self._file)
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError, msgspec.DecodeError, formats.NewerFormat) as error:
+            log.info("last host uplink can't be read, waiting for a controller", reason=str(error))
+            return
+        self._order = order
+        self._machine.obey(order)
+
+    async def run(self) -> None:
+        """Run for ever."""
+        await until_one_ends(self._machine.run(), self._keep_saved())
+
+    async def _keep_saved(self) -> None:
+        while True:
+            await self._needs_saving.wait()
+            self._needs_saving.clear()
+            try:
+                await to_its_end(self._save)
+                self._unsaved = ()
+            except OSError as error:
+                self._unsaved = (fault_kinds.UPLINK_UNSAVED(file=self._file, reason=error.strerror),)
+                asyncio.get_running_loop().call_later(_SAVES_AGAIN_S, self._needs_saving.set)
+            self._on_report()
+
+    def _save(self) -> None:
+        try:
+            write_secret(self._file, formats.encode(self._order or Order(desired=None)))
+        except OSError:
+            with suppress(OSError):  # A former order would publish ports again that are closed now.
+                self._file.unlink()
+            raise
+
+    @property
+    def _report(self) -> Report:
+        report = self._machine.report
+        return replace(report, warnings=(*report.warnings, *self._unsaved))
+
+    def _on_report(self) -> None:
+        self._has_news.set()
+        self._has_news = asyncio.Event()
+
+
+class RelayedMachine:
+    """The controller's side: the `Machine` of the host on `line`."""
+
+    def __init__(self, line: HostConnections) -> None:
+        self.report: Report | None = None
+        self.on_report: Callable[[], None] = lambda: None
+        self._line = line
+        self._order: Order | None = None
+        self._has_order = asyncio.Event()
+
+    async def recall(self) -> None:
+        """Read the first report before the driver starts, so that a takeover changes no flow."""
+        with suppress(OSError):
+            async with asyncio.timeout(_RECALLS_WITHIN_S):
+                self.report = await _read_report(self._line.need_relay(), only_news=False)
+
+    def obey(self, order: Order) -> None:
+        self._order = order
+        self._has_order.set()
+
+    async def reached_otherwise(self) -> list[str]:
+        reached = await self._line.need_relay().call("reached_otherwise", returns=list[str])
+        try:
+            return [str(ip_network(prefix, strict=False)) for prefix in reached]
+        except ValueError as error:
+            raise OSError(f"the host's routes can't be read: {error}") from None
+
+    async def port_refusal(self, listeners: Sequence[Listener], engines: Collection[str]) -> Refusal | None:
+        refusal = cast(type[Refusal], Refusal | None)
+        return await self._line.need_relay().call("port_refusal", listeners, returns=refusal)
+
+    async def run(self) -> None:
+        """Wait for ever: `serve` does the work, for each connection of the relay."""
+        await asyncio.Event().wait()
+
+    async def serve(self, relay: Channel) -> None:
+        """Send the orders and read the reports, until cancelled. Raises OSError."""
+        self.report = await _read_report(relay, only_news=False)
+        self.on_report()
+        if self.report is not _OF_OLD_RELAY:
+            await until_one_ends(self._send_orders(relay), self._read_reports(relay))
+
+    async def _send_orders(self, relay: Channel) -> None:
+        while True:
+            self._has_order.clear()
+            if self._order is not None:
+                await relay.call("uplink_order", self._order)
+            await self._has_order.wait()
+
+    async def _read_reports(self, relay: Channel) -> None:
+        while True:
+            self.report = await _read_report(relay, only_news=True)
+            self.on_report()
+
+
+async def _read_report(relay: Channel, *, only_news: bool) -> Report:
+    try:
+        report = await relay.call("uplink_report", only_news, returns=Report)
+        for address in (*report.addresses, *report.link_local):
+            checks.address(address)
+    except Invalid as error:
+        raise OSError(f"the report of the host uplink can't be read: {error}") from None
+    except OSError as error:
+        if not is_unknown_call(error):
+            raise
+        return _OF_OLD_RELAY
+    return report

@@ -1,0 +1,188 @@
+"""The orders and reports between a controller and the host uplink of a relay, over a real channel."""
+
+import asyncio
+import dataclasses
+import random
+import socket
+from contextlib import asynccontextmanager
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from tests.unit.docker.adoption.servers import iptables
+
+from plait.agent.host_uplink.desired import DesiredUplink, HostPort
+from plait.agent.host_uplink.missed_rules import ContainerSubnet
+from plait.agent.host_uplink.orders import Order, Report
+from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
+from plait.controller.docker.gateway_firewall import Firewall, missed_rules
+from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink
+from plait.controller.listener import HostConnections
+from plait.docker.driver.protocol import PortBinding
+from plait.model import fault_kinds, formats
+from plait.model.host_uplink import SUBNETS, Listener
+from plait.model.policy import Protocol
+from plait.model.view.records import RoutedSubnet
+from plait.net.host_uplink.relay import Port
+from plait.net.host_uplink.ruleset import Target
+
+SUBNET = RoutedSubnet("s", "n", "10.0.0.0/24", "10.0.0.1", "u", None)
+
+
+def order(*numbers, address="10.0.0.2"):
+    ports = (
+        HostPort(
+            f"p{number}",
+            Listener(Protocol.TCP, "::", number),
+            Port("tcp", "::", number, "10.0.0.2", 80, "10.0.0.1", ""),
+            Target(address, 80, "10.0.0.1"),
+            is_translated=True,
+        )
+        for number in numbers
+    )
+    desired = DesiredUplink(
+        exits={4: "198.19.64.2"},
+        forwarded=(4,),
+        mtu_bytes=1450,
+        tunnel_ports=(4789,),
+        ports=tuple(ports),
+        candidates=(SUBNET,),
+        routed=frozenset({SUBNET}),
+    )
+    subnets = (ContainerSubnet("red", SUBNET.prefix, hidden_ports=frozenset({80})),)
+    return Order(desired=desired, routing=7, container_subnets=subnets)
+
+
+class Machine:
+    """A machine that changes nothing, and keeps its `orders`."""
+
+    def __init__(self):
+        self.report, self.orders = Report(versions=(4, 6)), []
+
+    def obey(self, order):
+        self.orders.append(order)
+
+    async def reached_otherwise(self):
+        return ["192.0.2.0/24"]
+
+    async def run(self):
+        await asyncio.Event().wait()
+
+
+async def until(condition):
+    async with asyncio.timeout(60):
+        while not condition():
+            await asyncio.sleep(0.001)
+
+
+@asynccontextmanager
+async def connected(file, *, is_driving=True, is_old=False):
+    """Yield a controller's side, its channel, and the relay's machine."""
+    near, far = [await asyncio.open_connection(sock=end) for end in socket.socketpair()]
+    here, there = Channel(*near), Channel(*far, max_bytes=MAX_ORDER_BYTES)
+    relay = RelaysUplink(machine := Machine(), file)
+    there.handlers = {} if is_old else relay.handlers(lambda: is_driving)
+    remote = RelayedMachine(HostConnections("h1", "", relay=here))
+    async with asyncio.TaskGroup() as group:
+        tasks = [*map(group.create_task, (remote.serve(here), relay.run(), here.run(), there.run()))]
+        yield remote, here, machine
+        for task in tasks:
+            task.cancel()
+
+
+def recalled(file):
+    RelaysUplink(machine := Machine(), file).recall()
+    return machine.orders
+
+
+async def test_the_last_order_arrives_whole_and_outlasts_the_relay(tmp_path):
+    async with connected(file := tmp_path / "state" / "order") as (remote, _, machine):
+        for wanted in (order(80, 443), order(80), Order(desired=None)):
+            remote.obey(wanted)
+            await until(lambda wanted=wanted: recalled(file) == [wanted])
+            assert machine.orders[-1] == wanted
+
+
+@pytest.mark.ci
+async def test_an_order_with_a_range_of_ports_ends_no_connection(tmp_path):
+    wanted = order(*range(10_000, 24_000))
+    assert len(msgspec.msgpack.encode(wanted)) > MAX_FRAME_BYTES
+    async with connected(tmp_path / "order") as (_, channel, machine):
+        await channel.call("uplink_order", wanted)
+        assert machine.orders == [wanted]
+
+
+async def test_each_report_arrives_with_its_faults(tmp_path):
+    missed = fault_kinds.RULE_ONLY_FOR_BRIDGES(rule="'-j DROP'", network="red", prefix=SUBNET.prefix)
+    async with connected(tmp_path / "order") as (remote, _, machine):
+        for fields in ({}, {"refused": {"p80": ("taken", "stop it")}}, {"warnings": (missed,)}):
+            machine.report = replace(machine.report, **fields)
+            machine.on_report()
+            await until(lambda: remote.report == machine.report)
+
+
+async def test_a_former_controller_gives_no_order(tmp_path):
+    async with connected(file := tmp_path / "order", is_driving=False) as (_, channel, machine):
+        await channel.call("uplink_order", order(80))
+    assert (machine.orders, file.exists()) == ([], False)
+
+
+@pytest.mark.parametrize("address", ["web", "10.0.0.2 accept", "fe80::1%eth0", ""])
+async def test_only_addresses_reach_the_rules(tmp_path, address):
+    wrong_exit = dataclasses.replace(order().desired, exits={4: address})
+    async with connected(file := tmp_path / "order") as (_, channel, machine):
+        for wanted in (order(80, address=address), Order(desired=wrong_exit)):
+            with pytest.raises(OSError, match="does not appear to be"):
+                await channel.call("uplink_order", wanted)
+            file.write_bytes(formats.encode(wanted))
+            assert machine.orders == recalled(file) == []
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_damaged_file_raises_nothing(tmp_path, seed):
+    chance, data = random.Random(seed), bytearray(formats.encode(order(80)))
+    data[chance.randrange(len(data))] = chance.randrange(256)
+    (file := tmp_path / "order").write_bytes(data)
+    assert len(recalled(file)) <= 1
+    file.write_bytes(data[: chance.randrange(len(data))])
+    assert recalled(file) == []
+
+
+async def test_an_order_that_can_not_be_saved_is_obeyed_and_reported(tmp_path):
+    (tmp_path / "state").touch()
+    async with connected(tmp_path / "state" / "order") as (remote, _, machine):
+        remote.obey(order(80))
+        await until(lambda: remote.report and remote.report.warnings)
+        assert (machine.orders, remote.report.warnings[0].kind) == ([order(80)], fault_kinds.UPLINK_UNSAVED)
+
+
+async def test_an_old_relay_is_reported_and_keeps_its_connection(tmp_path):
+    async with connected(tmp_path / "order", is_old=True) as (remote, channel, _):
+        remote.obey(order(80))
+        await until(lambda: remote.report)
+        assert ("upgrade" in remote.report.fault, remote.report.versions) == (True, ())
+        assert not channel.ended.is_set()
+
+
+@pytest.mark.parametrize(
+    ("rules", "prefix", "is_missed"),
+    [
+        (["FORWARD -i docker_gwbridge -j DROP"], "10.0.0.0/24", True),
+        (["INPUT -i docker_gwbridge -p tcp --dport 22 -j DROP"], "10.0.0.0/24", True),
+        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], "10.0.0.0/24", True),
+        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], SUBNETS[4], True),
+        (["FORWARD -s 172.16.0.0/12 -d 192.0.2.0/24 -j DROP"], "172.20.0.0/24", False),
+        (["FORWARD -i docker_gwbridge -j DROP", "FORWARD -i plait-host -j DROP"], "10.0.0.0/24", False),
+        (["FORWARD -d 192.0.2.0/24 -j DROP", "INPUT -p tcp --dport 22 -j DROP"], "10.0.0.0/24", False),
+    ],
+)
+def test_a_rule_is_missed_if_it_closes_only_the_bridge(rules, prefix, is_missed):
+    host = Firewall([iptables("filter", *rules)], ["172.18.0.0/16"], {4: "eth0"})
+    assert any(missed_rules(host, [prefix], ())) == is_missed
+
+
+@pytest.mark.parametrize(("prefix", "is_missed"), [("fd00::/64", True), ("10.0.0.0/24", False)])
+def test_an_input_rule_is_missed_if_it_closes_a_port_of_dockers_proxy(prefix, is_missed):
+    tables = [iptables("filter", "INPUT -p tcp --dport 8080 -j DROP", tool="ip6tables")]
+    ports = [PortBinding(proto=6, port=80, host_port=8080)]
+    assert any(missed_rules(Firewall(tables, [], {6: "eth0"}), [prefix], ports)) == is_missed
