@@ -3,7 +3,7 @@
 import asyncio
 import json
 import random
-from functools import wraps
+from functools import partial, wraps
 
 import msgspec
 import pytest
@@ -18,7 +18,7 @@ from plait.intent.cluster.docker import docker_networks
 from plait.intent.external.publishing import PortNumber
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
-from plait.model.view.records import Change
+from plait.model.view.records import Change, EarlierPublications
 from plait.net.docker.containers import ListedContainer
 from plait.store import keys
 from plait.store.api import Put
@@ -228,6 +228,23 @@ async def test_a_port_beside_docker_gains_no_egress(host):
     await host.intent.ports.create(PortSpec(network="front", name="machine", host="h1", device="tap0"))
     await upgrade(host)
     assert await is_closed(host)
+
+
+@in_virtual_time
+async def test_the_published_ports_of_that_time_are_noted_until_they_end(host):
+    async def noted():
+        await host.agent.plugin.gateway.close_ports()
+        return (host.agent.engine.view.get(EarlierPublications, "") or EarlierPublications()).ids
+
+    await start(host, "front", labels={"plait.service": "shop:80"})
+    publish = partial(host.intent.published.publish, network="plait/host", service="shop")
+    earlier = await publish(PortNumber(8080, 80))
+    host.restart_agent = lambda: None  # A controller has its records in the switch's database.
+    await upgrade(host)
+    await publish(PortNumber(8081, 80))
+    assert await noted() == {earlier.id}
+    await host.intent.published.unpublish_all([earlier.id])
+    assert not await noted()
 
 
 @in_virtual_time

@@ -78,29 +78,25 @@ the_remedies_work() {
     on h2 <<<"$create -o plait.network=old --subnet 10.1.0.0/24 old"
     paste_remedy h2 "$start" h1
     on h2 <<<"$start; $create -o plait.gateway=docker open
-        docker run -d --rm --network open --label plait.groups=closed -p 8081:80 nginx"
+        docker run -d --rm --network open --label plait.groups=web -p 8081:80 nginx"
     within 30 "the isolated network is open" fetches http://192.0.2.12:8082/large
     within 30 "the chosen gateway is open" fetches http://192.0.2.12:8081/large
-    start='docker run -d --rm --network kept -p 8083:80 nginx'
-    on h2 <<<"$create -o plait.gateway=plait kept"
-    refused h2 "$start" 'create it again in Docker, without plait.gateway'
-    on h2 <<<"docker network rm kept; $create kept; $start"
-    within 30 "the new network is open" fetches http://192.0.2.12:8083/large
 }
 
 a_reboot_opens_and_closes_nothing() {
     local host
     on h4 <<<'docker run -d --restart always --name red-web-4 --network red -p 8080:80 nginx'
     for host in h2 h4; do
-        on $host <<<'docker run -d --restart always --name closed --network red --label plait.groups=closed nginx'
+        on $host <<<'docker run -d --restart always --name closed --network red --label plait.groups=web nginx'
         reboot_host $host
         within 120 "$host has its port and its egress" fetches "http://$(address_of $host):8080/cgi-bin/fetch?far.example/large"
+        within 30 "$host serves the published service" fetches "http://$(address_of $host):8000/large"
         eventually $host 'docker exec closed ping -c 1 127.0.0.1'
-        on $host <<<'nft list table bridge plait-relay | grep "arp saddr"; ! docker exec closed ping -c 1 -W 2 198.51.100.10'
+        on $host <<<'! docker exec closed ping -c 1 -W 2 198.51.100.10'
     done
     bystanders_are_unchanged 'h2 h4'
     on h4 <<<'docker rm -f closed red-web-4'
-    on h1 <<<'plait why red-web 198.51.100.10; plait problem accept container-no-egress h2:closed; plait status --wait 60'
+    on h1 <<<'plait why red-web 198.51.100.10; plait status --wait 60'
 }
 
 a_hundred_containers_outlast_power_cuts() {
@@ -154,7 +150,7 @@ a_server_leaves() {
     walk $guide '^## Remove'
     bystanders_are_unchanged h4
     on h4 <<<'systemctl restart docker'
-    eventually h4 '! { nft list tables; systemctl list-units --all "plait-docker-dns*"; } | grep plait'
+    eventually h4 '! { nft list tables; ip -o link; ss -ltnp | grep :8000 | sed s/^/plait/; systemctl list-units --all "plait-docker-dns*"; } | grep plait'
     bystanders_are_unchanged h4
     reboot_host h4
     bystanders_are_unchanged h4

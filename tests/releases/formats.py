@@ -172,7 +172,7 @@ def _write_order(folder: Path) -> bytes:
 
 
 def _read_order(file: Path) -> Any:
-    return import_module("plait.controller.docker.host_uplink").read_order(file)
+    return repr(import_module("plait.controller.docker.host_uplink").read_order(file))
 
 
 # -- journals

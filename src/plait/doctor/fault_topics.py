@@ -108,7 +108,8 @@ TOPICS = (
         "Hosts without an agent",
         "how-to/controllers.md",
         "container-former-gateway container-no-egress container-ports-closed container-replies "
-        "container-will-lose-egress host-uplink-unsaved no-controller switch-disconnected",
+        "container-will-lose-egress host-uplink-unsaved no-controller published-kept-closed "
+        "switch-disconnected",
     ),
     Topic("Service chains", "how-to/service-chains.md", "chain function"),
     Topic("Plugins", "how-to/plugins.md", "plugin"),

@@ -407,6 +407,12 @@ PORTS_WITHOUT_GATEWAY = FaultKind(
     "{remedy}",
     subject="{container}",
 )
+PORT_KEPT_CLOSED = _notice(
+    "published-kept-closed",
+    "published port {port} is older than this host's host uplink, and stays closed there by rule '{rule}'",
+    "to serve it there, open it in that host's firewall, or publish it again",
+    subject="{port}",
+)
 UPLINK_UNSAVED = _warning(
     "host-uplink-unsaved",
     "the relay can't write {file} ({reason}), so after a restart it needs a controller for the host uplink",

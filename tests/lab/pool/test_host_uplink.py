@@ -1,5 +1,6 @@
 """Hosts without an agent are firewall, gateway and load balancer at once, with a real Docker."""
 
+import signal
 import socket
 from collections.abc import Iterator
 
@@ -99,9 +100,16 @@ def test_ipv6_has_egress_and_ports_with_the_clients_address(lab: Lab, engines: E
 
 def test_why_knows_the_published_port_and_the_egress(lab: Lab, engines: Engines) -> None:
     h1, h2 = (host.address for host in lab.hosts.values())
-    assert plait(lab, f"why {FAR_V4} {h1}:8080").startswith("allowed")
-    assert plait(lab, f"why {h2} {h1}:8080").startswith("blocked")
-    assert h1 in plait(lab, f"why web-h1 {FAR_V4}:443")
+    host = lab.host("h1")
+    host.run(plait_command(), "why", f"--from-outside={FAR_V4}", f"{h1}:8080")
+    with pytest.raises(CommandError):
+        host.run(plait_command(), "why", f"--from-outside={h2}", f"{h1}:8080")
+    assert h1 in host.run(plait_command(), "why", "web-h1", f"{FAR_V4}:443")
+
+
+def test_observe_shows_the_egress(lab: Lab, engines: Engines) -> None:
+    engines["h1"].docker("exec", "--detach", "web-h1", "ping", "-c", "60", FAR_V4)
+    assert FAR_V4 in plait(lab, "observe --from web-h1 --for 10s")
 
 
 def test_a_programs_port_is_refused_and_a_containers_is_held(lab: Lab, engines: Engines) -> None:
@@ -135,7 +143,8 @@ def test_traffic_needs_no_controller_and_a_takeover_changes_no_flow(lab: Lab, en
 
     host.run("nft", "delete table inet plait-host")
     for holder in lab.journal.relays("h1"):
-        holder.kill()
+        holder.signal(signal.SIGKILL)
+        assert holder.wait_gone(30)
     lab.pool.start_relay(host)  # It has only its disk.
     check_traffic(lab, engines)
 

@@ -1,40 +1,78 @@
-"""A host without an agent is the gateway of its containers, with a real Docker."""
+"""A host without an agent is upgraded while its containers have Docker's gateway bridge. The order counts."""
 
 import select
 import signal
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import cache
+from pathlib import Path
 
 import pytest
+from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import create_network
-from tests.lab.docker.containers import SERVE, page, says, start
+from tests.lab.docker.containers import SERVE, page, says, start, status, taking
 
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.errors import CommandError
-from plait.lab.image import IMAGE
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
+from plait.lab.pinger import Pinger
+from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 from plait.net import conntrack, namespaces
 
+pytestmark = pytest.mark.slow
+
+WITH_BRIDGE = "65159631"
+"""The last release that gave containers the bridge."""
 BRIDGE = "docker_gwbridge"
 LINK_LOCAL = "169.254.77.1"
 """A server of the lab that stands in for a cloud's metadata service."""
 LLDP = "01:80:c2:00:00:0e"
+CLOSES_SHOP = "INPUT", "-p", "tcp", "--dport", "7070", "-j", "DROP"
 UNGUARDED = {"udp", "gre", "tunnel", "link-local"}
 
 
 @pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
+def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack(WITH_BRIDGE, tmp_path_factory.mktemp("release"))
+
+
+@contextmanager
+def as_released(lab: Lab, release: Path) -> Iterator[None]:
+    """The controllers and relays that start in the block are those of the release."""
+    host = lab.host("h1")
+    places = f"--ovsdb=unix:{host.switch.db_socket}", f"--plugins={host.directory / 'plugins'}"
+    relay = [plait_command(), "docker", "relay", *places, f"--engine={host.docker_socket}"]
+    where = {"journal": host.journal.path, "log": host.directory / "relay.log", "namespace": host.namespace}
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setenv("PYTHONPATH", str(release))
+        patched.setattr(type(lab.pool), "start_relay", lambda *_: spawn(relay, name="h1/relay", **where))
+        yield
+
+
+def upgrade_relay(lab: Lab) -> None:
+    lab.journal.process("h1/relay").kill(signal.SIGTERM)
+    lab.pool.start_relay(lab.host("h1"))
+
+
+def upgrade_controller(lab: Lab) -> None:
+    lab.pool.kill("c1", signal.SIGTERM)
+    lab.pool.start_controller("c1")
+
+
+@pytest.fixture(scope="module")
+def lab(release: Path) -> Iterator[Lab]:
     with Lab.up(lab_name(), hosts=1, provider=True) as lab:
         lab.enable_host_uplink()
         netns.ip_batch([f"addr add {LINK_LOCAL}/32 dev lo"], namespace=lab.settings.fabric)
-        lab.pool.start(docker=True)
+        with as_released(lab, release):
+            lab.pool.start(docker=True)
         lab.frontend.run(lambda intent: intent.groups.create("closed"))
         yield lab
         assert "Traceback" not in lab.pool.log("c1").read_text()
@@ -159,15 +197,40 @@ def check_only_one_is_open(lab: Lab, engine: Engine) -> None:
         assert not has_egress(engine, container)
 
 
-def test_only_an_unfiltered_container_has_the_gateway_also_after_a_restart(lab: Lab, engine: Engine) -> None:
+def test_the_upgrade_loses_no_ping_and_opens_nothing(lab: Lab, engine: Engine) -> None:
     check_only_one_is_open(lab, engine)
-    with pytest.raises(CommandError, match="would bypass its security groups"):
-        start(engine, "web", "refused", "-lplait.groups=closed", "-p8081:80")
-    engine.docker("rm", "refused")
-    engine.kill_dockerd(signal.SIGTERM)
-    engine.start_dockerd(AS_INSTALLED)
+    start(engine, "web", "shop", "-lplait.service=shop:80", command=(*SERVE, "80"))
+    wait_until(lambda: taking(lab, "shop"), "the service exists", timeout_s=60)
+    lab.host("h1").run(plait_command(), "publish", "--service=shop", "7070:80")
+    lab.host("h1").run("iptables", "-I", *CLOSES_SHOP)
+    pings = Pinger(str(engine.namespaces()["open"]), [FAR_V4], interval_s=0.05).start()
+    try:
+        upgrade_relay(lab)
+        start(engine, "web", "between")
+        wait_until(lambda: passing(lab, engine, "between") == {"udp"}, "it has egress", timeout_s=60)
+        upgrade_controller(lab)
+        wait_until(lambda: "'open' still uses" in status(lab), "the notice is there", timeout_s=60)
+        start(engine, "web", "later", "-p8081:80", command=(*SERVE, "80"))
+        assert pings.wait_answered(8)
+    finally:
+        report = pings.stop(wait_s=10)
+    assert report.lost == 0, report
+    assert has_egress(engine, "later")
+    assert page(lab.provider.far, f"{lab.host('h1').address}:8081")
+    assert engine.docker("exec", "later", "cat", "/proc/net/dev").count("eth") == 1
     check_only_one_is_open(lab, engine)
-    assert (passing(lab, engine, "open"), passing(lab, engine, "chosen")) == ({"udp"}, UNGUARDED)
+    assert (passing(lab, engine, "between"), passing(lab, engine, "chosen")) == ({"udp"}, UNGUARDED)
+
+
+def test_a_port_of_all_hosts_stays_closed_until_the_firewall_admits_it(lab: Lab, engine: Engine) -> None:
+    at = f"{lab.host('h1').address}:7070"
+    engine.docker("rm", "--force", "shop")
+    start(engine, "web", "shop-2", "-lplait.service=shop:80", command=(*SERVE, "80"))
+    wait_until(lambda: taking(lab, "shop") == {"shop-2"}, "it is the backend", timeout_s=60)
+    wait_until(lambda: "7070/tcp is older" in status(lab), "it is reported", timeout_s=60)
+    assert not page(lab.provider.far, at)
+    lab.host("h1").run("iptables", "-D", *CLOSES_SHOP)
+    wait_until(lambda: page(lab.provider.far, at), "it answers", timeout_s=60)
 
 
 def test_a_group_closes_a_running_container_and_no_other(lab: Lab, engine: Engine) -> None:
@@ -180,13 +243,6 @@ def test_a_group_closes_a_running_container_and_no_other(lab: Lab, engine: Engin
         if port.workload == "open":
             lab.frontend.run(lambda intent, id=port.id: intent.ports.set(id, groups=()))
     wait_until(lambda: is_published(lab), "it is open again", timeout_s=60)
-
-
-def test_a_container_with_net_admin_needs_the_chosen_gateway(engine: Engine) -> None:
-    run = "run", "--rm", "--cap-add=NET_ADMIN", "-p8081:80"
-    with pytest.raises(CommandError, match=r"with NET_ADMIN .*plait\.gateway=docker"):
-        engine.docker(*run, "--network=web", IMAGE, "true")
-    assert "1 packets received" in engine.docker(*run, "--network=chosen", IMAGE, "ping", "-c1", FAR_V4)
 
 
 def test_the_other_users_of_the_bridge_are_not_guarded(lab: Lab, engine: Engine) -> None:
@@ -288,9 +344,54 @@ def test_the_bridge_leads_to_no_other_tenant(lab: Lab, engine: Engine) -> None:
         assert not says(engine, "exec", "open", "ping", "-c", "1", "-W", "1", address)
 
 
-def test_the_rules_end_with_the_last_automatic_gateway(lab: Lab, engine: Engine) -> None:
-    engine.docker("rm", "--force", *(engine.namespaces().keys() - {"chosen"}))
+def test_a_restart_does_not_evade_a_rule_for_the_bridge(lab: Lab, engine: Engine) -> None:
+    rule = "DOCKER-USER", "-i", BRIDGE, "-d", FAR_V4, "-j", "DROP"
+    lab.host("h1").run("iptables", "-I", *rule)
+    engine.docker("restart", "between")
+    assert not has_egress(engine, "between")
+    wait_until(lambda: "misses the host uplink" in status(lab), "the rule is reported", timeout_s=60)
+    lab.host("h1").run("iptables", "-D", *rule)
+    engine.docker("restart", "between")
+    assert has_egress(engine, "between")
+
+
+def test_a_restart_of_docker_ends_the_guard_and_opens_nothing(lab: Lab, engine: Engine) -> None:
+    engine.kill_dockerd(signal.SIGTERM)
+    engine.start_dockerd(AS_INSTALLED)
+    check_only_one_is_open(lab, engine)
     wait_until(
         lambda: "plait-relay" not in lab.host("h1").run("nft", "list tables"), "they end", timeout_s=60
     )
     assert passing(lab, engine, "chosen") == UNGUARDED
+    engine.docker("rm", "--force", "closed")
+    start(engine, "web", "closed", "-lplait.groups=closed")
+    assert has_egress(engine, "closed")
+
+
+def test_the_other_order_and_a_downgrade_give_containers_their_egress_back(release: Path) -> None:
+    with Lab.up(lab_name(), hosts=1, provider=True) as lab:
+        lab.enable_host_uplink()
+        with as_released(lab, release):
+            lab.pool.start(docker=True)
+        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+        create_network("web", engine)
+        start(engine, "web", "earlier")
+        upgrade_controller(lab)
+        wait_until(lambda: "relay of this host is too old" in status(lab), "it is reported", timeout_s=60)
+        start(engine, "web", "later")
+        with pytest.raises(CommandError, match="upgrade Plait there"):
+            start(engine, "web", "published", "-p8080:80")
+        assert has_egress(engine, "earlier")
+        upgrade_relay(lab)
+        wait_until(lambda: has_egress(engine, "later"), "it has egress", timeout_s=60)
+        assert has_egress(engine, "earlier")
+
+        host = lab.host("h1")
+        lab.journal.process("h1/relay").kill(signal.SIGTERM)
+        host.run(plait_command(), "docker", "relay", "--remove", f"--state-dir={host.directory / 'state'}")
+        lab.pool.kill("c1", signal.SIGTERM)
+        with as_released(lab, release):
+            lab.pool.start_controller("c1")
+            lab.pool.start_relay(host)
+        engine.docker("restart", "later")
+        wait_until(lambda: has_egress(engine, "later"), "it has the bridge", timeout_s=60)

@@ -94,6 +94,26 @@ def test_why_knows_that_a_container_leaves_by_its_hosts_gateway(pool: Cli) -> No
     assert "Docker and the firewall of host 'h4' decide" in answer
 
 
+@pytest.mark.parametrize(
+    ("foreign", "answer"),
+    [((), "older than the host uplink"), (("docker_gwbridge",), "Docker and the firewall")],
+)
+def test_why_knows_that_an_earlier_port_lacks_the_host_uplink(
+    pool: Cli, foreign: tuple[str, ...], answer: str
+) -> None:
+    async def upgrade() -> None:
+        async with closed_after(open_store(pool.url)) as store:
+            await Intent(store).ports.set("one", foreign_networks=foreign, lacks_host_uplink=True)
+
+    pool(*ADD)
+    pool.put(Put(keys.host("h4"), encode(LiveHost(name="h4", vtep="192.0.2.4", abilities=("host uplink",)))))
+    pool("network", "create", "web", "--subnet", "10.0.0.0/24")
+    pool("host-uplink", "enable", "web")
+    pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
+    asyncio.run(upgrade())
+    assert answer in pool("why", "one", "198.51.100.10").out
+
+
 def test_host_delete_leaves_nothing_of_a_driven_host_in_the_pool(pool: Cli) -> None:
     pool(*ADD)
     pool.put(Put(keys.claim("h4"), b"c1"), Put(keys.health("h4"), encode(Health(host="h4"))))

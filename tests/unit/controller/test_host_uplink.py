@@ -5,6 +5,7 @@ import dataclasses
 import random
 import socket
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from tests.unit.docker.adoption.servers import iptables
 
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
+from plait.agent.host_uplink.machine import UplinkMachine
 from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.orders import Order, Report
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
@@ -23,6 +25,7 @@ from plait.model import fault_kinds, formats
 from plait.model.host_uplink import SUBNETS, Listener
 from plait.model.policy import Protocol
 from plait.model.view.records import RoutedSubnet
+from plait.net.firewall import listing
 from plait.net.host_uplink.relay import Port
 from plait.net.host_uplink.ruleset import Target
 
@@ -71,7 +74,7 @@ class Machine:
 
 async def until(condition):
     async with asyncio.timeout(60):
-        while not condition():
+        while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.001)
 
 
@@ -105,7 +108,7 @@ async def test_the_last_order_arrives_whole_and_outlasts_the_relay(tmp_path):
 
 @pytest.mark.ci
 async def test_an_order_with_a_range_of_ports_ends_no_connection(tmp_path):
-    wanted = order(*range(10_000, 24_000))
+    wanted = order(*range(10_000, 27_000))
     assert len(msgspec.msgpack.encode(wanted)) > MAX_FRAME_BYTES
     async with connected(tmp_path / "order") as (_, channel, machine):
         await channel.call("uplink_order", wanted)
@@ -179,6 +182,21 @@ async def test_an_old_relay_is_reported_and_keeps_its_connection(tmp_path):
 def test_a_rule_is_missed_if_it_closes_only_the_bridge(rules, prefix, is_missed):
     host = Firewall([iptables("filter", *rules)], ["172.18.0.0/16"], {4: "eth0"})
     assert any(missed_rules(host, [prefix], ())) == is_missed
+
+
+async def test_an_earlier_port_is_served_only_if_the_input_chains_admit_it(monkeypatch):
+    async def served(*rules):
+        monkeypatch.setattr(listing, "read", lambda: [iptables("filter", *rules, tool="ip6tables")])
+        return {
+            port.listener.number
+            for port in (await machine._without_closed_ports(wanted, {"firewalls"})).ports
+        }
+
+    machine, wanted = UplinkMachine(Mock(), Mock()), order(80, 443, 8080).desired
+    ports = (dataclasses.replace(port, is_earlier=port.listener.number != 8080) for port in wanted.ports)
+    wanted = dataclasses.replace(wanted, ports=tuple(ports))
+    assert await served("INPUT -p tcp --dport 443 -j ACCEPT", "INPUT -j DROP") == {443, 8080}
+    assert await served("INPUT -p tcp --dport 22 -j DROP") == {80, 443, 8080}
 
 
 @pytest.mark.parametrize(("prefix", "is_missed"), [("fd00::/64", True), ("10.0.0.0/24", False)])

@@ -16,7 +16,7 @@ from plait.model.host_uplink import (
     version_of,
 )
 from plait.model.view.lens import Lens
-from plait.model.view.records import RoutedSubnet
+from plait.model.view.records import EarlierPublications, RoutedSubnet
 from plait.model.view.routed_subnets import candidates
 from plait.model.view.view import View
 from plait.net.host_uplink.relay import Port
@@ -28,6 +28,7 @@ class HostPort:
     """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay.
 
     `is_bound`: the container's engine holds it instead of the relay, or its address is not the host's.
+    `is_earlier`: see `earlier_ports.py`.
     """
 
     publication: str
@@ -36,6 +37,7 @@ class HostPort:
     target: Target
     is_translated: bool
     is_bound: bool = False
+    is_earlier: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,6 +102,7 @@ def _host_ports(
     network = None if service is None else lens.network(service.network)
     is_of_pods = network is not None and network.name == PODS_NETWORK
     inside = {version_of(ip) for ip in (publication.inside if service is None else service.ips)}
+    is_earlier = publication.id in (lens.get(EarlierPublications, "") or EarlierPublications()).ids
     reached = sorted(inside & exits.keys())
     for listener in publication.listeners if reached else ():
         version = version_of(listener.address)
@@ -119,7 +122,7 @@ def _host_ports(
         )
         target = target._replace(routed_from=publication.routed_from, is_of_pods=is_of_pods)
         is_bound = publication.is_bound or bool(publication.routed_from)
-        yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound)
+        yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound, is_earlier)
 
 
 def _routed_target(lens: Lens, publication: Publication, version: int) -> Target | None:

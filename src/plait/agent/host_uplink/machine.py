@@ -12,6 +12,7 @@ Rule 4: only the status needs the verdicts on the firewall, so they follow chang
 """
 
 import asyncio
+import dataclasses
 import socket
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
@@ -22,16 +23,19 @@ from typing import Any
 import structlog
 from msgspec.structs import replace
 
-from plait.agent.host_uplink.desired import DesiredUplink
+from plait.agent.host_uplink.desired import DesiredUplink, HostPort
+from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.firewall import HostFirewall
 from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
 from plait.agent.host_uplink.orders import Order, Report
 from plait.agent.host_uplink.ports import HeldPorts, Refusal
 from plait.agent.options.config import Config
+from plait.model.faults import Fault
 from plait.model.host_uplink import Listener
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
 from plait.net import nftables
+from plait.net.firewall import listing
 from plait.net.host_services import digest_of
 from plait.net.host_uplink import forwarding, link
 from plait.net.host_uplink.ruleset import TABLE
@@ -88,6 +92,8 @@ class UplinkMachine:
         self._firewall = HostFirewall()
         self._order: Order | None = None
         self._applied: DesiredUplink | None = None
+        self._earlier: list[HostPort] = []
+        self._closed: dict[HostPort, Fault] = {}
         self._suspects = set(_ALL)
         self._forwarding: dict[int, str] = {}
         self._foreign = nftables.ForeignChanges()
@@ -132,6 +138,7 @@ class UplinkMachine:
             if "link" in suspects:
                 self._update(links_changed_at=monotonic())
             try:
+                wanted = await self._without_closed_ports(wanted, suspects)
                 await self._apply(order, wanted, suspects)
                 self._applied = wanted
                 self._update(applied=_publications(wanted), fault="")
@@ -140,6 +147,21 @@ class UplinkMachine:
                 self._update(applied=None, fault=" ".join(str(error).split()))
                 self._suspects |= _ALL
             await self._wait_for_change(order, after_notices=bool(suspects))
+
+    async def _without_closed_ports(self, wanted: DesiredUplink, suspects: set[str]) -> DesiredUplink:
+        earlier = [port for port in wanted.ports if port.is_earlier and port.is_translated]
+        if not earlier:
+            self._closed = {}
+        elif earlier != self._earlier or "firewalls" in suspects or self._firewall.has_legacy_changed():
+            self._closed = await to_its_end(
+                lambda: closed_ports(earlier, listing.read(), link.internet_devices())
+            )
+        self._earlier = earlier
+        if not self._closed:
+            return wanted
+        return dataclasses.replace(
+            wanted, ports=tuple(port for port in wanted.ports if port not in self._closed)
+        )
 
     async def _apply(self, order: Order, wanted: DesiredUplink, suspects: set[str]) -> None:
         before, kernel, ports = self._applied, self._kernel, self._ports
@@ -174,7 +196,7 @@ class UplinkMachine:
             subnets = self._order.container_subnets if self._order else ()
             with suppress(*UNUSABLE):  # The link is gone. `_reconcile` restores it, and asks again.
                 await to_its_end(partial(self._firewall.judge, self._ports.held, subnets))
-            self._update(warnings=tuple(self._firewall.faults))
+            self._update(warnings=(*self._firewall.faults, *dict.fromkeys(self._closed.values())))
 
     async def _wait_for_change(self, applied: Order, *, after_notices: bool) -> None:
         """Return when the order has changed, when a notice has come, or within `CHECK_S`."""

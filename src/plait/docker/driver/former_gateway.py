@@ -2,7 +2,8 @@
 
 Docker's gateway bridge stood in for the host uplink then, but only for containers that no rule filtered.
 
-Rule 1: the ports of that time get `Port.lacks_host_uplink`, before the host uplink exists.
+Rule 1: the ports of that time get `Port.lacks_host_uplink`, before the host uplink exists. The published
+ports of that time are noted for `agent/host_uplink/earlier_ports.py`.
 Rule 2: a running container keeps the bridge. Its link there is down while an `obstacle` applies.
 Rule 3: at its next start, it gets the host uplink if it would have got the bridge, and if the host's firewall
 closes no less for the host uplink. It is an ordinary container from then on.
@@ -31,9 +32,10 @@ from plait.model.external import Publication
 from plait.model.faults import Fault
 from plait.model.host_uplink import SUBNETS, tunnel_ports, version_of
 from plait.model.messages import Message
-from plait.model.view.records import RoutedSubnet
+from plait.model.view.records import Change, EarlierPublications, RoutedSubnet
 from plait.net.docker.containers import Container, ListedContainer
 from plait.store import keys
+from plait.store.reads import read_below
 
 _EARLIER = Message("it was created before its host had the host uplink", "create it again")
 _RESTART = Message("it was started before its host had the host uplink", "restart it")
@@ -98,15 +100,29 @@ class FormerGateway:
     async def close_ports(self) -> None:
         """Apply rule 1. Raises IntentError, StoreError."""
         dockers, host = await self._networks.all(), self._site.config.host
-        if not (earlier := [docker for docker in dockers if docker.earlier_containers is None]):
+        earlier = [docker for docker in dockers if docker.earlier_containers is None]
+        is_first_time = bool(earlier) and len(earlier) == len(dockers)
+        await self._note_publications(is_first_time=is_first_time)
+        if not earlier:
             return
         networks = {docker.network for docker in earlier}
         for port in self._records.find_all(Port, keys.bound.prefix(host)):
-            if port.network in networks or (len(earlier) == len(dockers) and not is_of_docker(port)):
+            if port.network in networks or (is_first_time and not is_of_docker(port)):
                 await self._set_closed(port, is_closed=True)
         await self._site.own.stored()
         for docker in earlier:
             await self._set_earlier(docker, UNLISTED)
+
+    async def _note_publications(self, *, is_first_time: bool) -> None:
+        noted = self._site.engine.view.get(EarlierPublications, "")
+        if not is_first_time and noted is None:
+            return
+        ids = frozenset[str]()
+        if (uplink := await find_host_uplink(self._site.store)) is not None:
+            prefix = keys.publication_on_network.prefix(uplink.id)
+            ids = frozenset(found.id for found in await read_below(self._site.store, Publication, prefix))
+        ids = ids if noted is None else ids & noted.ids
+        self._site.engine.change([Change(EarlierPublications, "", EarlierPublications(ids) if ids else None)])
 
     async def list_earlier(self, _: str) -> bool:
         """Record which of Docker's containers are earlier ones. Raises StoreError, and as `DockerEngine`."""
@@ -197,7 +213,7 @@ class FormerGateway:
         elif closed:  # Rule 4 has closed a later container.
             for port in closed:
                 await self._set_closed(port, is_closed=False)
-        elif joined and any([(await self._membership(*each)).has_host_uplink for each in joined]):
+        elif had_it and any([(await self._membership(*each)).has_host_uplink for each in joined]):
             for docker in (docker for docker in had_it if docker.earlier_containers != UNLISTED):
                 others = (id for id in docker.earlier_containers or () if id != container.id)
                 await self._set_earlier(docker, tuple(others))

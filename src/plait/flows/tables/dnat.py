@@ -13,7 +13,7 @@ class EnterTable(TableDeclaration, table=Table.ENTER):
     has a MAC, which these flows match, too. That separates the flows of equal priority.
     """
 
-    matches = f"reg0 reg2 reg11 eth_dst eth_src ip_frag {PROTOCOL} {ADDRESSES} {PORTS}"
+    matches = f"reg0 reg2 reg11 eth_dst eth_src ip_frag in_port {PROTOCOL} {ADDRESSES} {PORTS}"
     next_tables = (Table.ENTER_FIT, Table.LOCAL, Table.L2)
     returns = (
         Return(
@@ -73,7 +73,9 @@ class EnterFitTable(TableDeclaration, table=Table.ENTER_FIT):
     groups. Its DOMAIN is 0, so its source is a member of no group.
     """
 
-    matches = f"reg0 reg2 reg11 ct_nw_proto ct_state eth_dst eth_src nw_ttl {PROTOCOL} {ADDRESSES} {PORTS}"
+    matches = (
+        f"reg0 reg2 reg11 ct_nw_proto ct_state eth_dst eth_src in_port nw_ttl {PROTOCOL} {ADDRESSES} {PORTS}"
+    )
     next_tables = (Table.ENTER_BACKEND, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE, Table.TRANSPORT)
     miss = "drop: no endpoint here has the address"
 

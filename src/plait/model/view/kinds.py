@@ -24,6 +24,7 @@ from plait.model.view.records import (
     Claim,
     CollectorPorts,
     DirectHere,
+    EarlierPublications,
     HostServices,
     Key,
     KeyKind,
@@ -256,6 +257,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     # The agent's own state.
     Number: ViewKind("number", "number", _by("numbers", "space"), is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
+    EarlierPublications: ViewKind("earlier publications", "earlier-publications", is_own=True),
     RoutedSubnet: ViewKind("routed subnet", "routed-subnet", is_own=True),
     Throttle: ViewKind("restraint", "restraint", is_own=True),
     ContainerDns: ViewKind("container", "container-dns", _by("containers of namespace", "namespace")),

@@ -46,6 +46,7 @@ _CoreKey = Literal[
     "restraint",
     "remote prefix",
     "routed subnet",
+    "earlier publications",
     "router",
     "rule",
     "service",
@@ -245,6 +246,12 @@ class RoutedSubnet(msgspec.Struct, frozen=True, gc=False):
     gateway: str
     uplink: str
     router_mac: str | None
+
+
+class EarlierPublications(msgspec.Struct, frozen=True):
+    """The published ports that are older than this host's host uplink. The record's id is empty."""
+
+    ids: frozenset[str] = frozenset()
 
 
 class PeerPorts(msgspec.Struct, frozen=True):

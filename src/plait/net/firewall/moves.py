@@ -148,15 +148,22 @@ def closes_only_proxy(tables: Sequence[Table], packet: Packet, bridge: str = "")
     if has_dockers_rules(own, packet.version, bridge):
         return None
 
-    def refusals(hook: str, sent: Packet) -> Iterator[str]:
-        # A ban counts where it would be lost, but does not replace a rule that closes the port.
-        choose = likeliest if hook == "input" else estimate
-        likely = (choose(decisions(table, base, sent)) for table in own for base in table.at(hook))
-        return (each.rule for each in likely if each.verdict != ACCEPT)
-
-    if any(refusals("forward", replace(packet, departure=DEVICE, states=TRANSLATED))):
+    if any(_refusals(own, "forward", replace(packet, departure=DEVICE, states=TRANSLATED))):
         return None
-    return next(refusals("input", replace(packet, port=packet.original_port, departure="")), None)
+    return closes_input(own, packet)
+
+
+def closes_input(tables: Sequence[Table], packet: Packet) -> str | None:
+    """Return the rule that would refuse a client of a published port, if a program of the host served it."""
+    own = [table for table in tables if packet.version in table.versions]
+    return next(_refusals(own, "input", replace(packet, port=packet.original_port, departure="")), None)
+
+
+def _refusals(tables: Sequence[Table], hook: str, packet: Packet) -> Iterator[str]:
+    # A ban counts where it would be lost, but does not replace a rule that closes the port.
+    choose = likeliest if hook == "input" else estimate
+    likely = (choose(decisions(table, base, packet)) for table in tables for base in table.at(hook))
+    return (each.rule for each in likely if each.verdict != ACCEPT)
 
 
 def _of_operator(table: Table, base: Chain, packet: Packet) -> list[Decision]:
