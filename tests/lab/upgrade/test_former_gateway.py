@@ -342,6 +342,7 @@ def test_the_bridge_leads_to_no_other_tenant(lab: Lab, engine: Engine) -> None:
         _, address = on_bridge(engine, neighbour)
         host.run("ping", "-c", "1", "-W", "10", address)
         assert not says(engine, "exec", "open", "ping", "-c", "1", "-W", "1", address)
+    host.run("iptables", "-D", "FORWARD", "-j", "ACCEPT")
 
 
 def test_a_restart_does_not_evade_a_rule_for_the_bridge(lab: Lab, engine: Engine) -> None:

@@ -18,7 +18,7 @@ from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.orders import Order, Report
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
 from plait.controller.docker.gateway_firewall import Firewall, missed_rules
-from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink
+from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, relays_machine
 from plait.controller.listener import HostConnections
 from plait.docker.driver.protocol import PortBinding
 from plait.model import fault_kinds, formats
@@ -26,6 +26,7 @@ from plait.model.host_uplink import SUBNETS, Listener
 from plait.model.policy import Protocol
 from plait.model.view.records import RoutedSubnet
 from plait.net.firewall import listing
+from plait.net.host_uplink import firewalls
 from plait.net.host_uplink.relay import Port
 from plait.net.host_uplink.ruleset import Target
 
@@ -184,6 +185,17 @@ def test_a_rule_is_missed_if_it_closes_only_the_bridge(rules, prefix, is_missed)
     assert any(missed_rules(host, [prefix], ())) == is_missed
 
 
+@pytest.mark.parametrize("devices", [["docker_gwbridge"], ["docker_gwbridge", "plait-host"]])
+def test_a_relay_reports_a_rule_that_misses_new_containers(tmp_path, monkeypatch, devices):
+    monkeypatch.setattr(firewalls, "egress_probes", list)
+    firewall = relays_machine(tmp_path)._firewall
+    firewall._tables = [iptables("filter", *(f"DOCKER-USER -i {device} -j DROP" for device in devices))]
+    firewall.judge((), [ContainerSubnet("red", SUBNET.prefix)])
+    assert [fault.kind for fault in firewall.faults] == [fault_kinds.RULE_ONLY_FOR_BRIDGES][
+        len(devices) - 1 :
+    ]
+
+
 async def test_an_earlier_port_is_served_only_if_the_input_chains_admit_it(monkeypatch):
     async def served(*rules):
         monkeypatch.setattr(listing, "read", lambda: [iptables("filter", *rules, tool="ip6tables")])
@@ -192,7 +204,7 @@ async def test_an_earlier_port_is_served_only_if_the_input_chains_admit_it(monke
             for port in (await machine._without_closed_ports(wanted, {"firewalls"})).ports
         }
 
-    machine, wanted = UplinkMachine(Mock(), Mock()), order(80, 443, 8080).desired
+    machine, wanted = UplinkMachine(Mock(), Mock(), Mock()), order(80, 443, 8080).desired
     ports = (dataclasses.replace(port, is_earlier=port.listener.number != 8080) for port in wanted.ports)
     wanted = dataclasses.replace(wanted, ports=tuple(ports))
     assert await served("INPUT -p tcp --dport 443 -j ACCEPT", "INPUT -j DROP") == {443, 8080}

@@ -1,6 +1,6 @@
 """Keeps Plait's rules in the host's own firewall, and knows what the operator's rules block."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.missed_rules import ContainerSubnet, missed_rule
@@ -19,9 +19,11 @@ class HostFirewall:
     """The firewall as it was last read. Calls block, and raise `UNUSABLE` of `machine.py`.
 
     `bridges`: Docker's, which may have any name. `judge` may run beside `open`, in another thread.
+    `former`: see `only_for_bridges`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, former: Collection[str] = ()) -> None:
+        self._former = former
         self.bridges = frozenset[str]()
         self.faults: list[Fault] = []
         self._tables: list[Table] = []
@@ -50,7 +52,9 @@ class HostFirewall:
         if (probes := firewalls.egress_probes()) != self._probes:
             self._probes, self._of_egress = probes, list(closures.of_egress(tables, probes))
         self._missed = {
-            subnet: self._missed[subnet] if subnet in self._missed else missed_rule(tables, subnet)
+            subnet: self._missed[subnet]
+            if subnet in self._missed
+            else missed_rule(tables, subnet, self._former)
             for subnet in subnets
         }
         devices = {EVERY_ADDRESS[version]: name for version, name in link.internet_devices().items()}

@@ -78,18 +78,19 @@ def machine_of(config: Config) -> "UplinkMachine":
             None if is_plain else str(config.mesh),
             has_resolver=config.docker and config.dns and config.host_services and not config.dns_upstreams,
         ),
+        HostFirewall(),
     )
 
 
 class UplinkMachine:
     """The `Machine` of this process's own host."""
 
-    def __init__(self, ports: HeldPorts, kernel: KernelUplink) -> None:
+    def __init__(self, ports: HeldPorts, kernel: KernelUplink, firewall: HostFirewall) -> None:
         self.report = Report(versions=link.versions())
         self.on_report: Callable[[], None] = lambda: None
         self._ports = ports
         self._kernel = kernel
-        self._firewall = HostFirewall()
+        self._firewall = firewall
         self._order: Order | None = None
         self._applied: DesiredUplink | None = None
         self._earlier: list[HostPort] = []

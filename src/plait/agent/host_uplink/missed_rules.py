@@ -1,6 +1,6 @@
 """The warnings about rules in DOCKER-USER that miss this host's containers. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from plait.model import fault_kinds
@@ -44,10 +44,12 @@ def container_subnets(view: View) -> Iterator[ContainerSubnet]:
         yield ContainerSubnet(network.name, subnet.prefix, False, network.is_host_routed, hidden)
 
 
-def missed_rule(tables: Sequence[Table], subnet: ContainerSubnet) -> Fault | None:
-    """Return a warning if a rule that closes containers misses a subnet."""
+def missed_rule(
+    tables: Sequence[Table], subnet: ContainerSubnet, former: Collection[str] = ()
+) -> Fault | None:
+    """Return a warning if a rule that closes containers misses a subnet. `former`: see `only_for_bridges`."""
     rules = closing_rules(tables, subnet.prefix)
-    kind, missed = fault_kinds.RULE_ONLY_FOR_BRIDGES, list(only_for_bridges(rules, subnet.prefix))
+    kind, missed = fault_kinds.RULE_ONLY_FOR_BRIDGES, list(only_for_bridges(rules, subnet.prefix, former))
     if not subnet.is_routed:
         missed += missing_translated(rules, subnet.prefix, subnet.hidden_ports)
         is_wanted = subnet.should_be_routed

@@ -19,6 +19,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from plait.agent.host_uplink.firewall import HostFirewall
 from plait.agent.host_uplink.kernel import KernelUplink
 from plait.agent.host_uplink.machine import UplinkMachine
 from plait.agent.host_uplink.orders import Order, Report
@@ -27,6 +28,7 @@ from plait.controller.docker.channel import Channel, Handlers, is_unknown_call
 from plait.controller.listener import HostConnections
 from plait.model import checks, fault_kinds, formats
 from plait.model.checks import Invalid
+from plait.model.docker import GATEWAY_BRIDGE
 from plait.model.faults import Fault
 from plait.model.host_uplink import Listener
 from plait.net.files import write_secret
@@ -44,7 +46,9 @@ _SAVES_AGAIN_S = 5.0
 def relays_machine(state_dir: Path) -> UplinkMachine:
     """Return the machine's half for the relay with this folder."""
     ports = HeldPorts(state_dir / "ports.sock", state_dir, {})
-    return UplinkMachine(ports, KernelUplink("host uplink of the relay", None))
+    return UplinkMachine(
+        ports, KernelUplink("host uplink of the relay", None), HostFirewall([GATEWAY_BRIDGE])
+    )
 
 
 def remove(state_dir: Path) -> None:

@@ -1,12 +1,12 @@
 """Docker's plugin for networks and addresses.
 
-protocol      calls and answers of Docker's plugin protocol, as types
-plugin        answers the calls
-networks      the network in Plait behind each Docker network of this host, and Docker's address pools
-starting      the container that is starting
-endpoints     a container's endpoint is an attachment of this host
-routes        the routes that an endpoint gives its container
-published     `docker run -p`
+protocol        calls and answers of Docker's plugin protocol, as types
+plugin          answers the calls
+networks        the network in Plait behind each Docker network of this host, and Docker's address pools
+starting        the container that is starting
+endpoints       a container's endpoint is an attachment of this host
+routes          the routes that an endpoint gives its container
+published       `docker run -p`
 former_gateway  the containers from before a host without an agent had the host uplink
-package       the plugin for swarms
+package         the plugin for swarms
 """

@@ -61,8 +61,11 @@ def missing_translated(rules: Sequence[str], prefix: str, ports: Collection[int]
             yield rule
 
 
-def only_for_bridges(rules: Sequence[str], prefix: str) -> Iterator[str]:
-    """Yield the rules for all of Docker's subnets or bridges, unless another one names this subnet."""
+def only_for_bridges(rules: Sequence[str], prefix: str, former: Collection[str] = ()) -> Iterator[str]:
+    """Yield the rules for all of Docker's subnets or bridges, unless another one names this subnet.
+
+    `former`: the bridges that have carried the egress of Plait's containers on this host.
+    """
     own = span(prefix)
     if own.version == 6 or any(
         DEVICE in _values(rule, "-[io]") or any(each.covers(own) for each in _prefixes(rule))
@@ -71,7 +74,7 @@ def only_for_bridges(rules: Sequence[str], prefix: str) -> Iterator[str]:
         return
     for rule in rules:
         is_for_pools = any(each.covers(span(_FIRST_POOLS)) for each in _prefixes(rule))
-        if is_for_pools or not {"br-+", "br+"}.isdisjoint(_values(rule, "-[io]")):
+        if is_for_pools or not {"br-+", "br+", *former}.isdisjoint(_values(rule, "-[io]")):
             yield rule
 
 
