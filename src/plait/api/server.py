@@ -5,7 +5,7 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,24 +19,23 @@ from plait.api.access.audit import AuditLog
 from plait.api.app import HEADERS, Api
 from plait.api.http import OWNER
 from plait.api.running.job import Terminals
+from plait.api.tls import Certificate
 from plait.api.websocket import MAX_MESSAGE_BYTES
-from plait.cluster.files import write
-from plait.cluster.pki import certificates
-from plait.input_file import load_key_pair
+from plait.cluster.pki import inventory, reporting
 from plait.intent import Intent
 from plait.model.checks import Invalid
+from plait.model.entities import Problem
 from plait.net.notify import Notifier
 from plait.net.unix_socket import SocketUnusable, bound_at, sole_owner
 from plait.operations.operation import Context
+from plait.store.api import Store
+from plait.tasks import until_one_ends
 
 log = structlog.get_logger("plait.api")
 
 HEADER_TIMEOUT_S = 30
 STOP_TIMEOUT_S = 5
 _LAST_MESSAGES_S = 1
-LIFETIME_DAYS = 820
-"""Apple's systems refuse a server's certificate that lasts longer than 825 days."""
-RENEWAL_S = 30 * certificates.DAY_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +45,7 @@ class Listener:
     host: str
     port: int
     tls: ssl.SSLContext | None = None
-    certificate: Path | None = None
+    certificate: Certificate | None = None
 
 
 async def serve(
@@ -65,18 +64,20 @@ async def serve(
         Intent(store).load()
         api = Api(settings, terminals, store, audit, rate)
         servers = {local: _Server(api.app(OWNER), None)}
-        where = {"socket": str(unix)}
+        where, work = {"socket": str(unix)}, []
         if listener is not None:
             port = stack.enter_context(_tcp_socket(listener))
             servers[port] = _Server(api.app(None), listener.tls)
             host = f"[{listener.host}]" if ":" in listener.host else listener.host
             where["url"] = f"{'https' if listener.tls else 'http'}://{host}:{port.getsockname()[1]}"
-            where["certificate"] = str(listener.certificate or "none")
+            where["certificate"] = str(listener.certificate.for_clients if listener.certificate else "none")
+            if listener.certificate:
+                work.append(_report(store, listener.certificate, port.getsockname()[1]))
         serving = asyncio.gather(*(server.serve([bound]) for bound, server in servers.items()))
         log.info("listening", **where)
         Notifier().ready()
         try:
-            await api.run()
+            await until_one_ends(api.run(), *work)
         finally:
             api.stopping.set()
             for server in servers.values():
@@ -84,6 +85,17 @@ async def serve(
             await serving
             await api.runner.finish()
             await store.close()
+
+
+async def _report(store: Store, certificate: Certificate, port: int) -> None:
+    """Renew the port's certificate and report its faults, for ever."""
+    host = socket.gethostname()
+
+    async def examine() -> list[Problem]:
+        faults = inventory.faults(certificate.rows(now := time.time()), now)
+        return [fault.of(reporting.KIND, f"the API on {host}") for fault in faults]
+
+    await reporting.Reporter(store, f"api/{host}:{port}", examine).run()
 
 
 class _Server(uvicorn.Server):
@@ -171,44 +183,3 @@ def _tcp_socket(listener: Listener) -> socket.socket:
     # Connections inherit it. Without it, the body of each answer waits 40 ms for the ACK of its header.
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return bound
-
-
-def tls_context(certificate: Path, key: Path) -> ssl.SSLContext:
-    """Return the server's side of TLS 1.2 or newer. Raises Invalid."""
-    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    try:
-        load_key_pair(made, certificate, key)
-    except ssl.SSLError as error:
-        raise Invalid(
-            f"{certificate} and {key} are not a certificate and its key, because {error}",
-            "name PEM files without a password",
-        ) from None
-    except OSError as error:
-        raise Invalid(
-            f"{error.filename} can't be read ({error.strerror})", "correct --tls-cert or --tls-key"
-        ) from None
-    return made
-
-
-def own_certificate(folder: Path, host: str) -> tuple[Path, Path]:
-    """Return the files of a self-signed certificate and of its key, for `host` and this machine's names.
-
-    Clients trust this very certificate, so it stays until it nears its end or lacks `host`. Raises Invalid.
-    """
-    certificate, key = folder / "api.crt", folder / "api.key"
-    now = time.time()
-    with suppress(OSError, ValueError):
-        tls_context(certificate, key)
-        kept = certificate.read_bytes()
-        if certificates.is_for(kept, host) and now + RENEWAL_S < certificates.expires_at(kept):
-            return certificate, key
-    hosts = dict.fromkeys((host, socket.gethostname(), socket.getfqdn(), "localhost", "127.0.0.1", "::1"))
-    made = certificates.self_signed("plait api", list(hosts), now=now, days=LIFETIME_DAYS)
-    try:
-        write(key, made.key, mode=0o600)
-        write(certificate, made.certificate)
-    except OSError as error:
-        raise Invalid(
-            f"{certificate} can't be written ({error.strerror})", "choose another --state-dir"
-        ) from None
-    return certificate, key

@@ -14,6 +14,7 @@ import gc
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from operator import itemgetter
 
 import click
@@ -203,6 +204,8 @@ def main() -> None:
     interrupts.listen()
     _report_membership(sys.argv[1:])
     code = run(sys.argv[1:])
+    if code == 1 and sys.argv[1:2] != ["doctor"]:
+        _report_certificates()
     # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
     gc.freeze()
     sys.exit(code)
@@ -221,6 +224,21 @@ def _report_membership(args: Sequence[str]) -> None:
 
         for problem, remedy in faults(Path(folder)):
             click.echo(f"plait: warning: {problem}: {remedy}", err=True)
+
+
+def _report_certificates() -> None:
+    """Print a member's certificates that are not valid now, which are the likely cause of a failure."""
+    if os.path.exists(CLUSTER_FILE):
+        import time
+        from pathlib import Path
+
+        from plait.cluster.files import Files
+        from plait.cluster.pki import inventory
+
+        with suppress(OSError):  # Only root may be allowed to read the folder.
+            rows = inventory.of_member(Files(Path(CLUSTER_FILE).parent), "")
+            for fault in inventory.invalid_now(rows, time.time()):
+                click.echo(f"plait: {fault}", err=True)
 
 
 def run(args: Sequence[str]) -> int:

@@ -5,7 +5,10 @@
     controller    to hosts: a controller; each signs its own at its start   a controller, in memory
 
 Open vSwitch compares no names, but only controllers' certificates are valid for servers, so no host can pose
-as one. Nothing renews a host's certificate, so it lasts as long as the CA, and the store revokes it.
+as one. Nothing renews a host's certificate, so it has no end, like the CA, and the store revokes it.
+
+The CA of an earlier version has an end, and is renewed in memory. OVSDB can't replace a host's copy of it, so
+controllers report the hosts that have to be added again.
 
 Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` creates the
 host's key, because Open vSwitch can't request a certificate.
@@ -16,16 +19,20 @@ each host's certificate, which revokes it without a revocation list.
 
 import ssl
 import tempfile
+import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
 from plait.cluster.files import Paths
-from plait.cluster.pki import certificates
-from plait.cluster.pki.certificates import AUTHORITY_DAYS, Identity
+from plait.cluster.pki import certificates, inventory, reporting
+from plait.cluster.pki.certificates import Identity
 from plait.controller.docker.channel import PROTOCOL
+from plait.intent.cluster.host_states import read_pool
 from plait.model.checks import Invalid
+from plait.model.entities import Problem
 from plait.model.pool import Controller
+from plait.store.api import Store
 
 _SWITCH, _CONTROLLER = "switch:", "controller"
 
@@ -63,7 +70,7 @@ class PoolCA:
             is_whole = False
         if not is_whole:
             raise Invalid(f"the CA in {folder} is damaged", way_out)
-        return cls(folder, identity)
+        return cls(folder, certificates.without_end(identity))
 
     @property
     def fingerprint(self) -> str:
@@ -80,13 +87,46 @@ class PoolCA:
 
     def issue(self, host: str, now: float) -> Identity:
         """Return a new key for a host, with its certificate."""
-        return certificates.issue(self.identity, _SWITCH + host, now=now, days=AUTHORITY_DAYS)
+        return certificates.issue(self.identity, _SWITCH + host, now=now, days=None)
+
+    def own_problems(self, controller: str, now: float) -> list[Problem]:
+        """Return the problems of the files in `folder`, which the controller's next start needs."""
+        paths = _paths(self.folder)
+        row = inventory.Row(
+            inventory.POOL_CA, paths.certificate, paths.key, in_force=self.identity.certificate
+        )
+        return [
+            fault.of(reporting.KIND, f"controller {controller}") for fault in inventory.faults([row], now)
+        ]
+
+    async def problems_of_hosts(self, store: Store, now: float) -> list[Problem]:
+        """Return the problems of the hosts whose copy of the CA ends soon. Raises StoreError."""
+
+        def problems(host: str) -> list[Problem]:
+            faults = inventory.faults([inventory.of_pool_host(host, self.identity.certificate)], now)
+            return [fault.of(reporting.KIND, f"host {host}") for fault in faults]
+
+        if not problems(""):
+            return []
+        hosts = sorted((await read_pool(store)).hosts.items())
+        return [problem for name, host in hosts if not host.is_lasting for problem in problems(name)]
+
+    def reporters(self, store: Store, controller: str) -> list[reporting.Reporter]:
+        """Return the tasks that show both kinds of problems in `plait status`."""
+
+        async def own() -> list[Problem]:
+            return self.own_problems(controller, time.time())
+
+        return [
+            reporting.Reporter(store, f"controller/{controller}", own),
+            reporting.Reporter(store, "pool", lambda: self.problems_of_hosts(store, time.time())),
+        ]
 
     def server_context(self, address: str, now: float) -> ssl.SSLContext:
         """Return the TLS context of a controller's sockets. Clients need a certificate from this CA."""
-        own = certificates.issue(
-            self.identity, _CONTROLLER, now=now, addresses=[address], days=AUTHORITY_DAYS
-        )
+        # The certificate must also be valid after a clock that was ahead is set right.
+        since = min(now, certificates.begins_at(self.identity.certificate) + certificates.TOLERANCE_S)
+        own = certificates.issue(self.identity, _CONTROLLER, now=since, addresses=[address], days=None)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.set_alpn_protocols([PROTOCOL])
         context.verify_mode = ssl.CERT_REQUIRED

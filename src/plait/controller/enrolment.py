@@ -85,7 +85,7 @@ async def enrol(
     contents[SCRIPT] = join_script(host, controllers, contents, now=time.time()).encode()
     try:
         files.Files(folder).check_room()
-        pinned = replace(host, certificate=certificates.fingerprint(identity.certificate))
+        pinned = replace(host, certificate=certificates.fingerprint(identity.certificate), is_lasting=True)
         await add_host(store, pinned, replaces=replaces)
         for name, content in contents.items():
             files.write(folder / name, content, mode=0o600 if name in (KEY, SCRIPT) else 0o644)

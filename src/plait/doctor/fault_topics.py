@@ -145,8 +145,8 @@ MEANINGS = {
     "store-frozen": "a host keeps its former flows, because its store is frozen",
     "switch-database": "the agent can't use the database of Open vSwitch",
     "switch-flows": "the agent can't install its flows in Open vSwitch",
-    "tls-expired": "a certificate of this host has expired",
-    "tls-expiring": "a certificate of this host expires soon",
+    "tls-expired": "a certificate of a host, the API or a controller has expired",
+    "tls-expiring": "a certificate of a host, the API or a controller expires soon",
     "view": "the agent has not yet loaded all networks and rules that its host needs",
 }
 """By code, for the kinds whose `text` says too little without its values."""

@@ -274,20 +274,6 @@ TWO_MANAGERS = _warning(
     "the cluster has two managers, and stops taking changes when either fails",
     "'plait cluster promote' a third host, or demote one",
 )
-TLS_KEY_MISMATCH = FaultKind(
-    "tls-key-mismatch", "{file} and {key} are no certificate with its key", "{replace_it}"
-)
-TLS_UNREADABLE = FaultKind(
-    "tls-unreadable", "{file} can't be used ({error})", "restore the file, or {replace_it}"
-)
-TLS_EXPIRED = FaultKind(
-    "tls-expired", "{file} expired at {time}", "if this host's clock is right, {renew_it}"
-)
-TLS_NOT_YET_VALID = FaultKind(
-    "tls-not-yet-valid", "{file} is not valid before {time}", "set this host's clock, or else {renew_it}"
-)
-TLS_EXPIRING = _warning("tls-expiring", "{file} expires at {time}", "{renew_it}")
-TLS_UNKNOWN_CA = FaultKind("tls-unknown-ca", "no CA in {ca_file} has signed {file}", "{replace_it}")
 TLS_KEY_READABLE = _warning("tls-key-readable", "all users can read {key}", "chmod o= {key}")
 PROMOTION_UNFINISHED = FaultKind(
     "promotion-unfinished",
@@ -319,6 +305,11 @@ MANAGER_CLOSED = FaultKind(
 )
 STORE_SILENT = FaultKind(
     "store-silent", "{url} gives no answer ({error})", "start the store, or correct option store"
+)
+STORE_UNTRUSTED = FaultKind(
+    "store-untrusted",
+    "this host and the store don't accept each other's certificates",
+    "check both clocks, and run 'plait doctor certificates' on both hosts",
 )
 HOST_REMOVED = FaultKind("host-removed", REMOVED, REJOIN)
 ETCD_SILENT = FaultKind(

@@ -163,10 +163,19 @@ class EarlyRenewals(Part):
                 if isinstance(event, Changes) or (isinstance(event, Full) and event.items):
                     self._is_split = True
 
+    def _has_invalid_certificate(self) -> bool:
+        """An open connection outlasts its certificate, as after a clock was set right."""
+        codes = fault_kinds.TLS_EXPIRED.code, fault_kinds.TLS_NOT_YET_VALID.code
+        return any(problem.code in codes for problem in self._faults.reported)
+
     async def _renew(self) -> None:
         async for retry in Retry(first_s=2 * CHECK_EVERY_S, last_s=20.0):
             was_split, self._is_split = self._is_split, False
-            if self._faults.state("store", "ok") == "ok" and not was_split:
+            if (
+                self._faults.state("store", "ok") == "ok"
+                and not was_split
+                and not self._has_invalid_certificate()
+            ):
                 retry.succeeded()
             else:
                 with suppress(services.MachineError, OSError):  # The timer starts it later.

@@ -820,3 +820,36 @@ NOTICES = frozenset(
     kind.code for kind in globals().values() if isinstance(kind, FaultKind) and kind.is_notice
 )
 """An older agent reports these codes among its problems."""
+
+# -- certificates
+
+TLS_KEY_MISMATCH = FaultKind(
+    "tls-key-mismatch",
+    "{file} and {key} are no certificate with its key",
+    "{replace_it}",
+    check="certificates",
+)
+TLS_UNREADABLE = FaultKind(
+    "tls-unreadable",
+    "{file} can't be used ({error})",
+    "restore the file, or {replace_it}",
+    check="certificates",
+)
+TLS_EXPIRED = FaultKind(
+    "tls-expired",
+    "{file} expired at {time}",
+    "if this host's clock is right, {renew_it}",
+    check="certificates",
+)
+TLS_NOT_YET_VALID = FaultKind(
+    "tls-not-yet-valid",
+    "{file} is not valid before {time}",
+    "set this host's clock, or else {renew_it}",
+    check="certificates",
+)
+TLS_EXPIRING = FaultKind(
+    "tls-expiring", "{file} expires at {time}", "{renew_it}", is_warning=True, check="certificates"
+)
+TLS_UNKNOWN_CA = FaultKind(
+    "tls-unknown-ca", "no CA in {ca_file} has signed {file}", "{replace_it}", check="certificates"
+)

@@ -66,6 +66,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
 
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):
     """The settings that all hosts share. `authorities`: CA certificates in PEM; the first one signs.
+    Managers may have renewed copies of them.
 
     `mesh_port`, `mesh_network`, `path_mtu_bytes`: the agents' options; None leaves them to each host.
     """

@@ -41,7 +41,7 @@ def needs_agent(host: str) -> str:
 
 class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
     """A host whose switch connects to the pool. `certificate`: the fingerprint of the only one that it may
-    present.
+    present. `is_lasting`: that one and its copy of the CA have no end, unlike those of earlier versions.
 
     The other fields are the options of an agent of the same names.
     """
@@ -59,6 +59,7 @@ class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
     direct_ranges: tuple[str, ...] = ()
     direct_gateways: tuple[str, ...] = ()
     direct_nat: tuple[str, ...] = ()
+    is_lasting: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "host")

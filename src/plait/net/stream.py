@@ -18,6 +18,9 @@ _SILENCE = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 2, socket.TCP_USER_TIM
 """The kernel probes an idle connection, and ends it after 12 s without an answer (tcp(7))."""
 _FORMS = "unix:/path/to/socket, tcp:host:port or ssl:host:port"
 
+OUTSIDE_LIFETIME = (9, 10)
+"""OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
+
 
 class Unreachable(Exception):
     """Nothing answers at `target`. `reason` has the cause and the remedy."""
@@ -151,6 +154,10 @@ def _explain(parsed: UnixTarget | TcpTarget, error: OSError) -> str:
 
 def _way_out_of_tls(error: ssl.SSLError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
+        if error.verify_code in OUTSIDE_LIFETIME:
+            return (
+                f"{error.verify_message}: check both clocks, or else renew the peer's certificate or the CA"
+            )
         return "the peer's certificate is not signed by the given CA"
     return "does the peer speak TLS on this port, and does it trust our certificate?"
 

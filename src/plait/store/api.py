@@ -113,6 +113,10 @@ class StoreUnavailable(StoreError):
     """The store can't be reached or gave no answer in time. Nothing is known about a commit under way."""
 
 
+class StoreUntrusted(StoreUnavailable):
+    """The store runs, but it or this client has refused the other's certificate."""
+
+
 class StoreDenied(StoreError):
     """The store's user has no right to one of the keys. Nothing was written."""
 

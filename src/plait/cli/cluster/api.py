@@ -1,6 +1,7 @@
 """`plait api`, which starts the server."""
 
 import os
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -55,7 +56,9 @@ def host_and_port(text: str) -> tuple[str, int]:
     metavar="HOST[:PORT]",
     help=f"Also listen on a TCP port, with TLS and tokens [default port: {DEFAULT_PORT}].",
 )
-@click.option("--tls-cert", type=_PATH, help="TLS certificate in PEM format [default: a self-signed one].")
+@click.option(
+    "--tls-cert", type=_PATH, help="TLS certificate in PEM format [default: one from the API's own CA]."
+)
 @click.option("--tls-key", type=_PATH, help="Private key [default: in the certificate's file].")
 @click.option(
     "--no-tls",
@@ -68,7 +71,7 @@ def host_and_port(text: str) -> tuple[str, int]:
     type=_PATH,
     default="/var/lib/plait-api",
     show_default=True,
-    help="Folder for the self-signed certificate and the audit log.",
+    help="Folder for the API's own certificates and the audit log.",
 )
 @click.option("--audit-log", type=_PATH, help="Audit log [default: audit.log in --state-dir].")
 @click.option(
@@ -121,13 +124,18 @@ def api(
 def _with_tls(
     host: str, port: int, certificate: Path | None, key: Path | None, state_dir: Path
 ) -> "Listener":
-    from plait.api.server import Listener, own_certificate, tls_context
+    from plait.api import tls
+    from plait.api.server import Listener
+    from plait.cluster.files import Paths
 
-    if certificate is None:
-        if key is not None:
-            raise click.UsageError("--tls-key needs --tls-cert")
-        certificate, key = own_certificate(state_dir, host)
-    return Listener(host, port, tls_context(certificate, key or certificate), certificate)
+    if certificate is None and key is not None:
+        raise click.UsageError("--tls-key needs --tls-cert")
+    served = (
+        tls.OwnCertificate(state_dir, host, time.time())
+        if certificate is None
+        else tls.SuppliedCertificate(Paths(certificate, key or certificate))
+    )
+    return Listener(host, port, tls.following(served), served)
 
 
 api.add_command(token)

@@ -193,9 +193,16 @@ def connecting() -> Iterator[None]:
     try:
         yield
     except ssl.SSLCertVerificationError as error:
-        raise click.ClickException(
-            f"the certificate of {_server()} is refused ({error.verify_message.rstrip('.')}): "
+        from plait.net.stream import OUTSIDE_LIFETIME
+
+        remedy = (
             "set PLAIT_CA to the file that 'plait api' names, and use a host name that the certificate has"
+        )
+        if error.verify_code in OUTSIDE_LIFETIME:
+            remedy = "check this machine's clock, then run 'plait doctor certificates' on the server"
+        reason = error.verify_message.rstrip(".")
+        raise click.ClickException(
+            f"the certificate of {_server()} is refused ({reason}): {remedy}"
         ) from None
     except (OSError, HTTPException, UnicodeError) as error:
         reason = getattr(error, "strerror", None) or str(error) or "timed out"

@@ -12,6 +12,7 @@ import ssl
 import time
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import assert_never
 
 import msgspec
@@ -54,6 +55,7 @@ from plait.intent.errors import IntentError, NotGranted
 from plait.model.checks import Invalid
 from plait.model.domains import is_public
 from plait.model.mesh import endpoint
+from plait.net import tls_server
 from plait.net.notify import Notifier
 from plait.store import keys
 from plait.store.api import Conflict, StoreError
@@ -95,10 +97,8 @@ class Manager:
 
     async def run(self, port: int = join_protocol.JOIN_PORT) -> None:
         """Serve, and reconcile this manager's etcd, until cancelled. Raises OSError if the port is in use."""
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=str(self._files.authorities))
-        load_key_pair(context, self._files.server.certificate, self._files.server.key)
-        # A host that joins has no certificate yet.
-        context.verify_mode = ssl.CERT_OPTIONAL
+        files = self._files.authorities, self._files.server.certificate, self._files.server.key
+        context = tls_server.following(lambda: files, _tls_context)
         server = await asyncio.start_server(
             self._serve, port=port, ssl=context, limit=join_protocol.MAX_BYTES, ssl_handshake_timeout=10.0
         )
@@ -229,10 +229,10 @@ class Manager:
         signed = b""
         if request:
             signed = certificates.sign(signer, request.encode(), certificates.HOST + host, now=time.time())
-        voters = await by_voter(member.admin)
+        voters, own_copies = await by_voter(member.admin), self._files.authorities.read_text()
         return Admitted(
             certificate=signed.decode(),
-            authorities="".join(settings.authorities),
+            authorities=certificates.with_renewals("".join(settings.authorities), own_copies),
             managers=sorted(map(_preferred_endpoint, voters)),
             endpoints=voters,
             path_mtu_bytes=settings.path_mtu_bytes,
@@ -242,6 +242,14 @@ class Manager:
             mesh_network=settings.mesh_network,
             recovery=self._files.recovery(),
         )
+
+
+def _tls_context(authorities: Path, certificate: Path, key: Path) -> ssl.SSLContext:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authorities)
+    load_key_pair(context, certificate, key)
+    # A host that joins has no certificate yet.
+    context.verify_mode = ssl.CERT_OPTIONAL
+    return context
 
 
 async def _read_request(reader: asyncio.StreamReader, *, is_member: bool) -> bytes:

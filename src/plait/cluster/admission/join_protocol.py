@@ -276,7 +276,10 @@ async def _exchange(address: str, port: int, context: ssl.SSLContext, question: 
     except TimeoutError:
         raise NoAnswer(f"no manager answers at {at}: allow TCP port {port} in the firewall") from None
     except ssl.SSLCertVerificationError as error:
-        raise NoAnswer(f"the manager at {at} has no valid certificate: {error.verify_message}") from None
+        remedy = "check this host's clock, then run 'plait doctor certificates' here and on that manager"
+        raise NoAnswer(
+            f"the manager at {at} has no valid certificate ({error.verify_message}): {remedy}"
+        ) from None
     except ssl.SSLError as error:
         raise NoAnswer(f"no manager answers at {at}: {error.reason}") from None
     except (OSError, ValueError) as error:

@@ -13,6 +13,10 @@ manager. The module reads no clock: `now` is in seconds since 1970.
 A certificate and its key are replaced through one symbolic link, so a crash leaves a matching pair. A host
 with a mismatched pair could never request another one. etcd reads the two files without checking that they
 belong together, so its key changes only with the CA, when it restarts anyway.
+
+A CA has no end. That of an earlier version is renewed once, with the same key and name, so either copy
+verifies the same certificates. The renewed copy carries the original and has its fingerprint, so tokens and
+records that name the CA stay right.
 """
 
 import base64
@@ -27,7 +31,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID, NameOID
 
 from plait.model.checks import Invalid
 
@@ -39,10 +43,23 @@ AUTHORITY = "plait cluster"
 DAY_S = 86400.0
 TOLERANCE_S = 300.0
 """How far a host's clock may be behind the signing manager's."""
-AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 90
 LASTS_S = CERTIFICATE_DAYS * DAY_S - TOLERANCE_S
 
+_NO_END = datetime.datetime(9999, 12, 31, 23, 59, 59, tzinfo=datetime.UTC)
+"""Source: RFC 5280, section 4.1.2.5."""
+_LONG_AGO = datetime.datetime(2000, 1, 1, tzinfo=datetime.UTC).timestamp()
+_ORIGINAL = "data:application/pkix-cert;base64,"
+"""A renewed CA names its original by this URL (RFC 2397), as a `caIssuers` (RFC 5280, section 4.2.2.1)."""
+_MALFORMED = (
+    ValueError,
+    TypeError,
+    UnsupportedAlgorithm,
+    x509.DuplicateExtension,
+    x509.InvalidVersion,
+    x509.UnsupportedGeneralNameType,
+)
+_DER = serialization.Encoding.DER
 _PEM = serialization.Encoding.PEM
 _SUBJECT = serialization.PublicFormat.SubjectPublicKeyInfo
 
@@ -66,33 +83,86 @@ def new_key() -> bytes:
     )
 
 
-def new_authority(now: float) -> Identity:
-    """Return a new self-signed CA."""
+def new_authority(now: float, *, days: int | None = None) -> Identity:
+    """Return a new self-signed CA, by default without an end."""
     key = new_key()
-    private = _load_key(key)
-    certificate = (
-        _new_builder(AUTHORITY, private.public_key(), now, AUTHORITY_DAYS)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_key_usage(signs=True), critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(private.public_key()), critical=False)
-        .sign(private, hashes.SHA256())
+    return Identity(_signed(_authority_builder(AUTHORITY, key, now, days), key), key)
+
+
+def without_end(authority: Identity) -> Identity:
+    """Return a CA with the same key, name, start and fingerprint that has no end."""
+    present = _load_certificate(authority.certificate)
+    if present.not_valid_after_utc == _NO_END:
+        return authority
+    url = x509.UniformResourceIdentifier(_ORIGINAL + base64.b64encode(present.public_bytes(_DER)).decode())
+    access = x509.AccessDescription(AuthorityInformationAccessOID.CA_ISSUERS, url)
+    made_at = begins_at(authority.certificate) + TOLERANCE_S
+    renewed = _authority_builder(common_name(authority.certificate), authority.key, made_at, None)
+    renewed = renewed.add_extension(x509.AuthorityInformationAccess([access]), critical=False)
+    return Identity(_signed(renewed, authority.key), authority.key)
+
+
+def original(certificate: bytes) -> bytes:
+    """Return the CA that a certificate of `without_end` renews, and any other certificate itself.
+
+    Only the owner of the original's key can renew it, so the certificate may come from anywhere.
+    """
+    with suppress(x509.ExtensionNotFound, InvalidSignature, *_MALFORMED):
+        renewed = _load_certificate(certificate)
+        (access,) = renewed.extensions.get_extension_for_class(x509.AuthorityInformationAccess).value
+        encoded = str(access.access_location.value).removeprefix(_ORIGINAL)
+        first = x509.load_der_x509_certificate(base64.b64decode(encoded, validate=True))
+        renewed.verify_directly_issued_by(first)
+        if renewed.public_key() == first.public_key():
+            return first.public_bytes(_PEM)
+    return certificate
+
+
+def with_renewals(bundle: str, others: str) -> str:
+    """Return the CAs of `bundle`, each replaced by its copy in `others` unless that one ends sooner.
+
+    No CA is added. Raises ValueError if a bundle is damaged.
+    """
+    copies = {fingerprint(copy.encode()): copy for copy in split_bundle(others)}
+    return "".join(
+        max(copies.get(fingerprint(own.encode()), own), own, key=lambda pem: expires_at(pem.encode()))
+        for own in split_bundle(bundle)
     )
-    return Identity(certificate.public_bytes(_PEM), key)
 
 
-def self_signed(name: str, hosts: Sequence[str], *, now: float, days: int) -> Identity:
-    """Return a server's certificate for DNS names and addresses, which clients trust without a CA."""
-    key = new_key()
-    private = _load_key(key)
+def new_server_authority(name: str, hosts: Sequence[str]) -> Identity:
+    """Return a CA that is valid at all times, but only for servers with these DNS names and addresses.
+
+    A client that trusts it therefore trusts its owner for no other site. `hosts` must have both kinds.
+    """
+    key, names = new_key(), list(dict.fromkeys(map(_alternative_name, hosts)))
+    permitted = [
+        x509.IPAddress(ipaddress.ip_network(name.value)) if isinstance(name, x509.IPAddress) else name
+        for name in names
+    ]
+    certificate = (
+        _authority_builder(name, key, _LONG_AGO, None)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .add_extension(x509.NameConstraints(permitted, None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+    )
+    return Identity(_signed(certificate, key), key)
+
+
+def issue_server(authority: Identity, name: str, *, now: float, days: int) -> Identity:
+    """Return a server's certificate for all the names of a CA of `new_server_authority`."""
+    key, issuer = new_key(), common_name(authority.certificate)
+    signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(_load_key(authority.key).public_key())
     # The clocks of clients may be far behind.
     certificate = (
-        _new_builder(name, private.public_key(), now - DAY_S + TOLERANCE_S, days + 1, issuer=name)
-        .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
+        _new_builder(name, _load_key(key).public_key(), now - DAY_S + TOLERANCE_S, days + 1, issuer=issuer)
+        .add_extension(_alternative_names(authority.certificate), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_key_usage(signs=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .sign(private, hashes.SHA256())
+        .add_extension(signer, critical=False)
     )
-    return Identity(certificate.public_bytes(_PEM), key)
+    return Identity(_signed(certificate, authority.key), key)
 
 
 def request(key: bytes) -> bytes:
@@ -111,12 +181,12 @@ def sign(
     *,
     now: float,
     addresses: Sequence[str] = (),
-    days: int = CERTIFICATE_DAYS,
+    days: int | None = CERTIFICATE_DAYS,
 ) -> bytes:
     """Return a certificate for the key in `request`, ignoring all other fields of the request.
 
-    With `addresses`, the certificate is valid for a server at these addresses. Raises Invalid if `request` is
-    not signed by its key.
+    With `addresses`, the certificate is valid for a server at these addresses. With `days` None it has no
+    end. Raises Invalid if `request` is not signed by its key.
     """
     public = _requested_key(request)
     issuer = _load_key(authority.key)
@@ -145,7 +215,7 @@ def issue(
     *,
     now: float,
     addresses: Sequence[str] = (),
-    days: int = CERTIFICATE_DAYS,
+    days: int | None = CERTIFICATE_DAYS,
     key: bytes | None = None,
 ) -> Identity:
     """Return a new certificate with its key [default: a new one], as a manager issues them for itself."""
@@ -154,10 +224,8 @@ def issue(
 
 
 def fingerprint(certificate: bytes) -> str:
-    """Return the SHA-256 of a certificate in lowercase base32, which is 52 characters of a token."""
-    return base32(
-        hashlib.sha256(_load_certificate(certificate).public_bytes(serialization.Encoding.DER)).digest()
-    )
+    """Return the SHA-256 of a certificate's `original` in lowercase base32: 52 characters of a token."""
+    return base32(hashlib.sha256(_load_certificate(original(certificate)).public_bytes(_DER)).digest())
 
 
 def common_name(certificate: bytes) -> str:
@@ -178,7 +246,11 @@ def key_in(der: bytes) -> str:
 
 def is_valid(certificate: bytes, now: float) -> bool:
     """Whether a certificate's lifetime has begun, and has not ended."""
-    return _load_certificate(certificate).not_valid_before_utc.timestamp() <= now < expires_at(certificate)
+    return begins_at(certificate) <= now < expires_at(certificate)
+
+
+def begins_at(certificate: bytes) -> float:
+    return _load_certificate(certificate).not_valid_before_utc.timestamp()
 
 
 def expires_at(certificate: bytes) -> float:
@@ -188,6 +260,11 @@ def expires_at(certificate: bytes) -> float:
 def addresses(certificate: bytes) -> list[str]:
     """Return the addresses that a server's certificate is for, in the order in which they were given."""
     return [str(address) for address in _alternative_names(certificate).get_values_for_type(x509.IPAddress)]
+
+
+def hosts(certificate: bytes) -> list[str]:
+    """Return the DNS names and addresses that a server's certificate is for."""
+    return [str(name.value) for name in _alternative_names(certificate)]
 
 
 def is_for(certificate: bytes, host: str) -> bool:
@@ -224,8 +301,7 @@ def needs_renewal(certificate: bytes, authority: bytes, now: float) -> bool:
     """
     if not is_signed_by(certificate, authority):
         return True
-    parsed = _load_certificate(certificate)
-    begins, ends = parsed.not_valid_before_utc.timestamp(), parsed.not_valid_after_utc.timestamp()
+    begins, ends = begins_at(certificate), expires_at(certificate)
     return now > begins + (ends - begins) * 2 / 3
 
 
@@ -233,8 +309,22 @@ def base32(data: bytes) -> str:
     return base64.b32encode(data).decode().rstrip("=").lower()
 
 
+def _authority_builder(name: str, key: bytes, now: float, days: int | None) -> x509.CertificateBuilder:
+    public = _load_key(key).public_key()
+    return (
+        _new_builder(name, public, now, days, issuer=name)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_key_usage(signs=True), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+    )
+
+
+def _signed(certificate: x509.CertificateBuilder, key: bytes) -> bytes:
+    return certificate.sign(_load_key(key), hashes.SHA256()).public_bytes(_PEM)
+
+
 def _new_builder(
-    name: str, key: ec.EllipticCurvePublicKey, now: float, days: int, *, issuer: str = AUTHORITY
+    name: str, key: ec.EllipticCurvePublicKey, now: float, days: int | None, *, issuer: str = AUTHORITY
 ) -> x509.CertificateBuilder:
     begins = datetime.datetime.fromtimestamp(now - TOLERANCE_S, datetime.UTC)
     return (
@@ -244,7 +334,7 @@ def _new_builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(begins)
-        .not_valid_after(begins + datetime.timedelta(days=days))
+        .not_valid_after(_NO_END if days is None else begins + datetime.timedelta(days=days))
     )
 
 
@@ -277,7 +367,8 @@ def _key_usage(*, signs: bool) -> x509.KeyUsage:
 
 def _load_key(key: bytes) -> ec.EllipticCurvePrivateKey:
     loaded = serialization.load_pem_private_key(key, None)
-    assert isinstance(loaded, ec.EllipticCurvePrivateKey), "the key was not created by `new_key`"
+    if not isinstance(loaded, ec.EllipticCurvePrivateKey):
+        raise ValueError("the key was not created by Plait")
     return loaded
 
 

@@ -1,12 +1,15 @@
 """The timer on each member that renews certificates, and follows changes of the CAs and the managers.
 
 A manager signs its own certificates before it asks anyone, because an expired one opens no connection.
-The agent, the API and the manager's service restart with the new ones,
-which loses no packet. etcd reloads certificates by itself, but reads the CAs only when it starts, so its
-members restart one at a time.
+All servers read renewed files while they run. They restart only when a CA is added or removed, which ends the
+sessions that it has admitted, and loses no packet. etcd reads the CAs only when it starts, so its members
+restart one at a time, also for a renewed CA.
+
+Each manager renews its own copy of a CA that has an end, which needs no store. Members take any such copy.
 """
 
 from contextlib import suppress
+from pathlib import Path
 
 from plait.cluster import options, services, starting
 from plait.cluster.admission import join_protocol, joining, reaching
@@ -23,7 +26,7 @@ from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, Paths, write
 from plait.cluster.machine import addresses
 from plait.cluster.machine.addresses import Addresses
-from plait.cluster.pki import certificates
+from plait.cluster.pki import certificates, inventory
 from plait.cluster.pki.certificates import Identity
 from plait.cluster.recovery import following
 from plait.cluster.services import MachineError
@@ -40,15 +43,17 @@ async def renew(files: Files, now: float) -> None:
     was_invalid = not _is_usable(files, files.host, now)
     if files.is_manager:
         sign_own(files, now)
+    else:
+        await _replace_expired_authority(files, now)
     await following.follow_recovery(files)
     if not _is_usable(files, files.host, now):
         await _replace_invalid_certificate(files)
     question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True)
     response = await joining.ask_any(files, question, Admitted)
     signing = certificates.split_bundle(response.authorities)[0].encode()
-    is_new = response.authorities != files.authorities.read_text()
-    if is_new:
-        write(files.authorities, response.authorities.encode())
+    known = files.authorities.read_text()
+    is_new = _fingerprints(response.authorities) != _fingerprints(known)
+    _trust(files, certificates.with_renewals(response.authorities, known))
     # A promotion that was interrupted has left the key, but no etcd.
     if files.is_manager and files.etcd_authorities.exists():
         await _renew_manager(files, signing, now, is_new=is_new)
@@ -59,27 +64,61 @@ async def renew(files: Files, now: float) -> None:
         admitted = await joining.ask_any(files, question, Admitted)
         files.host.write(Identity(admitted.certificate.encode(), key))
     managers = await following.of_term(files, response.by_manager, response.recovery)
-    # A client that etcd refuses reads its certificate again by itself. That is the case at a boot, when a
-    # restart of the agent would fail the containers that Docker is starting.
-    if await reaching.follow(files, managers) or (is_due and not was_invalid) or is_new:
+    if await reaching.follow(files, managers) or is_new:
         services.restart_running(services.AGENT, services.API)
     await _follow_encryption(files, response.encryption)
 
 
 def sign_own(files: Files, now: float) -> None:
-    """Sign again each certificate of this manager that is damaged or not valid now. Raises MachineError."""
-    host = files.read().host
-    names = {files.host: certificates.HOST + host}
-    if files.etcd_authorities.exists():
-        names |= {files.administrator: certificates.ADMINISTRATOR, files.server: certificates.MANAGER + host}
-    if not (invalid := [name for name in names if not _is_usable(files, name, now)]):
-        return
-    signer = usable_signer(files, now)
-    own_addresses = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)
-    for pair in invalid:
+    """Renew this manager's CA if that is due, and its certificates that are damaged or not valid now.
+
+    Raises MachineError.
+    """
+    _renew_authority(files, now)
+    names = inventory.signed_by_manager(files, files.read().host)
+    for pair in [pair for pair in names if not _is_usable(files, pair, now)]:
+        signer = usable_signer(files, now)
+        own_addresses = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)
         at = starting.manager_addresses(files, own_addresses) if pair == files.server else ()
         pair.write(certificates.issue(signer, names[pair], now=now, addresses=at, key=pair.key_or_new()))
-    services.restart_running(services.MANAGER)
+    # This etcd admits no client, so it can't wait for its turn.
+    if _has_expired(files.etcd_authorities, now) and not _has_expired(files.authorities, now):
+        etcd.give_keys(files)
+        services.restart(etcd.service(files))
+
+
+def _renew_authority(files: Files, now: float) -> None:
+    with suppress(ValueError, IndexError, FileNotFoundError):  # `usable_signer` explains a damaged CA.
+        signer = files.signer()
+        is_due = certificates.needs_renewal(signer.certificate, signer.certificate, now)
+        if is_due and certificates.is_key_of(signer.key, signer.certificate):
+            renewed = certificates.without_end(signer).certificate.decode()
+            _trust(files, certificates.with_renewals(files.authorities.read_text(), renewed))
+
+
+async def _replace_expired_authority(files: Files, now: float) -> None:
+    """Fetch the renewal of a CA that can authenticate no manager any more. Its signature proves it."""
+    for manager in joining.manager_addresses(files):
+        if _has_expired(files.authorities, now):
+            with suppress(NotAdmitted, ValueError):
+                offered = (await join_protocol.ask_unverified(manager, joining.JOIN_PORT)).certificates
+                _trust(files, certificates.with_renewals(files.authorities.read_text(), offered))
+
+
+def _has_expired(authorities: Path, now: float) -> bool:
+    """Whether the signing CA in a file has expired."""
+    with suppress(ValueError, FileNotFoundError):
+        return certificates.expires_at(authorities.read_bytes()) <= now
+    return False
+
+
+def _trust(files: Files, bundle: str) -> None:
+    if bundle != files.authorities.read_text():
+        write(files.authorities, bundle.encode())
+
+
+def _fingerprints(bundle: str) -> list[str]:
+    return [certificates.fingerprint(authority.encode()) for authority in certificates.split_bundle(bundle)]
 
 
 def usable_signer(files: Files, now: float) -> Identity:
@@ -145,7 +184,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
     trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
     if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):
         await _restart_etcd(files)
-    if is_due or is_new:
+    if is_new:
         services.restart_running(services.MANAGER)
 
 

@@ -1,17 +1,12 @@
 """This host's part in its cluster: certificates, membership, gossip, managers, and the store."""
 
 import asyncio
-import ssl
+import os
 import stat
 import time
 from asyncio import to_thread
-from collections.abc import Iterator
-from datetime import datetime
 from functools import partial
-from pathlib import Path
 from urllib.parse import parse_qsl
-
-from cryptography import x509
 
 from plait import agentless
 from plait.agent.api.calls import call
@@ -19,29 +14,23 @@ from plait.agent.options.config import Config
 from plait.cluster import services
 from plait.cluster.admission.join_protocol import JOIN_PORT
 from plait.cluster.etcd import etcd
-from plait.cluster.files import Files, Paths, of_store
+from plait.cluster.files import Files, of_store
 from plait.cluster.machine import local_faults
 from plait.cluster.membership import OWN_PORT
-from plait.cluster.pki.certificates import DAY_S, is_signed_by, split_bundle
+from plait.cluster.pki import inventory, reporting
 from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, Skipped, opened_store
-from plait.input_file import load_key_pair, read_key_pair
 from plait.intent import audit
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
 from plait.model import fault_kinds
+from plait.model.entities import Problem
 from plait.model.faults import Fault, FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
-from plait.store.api import StoreDenied
+from plait.store.api import StoreDenied, StoreUntrusted
 from plait.store.open import split_url, without_password
-
-_WARN_DAYS = 21
-"""Members renew with 30 days left. A certificate of a shorter life is reported in its last quarter."""
-_RENEW = "'plait cluster renew', and check that plait-renew.timer runs"
-_JOIN_AGAIN = "'plait cluster join TOKEN', with a token from 'plait cluster token' on a manager"
-_NEW_CA = "'plait cluster replace-authority' while the store answers, or else 'plait cluster recover --force'"
 
 _CONNECT_S = 4.0
 _AT_ONCE = 256
@@ -51,11 +40,19 @@ _FAULTS_SHOWN = 5
 async def certificates(facts: Facts) -> Results:
     """Certificates are valid and fit their keys, and other users can't read these."""
     files = member_files(facts.config)
-    pairs = _pairs(facts.config, files)
-    yield f"{', '.join(each.certificate.name for each in pairs)} read" if pairs else "none in use"
-    for pair in pairs:
-        for finding in judge(pair, files, now=time.time()):
-            yield finding
+    rows = _certificates_of(facts.config, files)
+    yield f"{', '.join(row.file.name for row in rows)} read" if rows else "none in use"
+    for fault in inventory.faults(rows, time.time()):
+        yield Finding(fault)
+    for key in (row.key for row in rows if row.key and os.path.exists(row.key)):
+        if (mode := stat.S_IMODE(key.stat().st_mode)) & stat.S_IROTH:
+            # Other programs may read a key that is not the cluster's.
+            close = partial(to_thread, key.chmod, mode & ~stat.S_IRWXO) if files else None
+            yield Finding(faults.TLS_KEY_READABLE(key=key), close)
+    if not isinstance(facts.cluster, Exception):
+        for problem in facts.cluster.overview.others:
+            if problem.kind == reporting.KIND:
+                yield Finding(_reported(problem))
     if files is not None and len(files.read().managers) == 2:
         yield Finding(faults.TWO_MANAGERS(), is_advice=True)
 
@@ -65,54 +62,18 @@ def member_files(config: Config) -> Files | None:
     return of_store(config.store)
 
 
-def judge(pair: Paths, files: Files | None, *, now: float) -> Iterator[Finding]:
-    """Yield the problems of a certificate and its key; `files`: of the cluster that has issued it."""
-    name, renew, replace = pair.certificate, _RENEW, _RENEW if files and files.is_manager else _JOIN_AGAIN
-    if files is None or pair == files.authority:
-        renew = replace = _NEW_CA if files else "have a new certificate issued"
-    try:
-        load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), name, pair.key)
-        pem, _ = read_key_pair(name, pair.key)
-        found = x509.load_pem_x509_certificate(pem)
-        authorities = split_bundle(files.authorities.read_text()) if files else []
-    except ssl.SSLError:
-        yield Finding(faults.TLS_KEY_MISMATCH(file=name, key=pair.key, replace_it=replace))
-        return
-    except (OSError, ValueError) as failure:
-        yield Finding(faults.TLS_UNREADABLE(file=name, error=failure, replace_it=replace))
-        return
-    begins, ends = found.not_valid_before_utc, found.not_valid_after_utc
-    if now > ends.timestamp():
-        yield Finding(faults.TLS_EXPIRED(file=name, time=_text(ends), renew_it=renew))
-    elif now < begins.timestamp():
-        yield Finding(faults.TLS_NOT_YET_VALID(file=name, time=_text(begins), renew_it=renew))
-    elif ends.timestamp() - now < min(_WARN_DAYS * DAY_S, (ends - begins).total_seconds() / 4):
-        yield Finding(faults.TLS_EXPIRING(file=name, time=_text(ends), renew_it=renew))
-    if files and not any(is_signed_by(pem, each.encode()) for each in authorities):
-        yield Finding(faults.TLS_UNKNOWN_CA(ca_file=files.authorities, file=name, replace_it=replace))
-    if (mode := stat.S_IMODE(pair.key.stat().st_mode)) & stat.S_IROTH:
-        # Other programs may read a key that is not the cluster's.
-        close = partial(to_thread, pair.key.chmod, mode & ~stat.S_IRWXO) if files else None
-        yield Finding(faults.TLS_KEY_READABLE(key=pair.key), close)
-
-
-def _pairs(config: Config, files: Files | None) -> list[Paths]:
+def _certificates_of(config: Config, files: Files | None) -> list[inventory.Row]:
     if files is not None:
-        return [
-            files.host,
-            *((files.server, files.administrator, files.authority) if files.is_manager else ()),
-        ]
-    named = _url_options(config)
+        return inventory.of_member(files, config.host)
+    named = dict(parse_qsl(split_url(config.store).query))
     pairs = ((named.get("cert"), named.get("key")), (config.tls_cert, config.tls_key))
-    return [Paths(Path(certificate), Path(key)) for certificate, key in pairs if certificate and key]
+    return [inventory.supplied(certificate, key) for certificate, key in pairs if certificate and key]
 
 
-def _url_options(config: Config) -> dict[str, str]:
-    return dict(parse_qsl(split_url(config.store).query))
-
-
-def _text(moment: datetime) -> str:
-    return f"{moment:%Y-%m-%d %H:%M} UTC"
+def _reported(problem: Problem) -> Fault:
+    """Return the fault that an API or a controller has reported."""
+    kind = FaultKind(problem.code, "", problem.remedy, is_warning=problem.is_warning)
+    return Fault(kind, f"{problem.kind} {problem.name}: {problem.text}", problem.remedy)
 
 
 async def membership(facts: Facts) -> Results:
@@ -186,6 +147,9 @@ async def store(facts: Facts) -> Results:
         raise Skipped(agentless.NO_STORE)
     if isinstance(facts.cluster, StoreDenied) and member_files(facts.config):  # Every member may read.
         yield Finding(faults.HOST_REMOVED())
+        return
+    if isinstance(facts.cluster, StoreUntrusted):
+        yield Finding(faults.STORE_UNTRUSTED.quoting(facts.cluster))
         return
     if isinstance(facts.cluster, Exception):
         port = split_url(url).netloc.rpartition(":")[2]

@@ -28,6 +28,7 @@ from plait.store.etcd.errors import (
     is_elsewhere_better,
     is_surely_not_done,
     short,
+    unavailable,
     wants_new_login,
 )
 from plait.store.etcd.pb import etcd_pb2 as pb
@@ -116,7 +117,7 @@ class Endpoint:
         self.address = address
         self.is_new_enough = False
         self._tls = tls
-        self._credentials = None if tls is None else _credentials(tls)
+        self._pems = _read_pems(tls)
         self._channel: grpc.aio.Channel | None = None
         self._users = 0
 
@@ -133,8 +134,10 @@ class Endpoint:
         if self._channel is None:
             self._channel = (
                 grpc.aio.insecure_channel(self.address, options=_CHANNEL_OPTIONS)
-                if self._credentials is None
-                else grpc.aio.secure_channel(self.address, self._credentials, options=_CHANNEL_OPTIONS)
+                if self._pems is None
+                else grpc.aio.secure_channel(
+                    self.address, grpc.ssl_channel_credentials(*self._pems), options=_CHANNEL_OPTIONS
+                )
             )
         return self._channel
 
@@ -143,7 +146,7 @@ class Endpoint:
         channel = self.channel()
         if channel.get_state() is grpc.ChannelConnectivity.READY:
             return None
-        await self._forget_old_failure()
+        await self._drop_outdated_channel()
         channel = self.channel()
         try:
             async with asyncio.timeout(within_s):
@@ -159,18 +162,18 @@ class Endpoint:
             await channel.wait_for_state_change(state)
         return None
 
-    async def _forget_old_failure(self) -> None:
-        """gRPC repeats an old failure until it is time to try again; a new channel tries at once.
+    async def _drop_outdated_channel(self) -> None:
+        """Drop an unconnected channel that has failed, or whose certificates were renewed.
 
-        The new channel reads the certificates again, because they may have been renewed.
+        gRPC repeats an old failure until it is time to try again; a new channel tries at once.
         """
-        channel = self._channel
+        channel, pems = self._channel, self._pems
         if channel is None or self._users:
             return
-        if channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
+        with suppress(OSError):
+            self._pems = _read_pems(self._tls)
+        if self._pems != pems or channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
             self._channel = None
-            with suppress(OSError):
-                self._credentials = None if self._tls is None else _credentials(self._tls)
             await channel.close()
 
     async def _failure(self) -> str | None:
@@ -229,7 +232,7 @@ class EtcdClient:
         timeout_s: float,
     ) -> None:
         self._tls = tls
-        self.tls_context = None if tls is None else _tls_context(tls)
+        self.tls_context()
         self._endpoints = [Endpoint(address, tls) for address in endpoints]
         # Spread the clients of a cluster over its members.
         self._at = random.randrange(len(self._endpoints))
@@ -298,6 +301,10 @@ class EtcdClient:
         if (self._token or None) == dict(metadata).get("token"):
             self._token = None
 
+    def tls_context(self) -> ssl.SSLContext | None:
+        """Return a context with the present files, for a request without gRPC. Raises StoreError."""
+        return None if self._tls is None else _tls_context(self._tls)
+
     async def close(self) -> None:
         for endpoint in self._endpoints:
             await endpoint.close()
@@ -344,7 +351,7 @@ class EtcdClient:
                 return endpoint
             reasons.append(f"{endpoint.address}: {reason}")
             self.avoid(endpoint)
-        raise StoreUnavailable(f"etcd can't be reached ({', '.join(sorted(reasons))})", WAY_OUT)
+        raise unavailable(f"etcd can't be reached ({', '.join(sorted(reasons))})")
 
     async def _check_version(self, endpoint: Endpoint, within_s: float) -> None:
         """Raises StoreError if the server is older than `OLDEST`; each is asked once."""
@@ -388,12 +395,15 @@ class EtcdClient:
         return asyncio.get_running_loop().time()
 
 
-def _credentials(tls: Tls) -> grpc.ChannelCredentials:
+def _read_pems(tls: Tls | None) -> tuple[bytes | None, bytes | None, bytes | None] | None:
+    """Return the CAs, the key and the certificate, in the order of gRPC's credentials. Raises OSError."""
+    if tls is None:
+        return None
     authorities = None if tls.ca is None else read_pem(tls.ca)
     if tls.cert is None or tls.key is None:
-        return grpc.ssl_channel_credentials(authorities)
+        return authorities, None, None
     certificate, key = read_key_pair(tls.cert, tls.key)
-    return grpc.ssl_channel_credentials(authorities, key, certificate)
+    return authorities, key, certificate
 
 
 def _tls_context(tls: Tls) -> ssl.SSLContext:

@@ -163,10 +163,10 @@ def _alarm(alarm: pb.AlarmMember) -> str:
 async def _quota_bytes(member: EtcdClient) -> int | None:
     """The quota in the member's metrics, for etcd before 3.6; None if they can't be read."""
     host, _, port = member.addresses[0].rpartition(":")
-    with suppress(OSError, ValueError, EOFError, asyncio.LimitOverrunError):
+    with suppress(OSError, StoreError, ValueError, EOFError, asyncio.LimitOverrunError):
         async with asyncio.timeout(TIMEOUT_S):
             reader, writer = await asyncio.open_connection(
-                host.strip("[]"), int(port), ssl=member.tls_context, limit=_METRICS_BYTES
+                host.strip("[]"), int(port), ssl=member.tls_context(), limit=_METRICS_BYTES
             )
             try:
                 writer.write(f"GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())

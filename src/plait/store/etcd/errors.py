@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from plait.store.api import StoreDenied, StoreError, StoreUnavailable
+from plait.store.api import StoreDenied, StoreError, StoreUnavailable, StoreUntrusted
 from plait.store.etcd.quiet_grpc import grpc
 
 _RENEW_LOGIN = ("invalid auth token", "revision of auth store is old", "user name is empty")
@@ -19,13 +19,27 @@ _NOT_DONE = (
     # Its users changed while the request was in flight; with certificates there is no login to renew.
     "etcdserver: revision of auth store is old",
 )
+_EXPIRED = "its certificate or the CA has expired"
+_NOT_YET_VALID = "its certificate or the CA is not valid yet"
+_UNKNOWN_CA = "its certificate is not signed by the given CA"
+_OTHER_NAME = "its certificate is for another name"
+_REFUSES_OURS = "it refuses our certificate, or wants one"
+_DOCTOR = "'plait doctor certificates' here and on etcd's host names the file and its remedy"
+_OF_CERTIFICATES = {
+    _EXPIRED: f"check this host's clock; {_DOCTOR}",
+    _NOT_YET_VALID: f"check both clocks; {_DOCTOR}",
+    _UNKNOWN_CA: "name its CA in the store URL; a member of a cluster has to join again",
+    _OTHER_NAME: "use a name or an address that its certificate has",
+    _REFUSES_OURS: f"check cert and key in the store URL; {_DOCTOR}",
+}
+"""The remedies for an etcd that runs."""
 _REASONS = (
     (r"timed out|tcp handshaker shutdown|Handshake read failed \(Endpoint closing", "no answer"),
-    (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", "its certificate has expired"),
-    (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", "its certificate is not valid yet: check both clocks"),
-    (r"CERTIFICATE_VERIFY_FAILED", "its certificate is not signed by the given CA"),
-    (r"Hostname Verification", "its certificate is for another name"),
-    (r"Unwrap failed|DATA_CORRUPTED|alert", "it refuses our certificate, or wants one: check cert and key"),
+    (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", _EXPIRED),
+    (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", _NOT_YET_VALID),
+    (r"CERTIFICATE_VERIFY_FAILED", _UNKNOWN_CA),
+    (r"Hostname Verification", _OTHER_NAME),
+    (r"Unwrap failed|DATA_CORRUPTED|alert", _REFUSES_OURS),
     (r"Handshake read failed|WRONG_VERSION", "it does not use TLS: use etcd:// instead of etcds://"),
     (r"(?i)handshake|ssl|tls", "the TLS handshake failed: check ca, cert and key"),
     (r"Connection refused", "connection refused"),
@@ -52,6 +66,12 @@ def short(details: str | None) -> str:
         if re.search(pattern, text) and not text.startswith("etcdserver:"):
             return reason
     return re.sub(r"[^\x20-\x7e]+", " ", text)[:200]
+
+
+def unavailable(problem: str) -> StoreUnavailable:
+    """Return the error for a problem that quotes reasons of `short`, with the remedy that fits them."""
+    remedy = next((remedy for reason, remedy in _OF_CERTIFICATES.items() if reason in problem), None)
+    return StoreUnavailable(problem, WAY_OUT) if remedy is None else StoreUntrusted(problem, remedy)
 
 
 def wants_new_login(details: str | None) -> bool:
@@ -104,7 +124,7 @@ def explain(error: grpc.aio.AioRpcError, endpoint: str, user: str | None) -> Sto
     if error.code() is grpc.StatusCode.UNIMPLEMENTED:
         return StoreError(f"etcd {endpoint} does not know the request", "etcd 3.4 or newer is needed")
     if is_elsewhere_better(error):
-        return StoreUnavailable(f"etcd {endpoint}: {short(details)}", WAY_OUT)
+        return unavailable(f"etcd {endpoint}: {short(details)}")
     return StoreError(f"etcd {endpoint}: {short(details)}")
 
 
