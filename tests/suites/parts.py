@@ -131,6 +131,7 @@ def machines() -> Iterator[Part]:
             "confined",
             "moved",
             "upgraded",
+            "years",
             "notified",
             "replaced",
             "evpn",

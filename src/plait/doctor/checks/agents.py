@@ -9,6 +9,7 @@ from plait import agentless
 from plait.agent.api.calls import NoAgent
 from plait.agent.faults import STARTING
 from plait.agent.restarts import last_error
+from plait.cluster.pki import reporting
 from plait.doctor import faults
 from plait.doctor.facts import Facts, Finding, Results, Skipped
 from plait.intent.cluster.silent_hosts import since_text
@@ -73,7 +74,7 @@ def _host(host: "HostOverview", *, is_here: bool) -> Iterator[Finding]:
         problem = f"{name} does not follow this store: {host.held.reason}"
         yield _reworded(_kind_of(host.own_problems[0]), problem, remedy)
     elif state.lost_by or (state.health is None and state.agentless is not None):
-        yield _finding(host.own_problems[0])
+        yield as_finding(host.own_problems[0])
     elif state.health is None and not is_here:
         problem = f"the agent of {name} does not run{since_text(state.silent_since)}"
         remedy = f"start it and run plait doctor there, or 'plait host delete {name}'"
@@ -104,7 +105,7 @@ def _components(
             yield components.fault_of(name, state, remedies.get(name))
 
 
-def _finding(problem: Problem) -> Finding:
+def as_finding(problem: Problem) -> Finding:
     from plait.diagnose.problems import line_of  # The agent's self-checks don't need it.
 
     return Finding(Fault(_kind_of(problem), line_of(problem), problem.remedy))
@@ -136,9 +137,11 @@ def findings(facts: Facts, *, fresh: Collection[str], is_explained: bool) -> Ite
     def is_new(problem: Problem) -> bool:
         if problem.kind == "host" and problem.check:
             return problem.name != facts.config.host or problem.check not in fresh
+        if problem.kind == reporting.KIND:
+            return problem.check not in fresh
         return not is_explained or problem.kind not in _EXAMINED
 
     problems = list(filter(is_new, facts.need_cluster().overview.verdict))
-    yield from map(_finding, problems[:_SHOWN])
+    yield from map(as_finding, problems[:_SHOWN])
     if more := len(problems[_SHOWN:]):
         yield Finding(faults.MORE_PROBLEMS(more_problems=counted(more, "more problem")))

@@ -19,13 +19,13 @@ from plait.cluster.machine import local_faults
 from plait.cluster.membership import OWN_PORT
 from plait.cluster.pki import inventory, reporting
 from plait.doctor import faults, firewall
+from plait.doctor.checks import agents
 from plait.doctor.facts import Facts, Finding, Results, Skipped, opened_store
 from plait.intent import audit
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
 from plait.model import fault_kinds
-from plait.model.entities import Problem
-from plait.model.faults import Fault, FaultKind
+from plait.model.faults import FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
@@ -50,9 +50,9 @@ async def certificates(facts: Facts) -> Results:
             close = partial(to_thread, key.chmod, mode & ~stat.S_IRWXO) if files else None
             yield Finding(faults.TLS_KEY_READABLE(key=key), close)
     if not isinstance(facts.cluster, Exception):
-        for problem in facts.cluster.overview.others:
+        for problem in facts.cluster.overview.verdict:
             if problem.kind == reporting.KIND:
-                yield Finding(_reported(problem))
+                yield agents.as_finding(problem)
     if files is not None and len(files.read().managers) == 2:
         yield Finding(faults.TWO_MANAGERS(), is_advice=True)
 
@@ -68,12 +68,6 @@ def _certificates_of(config: Config, files: Files | None) -> list[inventory.Row]
     named = dict(parse_qsl(split_url(config.store).query))
     pairs = ((named.get("cert"), named.get("key")), (config.tls_cert, config.tls_key))
     return [inventory.supplied(certificate, key) for certificate, key in pairs if certificate and key]
-
-
-def _reported(problem: Problem) -> Fault:
-    """Return the fault that an API or a controller has reported."""
-    kind = FaultKind(problem.code, "", problem.remedy, is_warning=problem.is_warning)
-    return Fault(kind, f"{problem.kind} {problem.name}: {problem.text}", problem.remedy)
 
 
 async def membership(facts: Facts) -> Results:
