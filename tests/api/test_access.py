@@ -12,7 +12,6 @@ from tests.api.client import events, serving
 from tests.support.daemons.api import api_server
 from tests.support.daemons.etcd import EtcdServer
 
-from plait.api import server
 from plait.api.access.authentication import GUESSES_AT_ONCE
 from plait.api.running.job import MAX_COMMANDS_OF_CALLER
 from plait.cli.cluster.api import host_and_port
@@ -148,14 +147,6 @@ def test_a_wrong_start_is_one_line(served, tmp_path, options, says):
             api_server("memory:", tmp_path, *given),
         ):
             pass
-
-
-def test_the_own_certificate_stays_until_the_address_changes(tmp_path):
-    first, again, moved = (
-        server.own_certificate(tmp_path, host)[0].read_bytes()
-        for host in ("192.0.2.1", "192.0.2.1", "api.example")
-    )
-    assert first == again != moved
 
 
 @pytest.mark.parametrize(

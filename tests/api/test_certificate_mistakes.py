@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives import serialization
+from tests.support.certificates import own_certificate
 
-from plait.api.server import own_certificate, tls_context
+from plait.api.tls import tls_context
 from plait.model.checks import Invalid
 
 

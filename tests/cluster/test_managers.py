@@ -52,7 +52,7 @@ async def test_a_certificate_is_renewed_after_two_thirds_of_its_time(member, res
     after = member.host.read()
     assert after.key != before.key
     assert after.expires_at >= before.expires_at
-    assert restarted == [services.AGENT, services.API]
+    assert restarted == []
     # The new one is as good as the old one was.
     await joining.ask_any(member, AskToRenew(), Admitted)
 
@@ -82,6 +82,22 @@ async def test_an_open_store_reads_a_renewed_certificate_when_etcd_refuses_the_f
     store = cluster.opened(member)
     with pytest.raises(StoreUnavailable):
         await store.snapshot(keys.ADMITTED)
+    member.host.write(valid)
+    assert keys.admitted("h1") in (await store.snapshot(keys.ADMITTED)).items
+
+
+async def test_the_manager_serves_its_renewed_certificate_without_a_restart(cluster, restarted):
+    before = cluster.files.server.read()
+    await renewal.renew(cluster.files, time.time() + 61 * DAY_S)
+    shown = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
+    assert before.certificate != shown.encode() == cluster.files.server.read().certificate
+    assert restarted == []
+
+
+async def test_an_open_store_connects_with_a_renewed_certificate_at_the_first_try(cluster, member):
+    valid = member.host.read()
+    shift(cluster, member.host, -99)
+    store = cluster.opened(member)
     member.host.write(valid)
     assert keys.admitted("h1") in (await store.snapshot(keys.ADMITTED)).items
 
@@ -181,7 +197,7 @@ async def test_hosts_replace_certificates_that_are_not_valid_now(cluster, member
         await renewal.renew(each, time.time())
         await cluster.opened(each).snapshot(keys.ADMITTED)
         assert each.host.read().key != former
-    assert restarted == [services.MANAGER]
+    assert restarted == []
 
 
 @pytest.mark.slow

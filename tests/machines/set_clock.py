@@ -28,17 +28,21 @@ def main(days: str) -> None:
 
 
 def replace_constant(program: Path, old: bytes, new: bytes) -> None:
-    code = program.read_bytes()
-    assert code.count(old) == 1, f"{program} has the constant {code.count(old)} times"
+    code, note = bytearray(program.read_bytes()), Path(f"/etc/clock-offset.{program.name}")
+    if not note.exists():  # A later value may also occur by chance.
+        assert code.count(old) == 1, f"{program} has the constant {code.count(old)} times"
+        note.write_text(str(code.index(old)))
+    at = int(note.read_text())
+    code[at : at + len(new)] = new
     draft = program.with_suffix(".new")
-    draft.write_bytes(code.replace(old, new))
+    draft.write_bytes(code)
     draft.chmod(0o755)
     draft.rename(program)
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(FileNotFoundError, ProcessLookupError):
             if os.readlink(process / "exe").removesuffix(" (deleted)") == str(program):
                 with (process / "mem").open("r+b", buffering=0) as memory:
-                    address = LOAD_ADDRESS + code.index(old)
+                    address = LOAD_ADDRESS + at
                     assert os.pread(memory.fileno(), len(old), address) in (old, new)
                     os.pwrite(memory.fileno(), new, address)
 

@@ -68,7 +68,7 @@ the_former_api_certificate_ends() {
     time_passes_until 765
     api_answers former.crt
     eventually h2 'plait status | grep "api.crt expires at"'
-    on h2 <<<'plait status; plait doctor certificates' || true
+    eventually h2 'plait doctor certificates | grep "api.crt expires at"'
     time_passes_until 850
     is_well
     refused h2 'PLAIT_SERVER=192.0.2.11:8443 PLAIT_CA=former.crt PLAIT_TOKEN_FILE=token plait network list' PLAIT_CA

@@ -25,10 +25,11 @@ from tests.lab.forward.laptop import (
     site_of,
 )
 from tests.lab.mesh.conftest import assert_encrypted
+from tests.support.certificates import own_certificate
 from tests.support.traffic.capture import Capture
 
 from plait.api.access import tokens
-from plait.api.server import HEADER_TIMEOUT_S, own_certificate
+from plait.api.server import HEADER_TIMEOUT_S
 from plait.features.forward.api import MAX_CONNECTIONS_OF_TOKEN
 from plait.features.forward.records import request_key
 from plait.features.forward.relay import SILENCE_S, reset_on_close

@@ -373,7 +373,11 @@ def _load_key(key: bytes) -> ec.EllipticCurvePrivateKey:
 
 
 def _load_certificate(pem: bytes) -> x509.Certificate:
-    return x509.load_pem_x509_certificate(pem)
+    """Raises ValueError."""
+    try:
+        return x509.load_pem_x509_certificate(pem)
+    except x509.InvalidVersion as error:
+        raise ValueError(str(error)) from None
 
 
 def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
