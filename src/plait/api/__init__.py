@@ -3,7 +3,8 @@
 The API and the CLI share one description, `plait.operations`. A request's fields are an operation's
 parameters, the response is the value of its result, and OpenAPI is generated from both.
 
-server.py            sockets, TLS, start and stop
+server.py            sockets, start and stop
+tls.py               the port's certificate, and its renewal
 app.py               all routes
 rest/                requests to invocations, results to responses; OpenAPI
 http.py              the steps that all requests share

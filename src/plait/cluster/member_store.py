@@ -1,7 +1,7 @@
 """The store of a program that runs on a member without being Plait's service, such as Neutron's driver.
 
-A renewal restarts Plait's own services. These programs instead open the store again when the managers or the
-certificates change. This module imports only the libraries in `host_packages.py`.
+Plait's own services restart when the managers or the CAs change. These programs instead open the store again
+when their files change. This module imports only the libraries in `host_packages.py`.
 """
 
 import logging

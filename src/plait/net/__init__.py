@@ -46,6 +46,7 @@ Docker and containers
 
 Sockets and HTTP
     stream               opens unix, TCP and TLS streams
+    tls_server           a server's TLS context that follows its files
     unix_socket          a unix socket that only one process may serve
     sockets              whether a port of the host is free, and which process uses it
     lent_sockets         borrows another process's sockets, to set their options
