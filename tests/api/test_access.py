@@ -36,7 +36,8 @@ def test_secrets_are_for_the_server_s_user_alone(served):
     folder = served.server.folder
     assert text[-40:] not in f"{served.records()}{(folder / 'audit.log').read_text()}"
     assert {
-        stat.S_IMODE((folder / name).stat().st_mode) for name in ("api.sock", "api.key", "audit.log")
+        stat.S_IMODE((folder / name).stat().st_mode)
+        for name in ("api.sock", "ca.key", "server.key", "audit.log")
     } == {0o600}
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from plait.api.tls import OwnCertificate
@@ -28,10 +29,9 @@ def ending_authority(now: float) -> Identity:
 def write_former_api_certificate(folder: Path, now: float) -> bytes:
     """Write the self-signed `api.crt` and its key, for 127.0.0.1 and former.example; return the first."""
     key = certificates.new_key()
-    private, name = (
-        serialization.load_pem_private_key(key, None),
-        x509.Name.from_rfc4514_string("CN=plait api"),
-    )
+    private = serialization.load_pem_private_key(key, None)
+    assert isinstance(private, ec.EllipticCurvePrivateKey)
+    name = x509.Name.from_rfc4514_string("CN=plait api")
     begins = datetime.fromtimestamp(now, UTC) - timedelta(days=1)
     hosts = x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName("former.example")
     certificate = (

@@ -25,5 +25,5 @@ def following(files: Callable[[], Sequence[Path]], load: Callable[..., ssl.SSLCo
         connection.context = present
 
     # OpenSSL also calls it for a client that sends no server name.
-    first.sni_callback = choose  # type: ignore[assignment]
+    first.sni_callback = choose
     return first

@@ -125,6 +125,11 @@ async def ask_manager(files: Files, address: str, question: Question, kind: type
     return await join_protocol.ask(address, JOIN_PORT, question, kind, trusted=trusted, member=member)
 
 
+async def unproven_authorities(address: str) -> str:
+    """Return the CA certificates of a manager that is not authenticated. Raises NotAdmitted."""
+    return (await join_protocol.ask_unverified(address, JOIN_PORT)).certificates
+
+
 async def ask_any(files: Files, question: Question, kind: type[A]) -> A:
     """Try the managers in turn, until one answers or refuses."""
     reasons = []

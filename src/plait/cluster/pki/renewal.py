@@ -101,7 +101,7 @@ async def _replace_expired_authority(files: Files, now: float) -> None:
     for manager in joining.manager_addresses(files):
         if _has_expired(files.authorities, now):
             with suppress(NotAdmitted, ValueError):
-                offered = (await join_protocol.ask_unverified(manager, joining.JOIN_PORT)).certificates
+                offered = await joining.unproven_authorities(manager)
                 _trust(files, certificates.with_renewals(files.authorities.read_text(), offered))
 
 
