@@ -7,11 +7,20 @@ from pathlib import Path
 
 import pytest
 from tests.support.certificates import ending_authority
+from tests.support.ports import free_port
+from tests.unit.controller.conftest import HERE
 
 from plait.cluster.files import Paths
 from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import DAY_S, Identity
 from plait.controller.certificates import PoolCA
+from plait.controller.controller import ControllerProcess
+from plait.controller.enrolment import enrol
+from plait.controller.options import ControllerOptions
+from plait.diagnose.problems import reported_problems
+from plait.intent.cluster.hosts import add_host
+from plait.model.pool import AgentlessHost
+from plait.store.memory import MemoryStore
 
 pytestmark = [
     pytest.mark.ci,
@@ -50,3 +59,27 @@ async def test_a_new_host_outlasts_the_original_ca_and_an_earlier_one_lasts_as_l
     assert await is_accepted(serving, new, enrolling.identity.certificate)
     earlier = certificates.issue(original, "switch:h3", now=time.time(), days=3650)
     assert await is_accepted(serving, earlier, original.certificate) == (days < 3650)
+
+
+@pytest.mark.slow
+async def test_the_status_names_a_host_of_an_earlier_version_until_it_is_added_again(tmp_path: Path) -> None:
+    Paths(tmp_path / "ca.crt", tmp_path / "ca.key").write(ending_authority(time.time() - 3600 * DAY_S))
+    ports = {"openflow_port": free_port(), "ovsdb_port": free_port()}
+    options = ControllerOptions(
+        name="c1", store="memory:", address=HERE, listen=HERE, authority=tmp_path, sockets=tmp_path, **ports
+    )
+    store, stop = MemoryStore(), asyncio.Event()
+    await add_host(store, host := AgentlessHost(name="h2", certificate="", underlay_address="192.0.2.2"))
+
+    async def until_reported(*names: str) -> None:
+        while tuple(problem.name for problem in await reported_problems(store)) != names:  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
+
+    async with asyncio.timeout(100), asyncio.TaskGroup() as tasks:
+        tasks.create_task(ControllerProcess(options, store).run(stop))
+        await until_reported("host h2")
+        await enrol(store, PoolCA.read(tmp_path), host, folder=tmp_path / "h2", replaces=True)
+        await until_reported()
+        stop.set()
+    for name in ("ca.crt", "host.crt"):
+        assert certificates.is_valid((tmp_path / "h2" / name).read_bytes(), time.time() + 36500 * DAY_S)
