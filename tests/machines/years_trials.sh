@@ -23,7 +23,7 @@ all_trials() {
 
 servers() { on_each 'h1 h2' 'systemctl show -P MainPID plait-agent plait-api plait-manager | xargs' | sort; }
 
-is_well() { on h1 <<<'plait status --wait 120'; }
+is_well() { on h1 <<<'plait status --wait 120 >status || { cat status; exit 1; }; tail -n 1 status'; }
 
 api_answers() { # $1: the file that the client on h2 trusts
     on h2 <<<"curl -sSf -m 30 --cacert $1 -H \"Authorization: Bearer \$(cat token)\" \
@@ -96,7 +96,7 @@ a_member_misses_the_renewal_of_the_ca() {
 new_connections_work() {
     say "after twelve years all hosts connect anew, and a client changes the cluster"
     on h1 <<<'systemctl restart plait-etcd'
-    on h2 <<<'PLAIT_SERVER=192.0.2.11:8443 PLAIT_CA=api.crt PLAIT_TOKEN_FILE=token plait network create later'
+    eventually h2 'PLAIT_SERVER=192.0.2.11:8443 PLAIT_CA=api.crt PLAIT_TOKEN_FILE=token plait network create later'
     is_well
     on_each "$hosts" 'plait doctor certificates'
     on h1 <<<'plait cluster status; plait host keys'
@@ -106,7 +106,7 @@ a_wrong_clock_is_set_right() {
     say "the manager renews its certificates while its clock is a year ahead"
     local said
     on h1 <<<"python3 set_clock.py $((day + 365)); systemctl start plait-renew
-        systemctl mask --runtime --quiet plait-renew; python3 set_clock.py $day"
+        systemctl mask --runtime --quiet --now plait-renew; python3 set_clock.py $day"
     said=$(on h1 <<<'plait network create never' 2>&1) && fail "the certificates are valid"
     echo "$said"
     [[ $said == *'plait cluster renew'* && $said != *'etcd runs'* ]] || fail "the remedy does not fit"
