@@ -204,8 +204,7 @@ def main() -> None:
     interrupts.listen()
     _report_membership(sys.argv[1:])
     code = run(sys.argv[1:])
-    if code == 1 and sys.argv[1:2] != ["doctor"]:
-        _report_certificates()
+    _report_certificates(sys.argv[1:], code)
     # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
     gc.freeze()
     sys.exit(code)
@@ -226,9 +225,9 @@ def _report_membership(args: Sequence[str]) -> None:
             click.echo(f"plait: warning: {problem}: {remedy}", err=True)
 
 
-def _report_certificates() -> None:
+def _report_certificates(args: Sequence[str], code: int) -> None:
     """Print a member's certificates that are not valid now, which are the likely cause of a failure."""
-    if os.path.exists(CLUSTER_FILE):
+    if code == 1 and "doctor" not in args[:1] and os.path.exists(CLUSTER_FILE):
         import time
         from pathlib import Path
 

@@ -8,6 +8,7 @@ import pytest
 from tests.support.certificates import ending_authority, write_former_api_certificate
 
 from plait.api.tls import OwnCertificate
+from plait.cli import main
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, Paths
 from plait.cluster.pki import certificates, inventory
@@ -171,3 +172,15 @@ async def test_a_server_reports_a_fault_while_it_lasts_and_writes_it_once() -> N
     found.clear()
     await first.step()
     assert await reported_problems(store) == []
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_only_a_failed_command_prints_them(tmp_path: Path, code: int, monkeypatch, capsys) -> None:
+    member(tmp_path, is_manager=True)
+    files = Files(tmp_path)
+    files.options.touch()
+    files.server.write(certificates.issue(files.signer(), "manager:h1", now=NOW + 365 * DAY_S))
+    monkeypatch.setattr(main, "CLUSTER_FILE", str(files.options))
+    main._report_certificates(["status"], code)
+    said = capsys.readouterr().err
+    assert ("server.crt is not valid before" in said, "'plait cluster renew'" in said) == (code == 1,) * 2
