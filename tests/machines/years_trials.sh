@@ -35,7 +35,9 @@ time_passes_until() { # $1: a day
         day=$((day + 85))
         printf '%s ' $day
         on_each "$running" "python3 set_clock.py $day"
-        on_each "$running" 'systemctl start plait-renew || { journalctl -n 20 -u plait-renew; exit 1; }'
+        # systemd allows five starts in ten seconds.
+        on_each "$running" 'systemctl reset-failed plait-renew
+            systemctl start plait-renew || { journalctl -n 20 -u plait-renew; exit 1; }'
         api_answers api.crt
     done
     echo
@@ -105,7 +107,7 @@ new_connections_work() {
 a_wrong_clock_is_set_right() {
     say "the manager renews its certificates while its clock is a year ahead"
     local said
-    on h1 <<<"python3 set_clock.py $((day + 365)); systemctl start plait-renew
+    on h1 <<<"python3 set_clock.py $((day + 365)); systemctl reset-failed plait-renew; systemctl start plait-renew
         systemctl mask --runtime --quiet --now plait-renew; python3 set_clock.py $day"
     said=$(on h1 <<<'plait network create never' 2>&1) && fail "the certificates are valid"
     echo "$said"
