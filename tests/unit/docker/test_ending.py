@@ -16,7 +16,8 @@ from plait.model.applications import Application
 ENDED = Application(id="a", name="shop", ended_at=1_800_000_000)
 
 
-def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), **agent):
+def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), joined=(), **agent):
+    """`joined`: the networks of some containers, by their names. `theirs` is another project's."""
     h1, _ = hosts({}, web={})
     h1.instances += more
     project = h1.project()
@@ -27,6 +28,15 @@ def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), **agent):
         own.definition, name=RESERVATION, labels={}, options={options.RESERVATION: "10.0.0.0/8"}
     )
     networks = {**project.networks, RESERVATION: dataclasses.replace(own, definition=reserved)}
+    theirs = replace(own.definition, name="theirs", options={options.PROJECT: "other"})
+    networks["theirs"] = dataclasses.replace(own, definition=theirs)
+    for index, container in enumerate(containers):
+        if names := dict(joined).get(container.name):
+            endpoints = dict.fromkeys(names, container.networks[NETWORK])
+            settings = replace(container.network_settings, networks=endpoints)
+            containers[index] = replace(container, network_settings=settings)
+    if not joined:
+        del networks["theirs"]
     found = parts_of(ended, state.moved.get("shop"), state.adoptions, containers, networks)
     return found and ([container.name for container in found.containers], found.adopted, found.networks)
 
@@ -48,6 +58,15 @@ def test_no_record_removes_a_project_that_the_host_has_not_brought_into_its_proj
 
 def test_a_host_removes_a_project_whose_files_name_the_driver():
     assert parts(moved={}, adoptions={}) == (["shop-web-1"], [], [NETWORK])
+
+
+def test_an_end_removes_nothing_that_another_project_shares_or_that_only_admins_see():
+    more = [Instance(service, 1, "", "", "running") for service in ("proxy", "panel")]
+    joined = {"shop-proxy-1": (NETWORK, "theirs"), "shop-panel-1": ("bridge",)}
+    assert parts(moved={}, adoptions={}, more=more, joined=joined) == (["shop-web-1"], [], [])
+    assert parts(replace(ENDED, project="other"), moved={}, adoptions={}, more=more, joined=joined) is None
+    del joined["shop-proxy-1"]
+    assert parts(moved={}, adoptions={}, more=more[1:], joined=joined) == (["shop-web-1"], [], [NETWORK])
 
 
 def test_an_old_record_removes_no_later_deployment():

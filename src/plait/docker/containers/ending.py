@@ -1,7 +1,8 @@
 """This host's part of `plait application end`.
 
-Rule 1: the host removes only a Compose project that it has moved or adopted into the application's project,
-or that has a container in one of that project's networks.
+Rule 1: the host removes a whole Compose project only if it has moved or adopted it into the application's
+project. Otherwise it removes what is in that project's networks and in no other project's, because a member
+may end any name, also that of the operator's proxy.
 Rule 2: a container from after the end cancels it on this host, because the record may be an old backup's.
 Rule 3: volumes and images stay, and so does a network in which another project's container runs.
 """
@@ -57,25 +58,26 @@ def parts_of(
     }
     own = [c for c in containers if c.labels.get("com.docker.compose.project") == ended.name]
     own = [container for container in own if container.origin.project or container.is_one_off]
-    of_project = {
-        name
-        for name, network in networks.items()
-        if network.definition.driver == DRIVER
-        and network.definition.options.get(options.PROJECT, DEFAULT_PROJECT) == ended.project
-    }
-    owners = {container.owner for container in own}
-    joined = (c for c in containers if c in own or not owners.isdisjoint((c.id, c.name)))
-    is_member = any(of_project.intersection(container.networks) for container in joined)
-    if not (adopted or is_member or (moved and moved.placed_in == ended.project)):
-        return None
     if any(container.created_at_s > ended.ended_at for container in own):
         return None
-    used = {name for c in containers if c.state.running and c not in own for name in c.networks}
-    composed = {
-        name
+    projects = {
+        name: network.definition.options.get(options.PROJECT, DEFAULT_PROJECT)
         for name, network in networks.items()
-        if (network.definition.compose_project, network.definition.driver) == (ended.name, DRIVER)
+        if network.definition.driver == DRIVER
     }
+    composed = {name for name in projects if networks[name].definition.compose_project == ended.name}
+    if not (adopted or (moved and moved.placed_in == ended.project)):
+        by_ref = {ref: container for container in containers for ref in (container.id, container.name)}
+
+        def projects_of(container: Container) -> set[str]:
+            owner = by_ref.get(container.owner or container.id, container)
+            return {projects[name] for name in owner.networks if name in projects}
+
+        own = [container for container in own if projects_of(container) == {ended.project}]
+        composed = {name for name in composed if projects[name] == ended.project}
+        if not own:
+            return None
+    used = {name for c in containers if c.state.running and c not in own for name in c.networks}
     return Parts(own, sorted(adopted - used), sorted(composed - adoptions.keys() - used))
 
 
