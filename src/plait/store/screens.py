@@ -37,6 +37,7 @@ def _health(health: Health, confinement: Confinement) -> Health | None:
     """A problem of a project's object names its reporter, because an operator may run its remedy."""
 
     def attributed(problem: Problem) -> Problem:
+        problem = replace(problem, alias="", is_news=False)  # Only the reader of the verdict sets these.
         if problem.kind in ("host", "path"):
             return replace(problem, name=health.host)
         return replace(problem, text=f"the confined host {health.host} reports: {problem.text}")

@@ -27,6 +27,7 @@ from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.acceptance import held_hosts
 from plait.intent.cluster.host_states import host_states, read_host
+from plait.model.accepted_problems import object_of
 from plait.model.codec import decode, encode
 from plait.model.entities import Health, LiveHost, Problem
 from plait.model.grants import Confinement, NetworkGrant
@@ -108,6 +109,14 @@ async def test_a_confined_host_says_nothing_of_other_hosts():
     assert (await read_host(store, "h2"))[0].health.problems[
         0
     ].text == "the confined host h2 reports: run this"
+
+
+async def test_a_hosts_problem_takes_neither_another_hosts_name_nor_the_room_of_drops():
+    problem = Problem(kind="host", name="h2", text="it is dead", alias="m1", is_news=True)
+    health = Health(host="h2", notices=(problem,))
+    store = await store_with({keys.host("h2"): encode(LIVE), keys.health("h2"): encode(health)})
+    (seen,) = (await read_host(store, "h2"))[0].health.notices
+    assert (object_of(seen), seen.is_news) == ("h2", False)
 
 
 async def test_missing_abilities_refuse_a_request_only_where_the_host_is_granted():
