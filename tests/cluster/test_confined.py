@@ -28,9 +28,10 @@ from plait.features.https.label import LABEL
 from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
-from plait.features.logs.target import Scope, select
+from plait.features.logs.target import select
 from plait.frontends.engines import labels, serving
 from plait.intent import Intent, IntentError, PortSpec, audit, egress
+from plait.intent.cluster.containers import Scope
 from plait.intent.commit import spares
 from plait.intent.errors import NotGranted
 from plait.intent.external.publishing import PortNumber

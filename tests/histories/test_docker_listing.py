@@ -311,6 +311,18 @@ async def test_a_guest_has_its_owners_project_and_a_stopped_container_follows_it
     assert (await listed(host))["early"].project == "shop"
 
 
+@on_host
+async def test_a_container_in_the_networks_of_two_projects_is_shared(host, docker):
+    await docker.create_network("theirs", "10.3.0.0/24", {"plait.project": "shop"})
+    await start(docker, proxy := docker.create("proxy", {}, ("back", "front")))
+    docker.create_guest("guest", {}, proxy)
+    await asyncio.sleep(WITHIN_S)
+    assert [record.is_shared for record in (await listed(host)).values()] == [False, False]
+    await docker.connect(proxy, "theirs")
+    await asyncio.sleep(WITHIN_S)
+    assert [record.is_shared for record in (await listed(host)).values()] == [True, True]
+
+
 @in_cluster()
 async def test_a_container_of_podman_is_listed_while_it_runs_also_after_the_agents_restart(intent, h1, h2):
     async def stored():

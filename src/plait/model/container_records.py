@@ -5,7 +5,7 @@ Rule 2: it has only facts that change with an event of the engine, so a host at 
 """
 
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +20,8 @@ STATES = (CREATED, RESTARTING, RUNNING, "removing", PAUSED, EXITED, "dead")
 HEALTHS = ("starting", "healthy", "unhealthy")
 MAX_TEXT, MAX_ENTRIES = 300, 32
 """The limits of each text and each list in a record."""
+Time = Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
+"""Until the year 9999. A host may write any number, and readers turn it into a date."""
 
 
 class PortRange(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True):
@@ -39,6 +41,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     """A container at its last inspection. Times are whole seconds since 1970 by its host's clock; 0: never.
 
     `project`: that of its first network of Plait's; "" if it is in none.
+    `is_shared`: it is also in a network of another project, like a proxy for all of them.
     `application`, `service`: Compose's project and service. A swarm's task has only a `service`.
     `health`: one of `HEALTHS`; "" unless it runs with a health check. `restart_policy`: "" for none.
     `configuration`: a digest that is equal for replicas with the same environment, command and mount points.
@@ -55,13 +58,14 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     state: str
     engine: str = DOCKER
     project: str = ""
+    is_shared: bool = False
     application: str = ""
     service: str = ""
     is_one_off: bool = False
-    created_at: int = 0
-    started_at: int = 0
-    finished_at: int = 0
-    paused_at: int = 0
+    created_at: Time = 0
+    started_at: Time = 0
+    finished_at: Time = 0
+    paused_at: Time = 0
     health: str = ""
     exit_code: int = 0
     restarts: int = 0
@@ -74,7 +78,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     ports: tuple[str, ...] = ()
     networks: tuple[str, ...] = ()
     volumes: tuple[str, ...] = ()
-    unseen_since: int = 0
+    unseen_since: Time = 0
 
     @property
     def since(self) -> int:

@@ -92,8 +92,9 @@ class Listing:
 
     def _put(self, id: str) -> None:
         container, record = self._inspected[id]
-        project = self._project_of(self._owner_of(container))
-        self._listed.put(id, replace(record, project=project) if project or record.application else None)
+        project, *others = dict.fromkeys(self._projects_of(self._owner_of(container))) or [""]
+        record = replace(record, project=project, is_shared=bool(others))
+        self._listed.put(id, record if project or record.application else None)
 
     def _owner_of(self, container: Container) -> Container:
         """Return the container whose network namespace it uses. Docker keeps the name that a user gave."""
@@ -105,12 +106,11 @@ class Listing:
             container = self._inspected[ref][0] if ref in self._inspected else next(named, container)
         return container
 
-    def _project_of(self, container: Container) -> str:
+    def _projects_of(self, container: Container) -> Iterator[str]:
         for name, joined in sorted(container.networks.items()):
             id = self._networks.names.get(name) or joined.network_id or name
             if docker := self._records.find(DockerNetwork, keys.docker(self._records.host, id)):
-                return docker.project
-        return ""
+                yield docker.project
 
 
 def record_of(container: Container, host: str, now: float) -> ContainerRecord:

@@ -21,7 +21,8 @@ from plait.api.rights import check_writer
 from plait.api.streams import StreamHandler
 from plait.features.logs.query import PATH, LogQuery, since_ns, tail_of
 from plait.features.logs.reading import MAX_CONTAINERS, Reading
-from plait.features.logs.target import Scope, select
+from plait.features.logs.target import select
+from plait.intent.cluster.containers import Scope
 from plait.model.checks import Invalid
 from plait.operations.operation import Context
 from plait.store.api import Store, StoreError

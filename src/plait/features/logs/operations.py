@@ -107,7 +107,8 @@ def _events(session: Session, query: LogQuery) -> Generator[Event, None, None]:
 
 async def _by_store(session: Session, query: LogQuery) -> AsyncGenerator[Event | None, None]:
     from plait.features.logs.reading import Reading
-    from plait.features.logs.target import Scope, select
+    from plait.features.logs.target import select
+    from plait.intent.cluster.containers import Scope
     from plait.tasks import closed_after
 
     async with closed_after(session.store) as store:

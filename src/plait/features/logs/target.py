@@ -17,7 +17,7 @@ from contextlib import aclosing, suppress
 from typing import NamedTuple
 
 from plait.features.logs.records import SENDS_LOGS
-from plait.intent.cluster.containers import read_containers
+from plait.intent.cluster.containers import Scope, read_containers
 from plait.intent.cluster.host_states import read_hosts
 from plait.intent.errors import Ambiguous, NotFound, NotUp, some
 from plait.model import checks
@@ -26,7 +26,6 @@ from plait.model.codec import decode
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.typos import misspelt
-from plait.operations.operation import DEFAULT_PROJECT
 from plait.store import keys
 from plait.store.api import Change, Reader, Store, StoreError
 from plait.store.follow import Changes, Unavailable, follow
@@ -48,18 +47,6 @@ class Source(NamedTuple):
 
     def __str__(self) -> str:
         return f"container {self.name!r} on host {self.host!r}"
-
-
-class Scope(NamedTuple):
-    """The containers that `plait ps` shows to a caller in a project."""
-
-    project: str
-    is_admin: bool
-
-    def has(self, record: ContainerRecord) -> bool:
-        if record.project:
-            return record.project == self.project
-        return self.is_admin and self.project == DEFAULT_PROJECT
 
 
 class _Wanted(NamedTuple):
@@ -185,6 +172,7 @@ async def sending_host(store: Reader, name: str) -> LiveHost:
     if SENDS_LOGS not in host.live.abilities:
         raise NotUp(
             f"host {name!r} does not send its containers' logs",
-            "set remote_logs = true in /etc/plait/plait.toml there, and restart its agent",
+            "set remote_logs = true in /etc/plait/plait.toml there and restart its agent, "
+            "or use 'docker logs' there",
         )
     return host.live

@@ -74,7 +74,9 @@ class AttachedListing:
         )
         networks = (self._records.find(Network, keys.network(at.network)) for at in container.endpoints)
         names = tuple(sorted({network.name for network in networks if network})[:MAX_ENTRIES])
-        self._put(container.namespace, replace(record, project=first.project, networks=names))
+        is_shared = any(at.project != first.project for at in container.endpoints)
+        record = replace(record, project=first.project, is_shared=is_shared, networks=names)
+        self._put(container.namespace, record)
 
     def remove(self, namespace: str) -> None:
         if (record := self._by_namespace.pop(namespace, None)) is not None:

@@ -5,9 +5,27 @@ from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.entities import DEFAULT_PROJECT
 from plait.store import keys, screened
 from plait.store.api import Reader
 from plait.store.reads import Items, reported
+
+
+class Scope(NamedTuple):
+    """The containers that a caller may list in a project, or in all, and whose logs it may ask for.
+
+    Only admins have those without a project. One that several projects share may log the requests of all.
+    """
+
+    project: str
+    is_admin: bool
+    all_projects: bool = False
+
+    def has(self, record: ContainerRecord) -> bool:
+        if self.all_projects:
+            return self.is_admin or bool(record.project)
+        is_own = bool(record.project) and not record.is_shared
+        return (record.project or DEFAULT_PROJECT) == self.project and (is_own or self.is_admin)
 
 
 class Containers(NamedTuple):

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from plait.fields.containers import ContainerRow, all_published, container_row, published_by_port, variants
 from plait.intent import Intent
-from plait.intent.cluster.containers import Containers, read_containers
+from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.errors import some
 from plait.model.container_records import STATES, ContainerRecord
 from plait.model.messages import Message
 from plait.operations.lists import Listing, ListOf, list_options
-from plait.operations.operation import DEFAULT_PROJECT, Context, operation
+from plait.operations.operation import Context, operation
 from plait.operations.project import container_filters
 from plait.operations.results import Columns, Result, Row
 
@@ -58,20 +58,20 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
 
     Containers in no network of Plait's belong to no project. Admins see them in the project 'default', and
     with --all-projects. DIFFERS numbers the variants of replicas that differ in image or configuration.
-    AS OF is the age of a row whose host or Docker is silent.
+    AS OF is the age of a row whose host or Docker is silent. 'plait logs NAME@HOST' prints a container's log.
 
     --filter also takes Docker's filters: id, name, status, health, exited, ancestor, before, since, volume,
     network, publish, expose, is-task, and the label of a Compose project or service.
     """
     context = listing.context
+    scope = Scope(context.project, context.is_admin, listing.all_projects)
 
     async def rows(intent: Intent) -> list[ContainerRow]:
         containers = await read_containers(intent.store)
         by_port = await published_by_port(intent.store)
         records = [
             replace(record, published=all_published(record, by_port)) if by_port else record
-            for record in containers.records
-            if is_visible(record, context, all_projects=listing.all_projects)
+            for record in filter(scope.has, containers.records)
         ]
         differs = variants(records)
         records = sorted(container_filters.selected(records, listing.own_filters), key=_position)
@@ -81,13 +81,6 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
     # A watch prints the rows that have changed, and an age changes all the time.
     listing.in_short = partial(_in_short, now=None if listing.is_watched else time.time())
     return await listing.whole(rows)
-
-
-def is_visible(record: ContainerRecord, context: Context, *, all_projects: bool = False) -> bool:
-    """Whether a container is in the caller's project, or in any if it asks for all."""
-    if record.project:
-        return all_projects or record.project == context.project
-    return context.is_admin and (all_projects or context.project == DEFAULT_PROJECT)
 
 
 def _position(record: ContainerRecord) -> tuple[object, ...]:

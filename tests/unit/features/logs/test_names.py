@@ -1,14 +1,11 @@
 """The containers that a name means."""
 
-from itertools import product
-from types import SimpleNamespace
-
 import pytest
 
-from plait.features.logs.target import Scope, Selection
+from plait.features.logs.target import Selection
+from plait.intent.cluster.containers import Scope
 from plait.intent.errors import IntentError
 from plait.model.container_records import ContainerRecord
-from plait.operations.project.containers import is_visible
 
 
 def record(id, name, host="h1", project="default", **fields):
@@ -80,7 +77,9 @@ def test_a_member_s_service_has_only_the_containers_of_its_project():
     assert [source.id[:4] for source in selection.sources] == ["aaaa", "aaab", "1111"]
 
 
-def test_a_caller_has_the_logs_of_the_containers_that_ps_shows_to_it():
-    for one, project, is_admin in product(RECORDS, ("default", "other"), (False, True)):
-        context = SimpleNamespace(project=project, is_admin=is_admin)
-        assert Scope(project, is_admin).has(one) == is_visible(one, context)
+def test_only_an_admin_reads_a_container_that_projects_share():
+    shared = [record("4444", "edge-proxy-1", is_shared=True)]
+    assert Selection(["proxy"], shared, ADMIN).sources
+    for name in ("proxy", "edge-proxy-1", "4444"):
+        with pytest.raises(IntentError, match="there is no container"):
+            Selection([name], shared, Scope("default", is_admin=False))

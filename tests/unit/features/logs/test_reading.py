@@ -18,7 +18,8 @@ from plait.features.logs import agent, reading
 from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
 from plait.features.logs.records import SENDS_LOGS, LogRequest, request_key
-from plait.features.logs.target import Scope, select, sending_host
+from plait.features.logs.target import select, sending_host
+from plait.intent.cluster.containers import Scope
 from plait.intent.errors import NotGranted
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS
@@ -72,7 +73,8 @@ async def test_a_host_without_the_option_is_named_once_and_the_others_send(h1, s
             (await host.add(name, **API)).say(f"of {name}\n".encode())
         assert sorted(await lines(await start("api"))) == [
             "host 'h2' does not send its containers' logs: "
-            "set remote_logs = true in /etc/plait/plait.toml there, and restart its agent",
+            "set remote_logs = true in /etc/plait/plait.toml there and restart its agent, "
+            "or use 'docker logs' there",
             "of a",
         ]
 
