@@ -30,8 +30,8 @@ def shown(after_s):
 def site(tmp_path_factory):
     folder = tmp_path_factory.mktemp("page")
     faults = (
-        SERVICE_FAILED(service="web", host="h2", container="blog-web-1", reason="out of memory"),
-        SERVICE_UNHEALTHY(service="cache", host="h2", container="blog-cache-1"),
+        SERVICE_FAILED(service="web", host="h2", container="blog-web-1", reason="out of memory", options=""),
+        SERVICE_UNHEALTHY(service="cache", host="h2", container="blog-cache-1", options=""),
     )
     problems = tuple(fault.of("application", "blog", "shop") for fault in faults)
     dead = HOST_DEAD(details="", alternative="").of("host", "h1")

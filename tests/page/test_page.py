@@ -82,7 +82,9 @@ def test_an_unhealthy_service_is_marked_and_accepted_problems_leave_all_well(sho
 
     key = keys.health("h2")
     before = site.call(lambda store: store.get([key])).items[key].value
-    unhealthy = SERVICE_UNHEALTHY(service="db", host="h2", container="c").of("application", "pad", "shop")
+    unhealthy = SERVICE_UNHEALTHY(service="db", host="h2", container="c", options="").of(
+        "application", "pad", "shop"
+    )
     problems = unhealthy, STALE_NAT(error="busy").of("host", "h2")
     site.shop(lambda shop: shop.applications.place("pad", "db", ["h2"]))
     commit(Put(key, encode(Health(host="h2", problems=problems))))

@@ -50,6 +50,7 @@ OF_NEWER_KINDS = (
     "network foreign",
     "application",
     "problem history",
+    "ps",
 )
 """No release has objects for these commands in `store.db.gz`."""
 

@@ -48,7 +48,7 @@ _CORE_COMMANDS = {
     "disconnect": ("operations.project.rules", "Deny traffic between security groups or ports."),
     "connections": ("operations.project.rules", "List connected and disconnected groups and ports."),
     "application": ("operations.project.applications", "Compose projects, and the hosts of their services."),
-    "ps": ("operations.project.containers", "List the containers of all hosts."),
+    "ps": ("operations.project.containers", "List the containers of all hosts. See also 'plait logs'."),
     "project": ("operations.project.projects", "List projects, and count their objects."),
     "apply": ("cli.manifests", "Make the project match YAML or JSON files."),
     "diff": ("operations.project.manifests", "Show what 'apply' would change."),

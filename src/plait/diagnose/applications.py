@@ -139,7 +139,9 @@ class _Deployment:
             yield self._of_stopped(fault, stopped, hosts)
             return
         for service in stopped:
-            fault = fault_kinds.SERVICE_STOPPED(service=service.name, hosts=", ".join(service.hosts))
+            fault = fault_kinds.SERVICE_STOPPED(
+                service=service.name, hosts=", ".join(service.hosts), **self.named
+            )
             yield self._of_stopped(fault, [service], service.hosts)
 
     def _of_separate_copies(self) -> Iterator[Problem]:
@@ -201,7 +203,7 @@ class _Deployment:
         """A host without a report is its own problem."""
         for host in self._missing_on(service):
             if host in self._reports.healths and (service.name, host) not in self._failures:
-                fault = fault_kinds.REPLICA_STOPPED(service=service.name, host=host)
+                fault = fault_kinds.REPLICA_STOPPED(service=service.name, host=host, **self.named)
                 yield replace(self._of_stopped(fault, [service], [host]), seen_by=host)
 
     def _of_failures(self, absent: Sequence[ApplicationService], stopped: Set[str]) -> Iterator[Problem]:

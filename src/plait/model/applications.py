@@ -223,6 +223,11 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
         return self.services is None or service in self.services
 
 
+def project_option(project: str) -> str:
+    """Return the option that commands in a project need, behind a space."""
+    return "" if project == DEFAULT_PROJECT else f" --project {project}"
+
+
 class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     """`name` is that of the Compose project. A move places new services on the `default_hosts`.
 
@@ -266,7 +271,7 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     @property
     def project_option(self) -> str:
         """The option that commands about it need, behind a space."""
-        return "" if self.project == DEFAULT_PROJECT else f" --project {self.project}"
+        return project_option(self.project)
 
     def service_named(self, name: str) -> ApplicationService | None:
         return next((service for service in self.services if service.name == name), None)

@@ -728,7 +728,7 @@ APPLICATION_ENDING = _notice(
 SERVICE_STOPPED = FaultKind(
     "application-service-stopped",
     "service {service!r} runs nowhere",
-    "deploy it on {hosts}, or see 'docker compose logs {service}' there",
+    "deploy it on {hosts}, or see 'plait logs {application}/{service}{options}'",
     explained_by=HOST_FAILURES,
     subject="{service}",
 )
@@ -736,24 +736,25 @@ _of_replica = partial(FaultKind, subject="{service}@{host}")
 REPLICA_STOPPED = _of_replica(
     "application-replica-stopped",
     "service {service!r} does not run on {host}",
-    "deploy it there, or see 'docker compose logs {service}' there",
+    "deploy it there, or see 'plait logs {application}/{service}@{host}{options}'",
     is_warning=True,
 )
 SERVICE_UNHEALTHY = _of_replica(
     "application-service-unhealthy",
     "service {service!r} fails its health check on {host}",
-    "see 'docker logs {container}' and 'docker inspect {container}' there",
+    "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' and "
+    "'docker inspect {container}' there",
 )
 SERVICE_RESTARTS = _of_replica(
     "application-service-restarts",
     "service {service!r} keeps restarting on {host}",
-    "see 'docker logs {container}' there",
+    "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there",
 )
 SERVICE_FAILED = _of_replica(
     "application-service-failed",
     "service {service!r} has failed on {host} ({reason})",
-    "see 'docker logs {container}' there, then run 'docker start {container}', or deploy a fix; remove the "
-    "container only if no service waits for it",
+    "see 'plait logs {container}@{host}{options}', or 'docker logs {container}' there, then run "
+    "'docker start {container}' there, or deploy a fix; remove the container only if no service waits for it",
 )
 SERVICE_IDLE = _notice(
     "application-service-idle",

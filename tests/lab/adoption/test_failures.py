@@ -35,7 +35,8 @@ def texts(server: Server, *wanted: str) -> list[str]:
 
 
 def paste(server: Server, text: str) -> None:
-    for program, arguments in re.findall(r"'(plait|docker) ([^']+)'", text):
+    """Run a remedy. This host sends no logs, so take the alternative to `plait logs`."""
+    for program, arguments in re.findall(r"'(plait(?! logs)|docker) ([^']+)'", text):
         getattr(server, program)(*shlex.split(arguments))
 
 

@@ -76,7 +76,10 @@ def test_the_status_names_the_services_that_run_nowhere_or_have_no_host(plait: C
 def test_each_host_of_a_placement_counts_and_speaks_only_for_itself(plait: Cli) -> None:
     plait.ok("application", "place", "shop", "api", "h1", "h2")
     assert problems(plait) == ["service 'api' does not run on h2"]
-    loop = SERVICE_RESTARTS(service="api", host="h2", container="c").of("application", "shop", "default")
+    assert "see 'plait logs shop/api@h2'" in plait("status").out
+    loop = SERVICE_RESTARTS(service="api", host="h2", container="c", options="").of(
+        "application", "shop", "default"
+    )
     plait.put(health("h1", loop))
     assert problems(plait) == ["service 'api' does not run on h2"]
     plait.put(health("h2", loop))

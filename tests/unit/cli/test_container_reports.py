@@ -54,7 +54,9 @@ def report(plait, host: str, *faults, declarers=(), machine_id="first", **states
 
 
 def failed(service: str, host: str):
-    return fault_kinds.SERVICE_FAILED(service=service, host=host, container="c", reason="exit code 1")
+    return fault_kinds.SERVICE_FAILED(
+        service=service, host=host, container="c", reason="exit code 1", options=""
+    )
 
 
 def verdict(plait) -> dict[str, Problem]:
@@ -169,7 +171,12 @@ def test_the_maintenance_of_a_host_covers_its_consequences_and_no_other_failure(
     plait.ok("port", "set", "b", "--host", "h2")
     say_up(plait, "b")
     plait.ok("maintenance", "start", "h2")
-    report(plait, "h1", fault_kinds.SERVICE_UNHEALTHY(service="web", host="h1", container="c"), web="running")
+    report(
+        plait,
+        "h1",
+        fault_kinds.SERVICE_UNHEALTHY(service="web", host="h1", container="c", options=""),
+        web="running",
+    )
     report(plait, "h2", db="running")
     assert verdict(plait).keys() == {"application-service-unhealthy"}
     lose(plait, "h2")

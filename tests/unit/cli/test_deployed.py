@@ -88,6 +88,9 @@ def test_a_project_without_a_placement_is_listed_with_its_stopped_services(plait
     refused("application", "forget", "wiki", "db", says="'wiki' has no placement")
     assert plait.ok("application", "place", "wiki", "db", "h1", "-o", "json").json["is_placed"]
     assert plait.ok("application", "list", "-o", "name").out.split() == ["wiki"]
+    for value, names in (("true", ["default", "wiki"]), ("false", ["blue", "blog"])):
+        listed = plait.ok("application", "list", "-A", "-f", f"is_placed={value}", "-o", "name")
+        assert listed.out.split() == names
 
 
 @pytest.mark.parametrize(
@@ -111,6 +114,16 @@ def test_a_server_that_has_not_run_for_ten_minutes_is_a_notice(plait, fields, is
     assert plait.ok("status").out.count("has not run since") == is_notice
 
 
+@pytest.mark.parametrize("field", ["created_at", "started_at", "finished_at", "paused_at", "unseen_since"])
+@pytest.mark.parametrize("moment", [-(10**18), 10**12, 10**18])
+def test_a_record_with_an_impossible_time_hides_no_other(plait, field, moment) -> None:
+    state = {"started_at": "running", "paused_at": "paused"}.get(field, "exited")
+    odd = stopped("wiki-odd-1", "h2", **{"state": state, "finished_at": 0, field: moment})
+    plait.put(*stored(stopped(), odd))
+    assert notices(plait) == ["wiki:db"]
+    assert "wiki-db-1" in plait.ok("ps").out
+
+
 def test_a_stop_makes_a_server_of_a_container_that_restarts_only_on_failure(plait) -> None:
     plait.put(*stored(stopped(restart_policy="on-failure")))
     report(plait, "h1", db="stopped", was_stopped=True)
@@ -131,7 +144,9 @@ def test_a_service_is_not_idle_while_another_host_may_run_it(plait) -> None:
 
 def test_a_failure_a_placement_maintenance_and_an_end_each_replace_the_notice(plait) -> None:
     plait.put(*stored(stopped()))
-    report(plait, "h1", fault_kinds.SERVICE_FAILED(service="db", host="h1", container="c", reason=""))
+    report(
+        plait, "h1", fault_kinds.SERVICE_FAILED(service="db", host="h1", container="c", reason="", options="")
+    )
     assert notices(plait) == []
     report(plait, "h1", db="stopped")
     for name in ("wiki", "h1"):
@@ -172,8 +187,8 @@ def test_a_stopped_server_gives_its_clients_its_ten_minutes(
     plait, state, for_s, is_placed, is_planned
 ) -> None:
     plait.put(*stored(stopped(for_s=for_s), container("wiki-app-1")))
-    unhealthy = fault_kinds.SERVICE_UNHEALTHY(service="app", host="h1", container="c")
-    failed = fault_kinds.SERVICE_FAILED(service="job", host="h1", container="c", reason="")
+    unhealthy = fault_kinds.SERVICE_UNHEALTHY(service="app", host="h1", container="c", options="")
+    failed = fault_kinds.SERVICE_FAILED(service="job", host="h1", container="c", reason="", options="")
     report(plait, "h1", unhealthy, failed, app="running", db=state)
     if is_placed:
         plait.ok("application", "place", "wiki", "db", "h1")

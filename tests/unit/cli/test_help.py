@@ -152,6 +152,11 @@ def test_the_first_help_fits_one_screen_and_names_the_whole_one(plait) -> None:
     assert "--help-all" in lines[-1]
 
 
+def test_the_first_help_and_that_of_ps_lead_to_the_logs(plait) -> None:
+    for words in (["--help"], ["ps", "--help"]):
+        assert "'plait logs" in " ".join(plait.ok(*words).out.split())
+
+
 @pytest.mark.parametrize("path", [path for path in ALL if path and isinstance(ALL[path], click.Group)])
 def test_a_group_lists_the_whole_first_sentence_of_each_command(plait, path) -> None:
     shown = "".join(plait.ok(*path.split(), "--help").out.split())

@@ -53,6 +53,12 @@ def codes(*inspections: Container, now: float = 0) -> list[str]:
     return [fault.kind.code] if fault else []
 
 
+def test_a_remedy_reads_the_log_from_any_host_and_also_without_remote_logs() -> None:
+    sick = inspected(Health={"Status": "unhealthy", "FailingStreak": 3})
+    remedy = fault_of([Observed(sick, 0)], "h1", 100, project="blue").remedy
+    assert remedy.startswith("see 'plait logs shop-db-1@h1 --project blue', or 'docker logs shop-db-1'")
+
+
 class Host:
     def __init__(self) -> None:
         self.records = ReplicaRecords("h1", None)

@@ -21,7 +21,8 @@ from typing import NamedTuple
 import msgspec
 
 from plait.model import fault_kinds
-from plait.model.entities import RunState
+from plait.model.applications import project_option
+from plait.model.entities import DEFAULT_PROJECT, RunState
 from plait.model.faults import Fault
 from plait.net.docker.containers import Container
 
@@ -130,9 +131,12 @@ def state_of(replicas: Sequence[Observed], now: float) -> RunState:
     return min((_state(replica, now) for replica in replicas), key=list(RunState).index)
 
 
-def fault_of(replicas: Sequence[Observed], host: str, now: float) -> Fault | None:
+def fault_of(
+    replicas: Sequence[Observed], host: str, now: float, *, project: str = DEFAULT_PROJECT
+) -> Fault | None:
     """Return the fault of a service that has these containers on a host, by rule 1."""
-    named = {"service": replicas[0].container.origin.service, "host": host}
+    service = replicas[0].container.origin.service
+    named = {"service": service, "host": host, "options": project_option(project)}
     for replica in replicas:
         if replica.is_looping(now):
             return fault_kinds.SERVICE_RESTARTS(container=replica.container.name, **named)

@@ -157,7 +157,7 @@ class ApplicationHealth:
                 replicas.append(one._replace(events=self._events.get(id)))
         problems, self._services[name] = [], []
         for (project, service), replicas in by_service.items():
-            if fault := fault_of(replicas, host, now):
+            if fault := fault_of(replicas, host, now, project=project):
                 problems.append(fault.of(Application.kind, name, project, seen_by=host))
             idle = tuple(one.container.name for one in replicas if not one.container.state.running)
             state = state_of(replicas, now)

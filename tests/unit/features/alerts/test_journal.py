@@ -21,7 +21,7 @@ from plait.model.entities import Problem
 from plait.store.api import MAX_COMMIT_BYTES
 
 T0 = 1e9
-DB = fault_kinds.SERVICE_UNHEALTHY(service="db", host="h1", container="c").of(
+DB = fault_kinds.SERVICE_UNHEALTHY(service="db", host="h1", container="c", options="").of(
     "application", "db", seen_by="h1"
 )
 DEAD = fault_kinds.HOST_DEAD(details="", alternative="").of("host", "h1")

@@ -257,7 +257,9 @@ async def test_the_maintenance_of_the_manager_covers_the_store_but_no_failure(cl
     await cluster.stop("h2")
     await cluster.start("h2")
     assert await cluster.within(200) == []
-    failed = fault_kinds.SERVICE_FAILED(service="db", host="h2", container="c", reason="exit code 1")
+    failed = fault_kinds.SERVICE_FAILED(
+        service="db", host="h2", container="c", reason="exit code 1", options=""
+    )
     cluster.faults["h2"].replace("shop", [failed.of("application", "shop", "default", seen_by="h2")])
     start = {"+application-service-failed shop:db@h2"}
     assert await cluster.within() == [start]
@@ -290,7 +292,9 @@ async def test_a_manager_from_a_snapshot_sends_the_line_of_the_status(cluster: C
 async def test_dockers_text_from_an_earlier_version_is_neither_sent_nor_kept(cluster: Cluster) -> None:
     def failed(service: str):
         reason = "it can't start: pass=Sesame"
-        fault = fault_kinds.SERVICE_FAILED(service=service, host="h2", container="c", reason=reason)
+        fault = fault_kinds.SERVICE_FAILED(
+            service=service, host="h2", container="c", reason=reason, options=""
+        )
         return fault.of("application", "shop", "default", seen_by="h2")
 
     await cluster.stop("h1")
