@@ -168,7 +168,8 @@ STORIES = {
 
 CHANGE_NO_PROJECT = (
     *("api token", "cluster", "controller", "gossip keys", "host add", "host rotate-key", "store", "proxy"),
-    *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "metrics", "podman"),
+    *("agent", "bundle", "cni", "completion", "config", "doctor", "forward", "lab", "logs", "metrics"),
+    "podman",
     "docker swarm",
     *("docker override", "docker plugin", "docker relay", "docker setup", "schema", "validate", "qos show"),
     *("host confine", "bgp", "notify", "problem", "maintenance"),
