@@ -17,6 +17,10 @@ from plait.api.running.stores import Precondition, versioned
 from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.intent import Intent, PortSpec
+from plait.model.codec import encode
+from plait.model.pool import PoolMember
+from plait.store import keys
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 pytestmark = pytest.mark.xdist_group("api")
@@ -225,3 +229,12 @@ def test_a_path_names_all_ports_of_a_service_of_compose(served, member):
 def test_only_an_admin_accepts_the_losses_of_a_recovery(served, member):
     assert member("POST", "/store/accepted-losses", {}).status_code == 403
     assert served.client("admin")("POST", "/store/accepted-losses", {}).json() == []
+
+
+def test_only_an_admin_retires_a_controller(served, member):
+    down = PoolMember(name="c1", targets=("ssl:192.0.2.1:6640", "ssl:192.0.2.1:6653"))
+    served.in_store(lambda store: store.commit([], [Put(keys.pool_member("c1"), encode(down))]))
+    admin = served.client("admin")
+    assert member("DELETE", "/controllers/c1").status_code == 403
+    assert admin("DELETE", "/controllers/c2").status_code == 404
+    assert admin.ok("DELETE", "/controllers/c1")["state"] == "retired"

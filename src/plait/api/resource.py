@@ -53,7 +53,7 @@ class Resource:
         name, names_one, _ = self.path.removeprefix(P).partition("/{")
         return (
             name[1:].replace("-", "_")
-            if names_one and name not in ("/connections", "/tokens", "/bgp/peers")
+            if names_one and name not in ("/connections", "/tokens", "/bgp/peers", "/controllers")
             else None
         )
 

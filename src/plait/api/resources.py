@@ -12,7 +12,14 @@ from plait.api.resource import P, Resource, collection
 from plait.api.token_operations import token
 from plait.operations.cluster.host_uplink import host_uplink
 from plait.operations.cluster.hosts import host
-from plait.operations.cluster.membership import accept, accept_losses, controllers, encrypt, members
+from plait.operations.cluster.membership import (
+    accept,
+    accept_losses,
+    controllers,
+    encrypt,
+    members,
+    retire_controller,
+)
 from plait.operations.cluster.reach import gossip
 from plait.operations.diagnose.audit import audit
 from plait.operations.diagnose.connectivity import connectivity_test
@@ -124,6 +131,7 @@ _CORE = (
     Resource("PATCH", "/host-uplink/networks", host_uplink["set"]),
     Resource("DELETE", "/host-uplink", host_uplink["disable"]),
     Resource("GET", "/controllers", controllers),
+    Resource("DELETE", "/controllers/{name}", retire_controller),
     Resource("GET", "/status", status),
     Resource("GET", "/flows", flows),
     Resource("POST", "/connectivity-tests", connectivity_test),

@@ -8,5 +8,6 @@ controller.py      the process
 certificates.py    the pool's CA and certificates; enrolment.py gives one to a host
 scripts.py         the scripts by which a server joins and leaves
 remote_switch.py   a driver's access to its switch: roles and locks, and the host's state cache in OVSDB
+targets.py         which controllers a switch connects to; switch_targets.py writes that into its OVSDB
 docker/            Docker, by a relay on the host
 """

@@ -8,7 +8,6 @@ import time
 import structlog
 
 from plait import __version__
-from plait.agent.report.presence import HostClaim
 from plait.controller.certificates import PoolCA
 from plait.controller.driven_host import DrivenHost
 from plait.controller.membership import ClaimedHosts, Membership
@@ -43,7 +42,7 @@ class ControllerProcess:
         )
         self._held: ClaimedHosts = {}
         self._has_changed = asyncio.Event()
-        self._drivers: dict[str, tuple[HostClaim, asyncio.Task[None]]] = {}
+        self._drivers: dict[str, tuple[DrivenHost, asyncio.Task[None]]] = {}
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop`, after which the switches keep forwarding.
@@ -89,7 +88,7 @@ class ControllerProcess:
                 await self._has_changed.wait()
                 self._has_changed.clear()
                 tenures = {name: tenure for name, (_, tenure) in self._held.items()}
-                lost = [name for name, (tenure, _) in self._drivers.items() if tenures.get(name) != tenure]
+                lost = [name for name, (old, _) in self._drivers.items() if tenures.get(name) != old.tenure]
                 if lost:
                     log.info("hosts released", hosts=",".join(lost))
                     ending = [self._drivers.pop(name)[1] for name in lost]
@@ -100,7 +99,9 @@ class ControllerProcess:
                     host, tenure = self._held[name]
                     line = self._membership.listener.lines[name]
                     driven = DrivenHost(host, line, tenure, store=self._store, options=self._options)
-                    self._drivers[name] = tenure, tasks.create_task(driven.run())
+                    self._drivers[name] = driven, tasks.create_task(driven.run())
+                for name in self._held:
+                    self._drivers[name][0].targets.follow(self._membership.rosters[name])
 
 
 async def run(options: ControllerOptions) -> bool:

@@ -22,6 +22,7 @@ from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
 from plait.controller.options import ControllerOptions
 from plait.controller.remote_switch import RemoteSwitch, SwitchMemory
+from plait.controller.switch_targets import SwitchTargets
 from plait.features.wiring import EXTENSIONS
 from plait.flows.actions import tunnel_to
 from plait.model.checks import Invalid
@@ -72,11 +73,12 @@ class DrivenHost:
     ) -> None:
         self._host = host
         self._line = line
-        self._tenure = tenure
+        self.tenure = tenure
         self._store = store
         self._options = options
         self._machine = RelayedMachine(line)
         self._access = RemoteSwitch(host, line, generation=tenure.claim.revision, is_claimed=self._is_claimed)
+        self.targets = SwitchTargets(self._access, host.bridge, grace_s=options.grace_s)
 
     async def run(self) -> None:
         """Run until cancelled. A failure here ends no other host's driver."""
@@ -114,13 +116,14 @@ class DrivenHost:
             last_view=memory,
             boot="",
             extensions=[self._neighbours, self._host_uplink, *EXTENSIONS, self._frontends],
-            tenure=self._tenure,
+            tenure=self.tenure,
             can_have_host_uplink=self._host.docker,
         )
         async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
-            saving = tasks.create_task(memory.run())
+            writers = [tasks.create_task(writer.run()) for writer in (memory, self.targets)]
             await driver.run()
-            saving.cancel()
+            for writer in writers:
+                writer.cancel()
 
     def _neighbours(self, driver: Driver) -> list[Part]:
         is_userspace = driver.config.datapath is Datapath.NETDEV
@@ -146,7 +149,7 @@ class DrivenHost:
         return memory
 
     async def _is_claimed(self) -> bool:
-        claim = self._tenure.claim
+        claim = self.tenure.claim
         try:
             return as_read((await self._store.get([claim.key])).items, claim.key) == claim
         except StoreError:

@@ -2,6 +2,7 @@
 
     the pool's records or the callers change --> read the pool --> write the own record
                                                                --> claim the own share (assignment.py)
+                                                               --> note the running controllers as members
 
 Rule 1: a claim is taken by compare-and-swap, also from a live controller, and ends with the taker's lease.
 Rule 2: a host's live record has no lease, so other hosts keep their flows while controllers come and go. Any
@@ -20,6 +21,8 @@ from msgspec.structs import replace
 from plait.agent.report.presence import HostClaim
 from plait.controller.assignment import assign_hosts
 from plait.controller.listener import HostListener
+from plait.controller.targets import Rosters, rosters
+from plait.intent.cluster.controllers import admit_running
 from plait.intent.cluster.host_states import Pool, read_pool
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.codec import encode
@@ -66,6 +69,8 @@ class Membership:
     ) -> None:
         self._wake = asyncio.Event()
         self.listener = HostListener(self._wake.set)
+        self.rosters: Mapping[str, Rosters] = {}
+        """Those of the claimed hosts, when `on_held` is called."""
         self._store = store
         self._record = record
         self._grace_s = grace_s
@@ -130,7 +135,7 @@ class Membership:
             for name, (host, tenure) in self._held.items()
             if pool.as_read(tenure.claim.key) == tenure.claim and pool.hosts.get(name) == host
         }
-        self._on_held(self._held)
+        self._announce(pool)
         if self._has_rival(pool):
             return
         lease = await self._lease.ensure()
@@ -138,6 +143,7 @@ class Membership:
             wanted = assign_hosts(pool.hosts, pool.controllers.values(), pool.claims)
             own = {host for host, controller in wanted.items() if controller == self._record.name}
             await self._claim(pool, sorted(own - self._held.keys())[:_AT_ONCE], lease)
+            await admit_running(self._store, pool)
             await self._remove_dead(pool, pool.hosts.keys() - wanted.keys())
 
     def _has_rival(self, pool: Pool) -> bool:
@@ -176,7 +182,11 @@ class Membership:
                     pool.hosts[host],
                     HostClaim(KeyAt(keys.claim(host), outcome.revision), lease),
                 )
-            self._on_held(self._held)
+            self._announce(pool)
+
+    def _announce(self, pool: Pool) -> None:
+        self.rosters = rosters(pool, self._held)
+        self._on_held(self._held)
 
     async def _remove_dead(self, pool: Pool, silent: set[str]) -> None:
         """Remove the live records of the hosts that have been disconnected for the grace period."""

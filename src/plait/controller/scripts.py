@@ -11,14 +11,12 @@ from pathlib import Path
 
 from plait.agent.options.switch import BridgeMapping
 from plait.controller.docker.gateway_rules import TABLES
-from plait.model.pool import HOST_FOLDER, AgentlessHost, Controller
+from plait.model.pool import HOST_FOLDER, PROBE_MS, AgentlessHost, Controller
 
 KEY, CERTIFICATE, AUTHORITY = "host.key", "host.crt", "ca.crt"
 """A host's files, in the order of `ovs-vsctl set-ssl`."""
 ON_HOST = Path(HOST_FOLDER)
-_PROBE = "--inactivity-probe=10000"
-"""Probes are all that an idle controller works for. These are half as many as by default, and still find a
-controller whose machine has rebooted before its grace period ends."""
+_PROBE = f"--inactivity-probe={PROBE_MS}"
 
 _PRELUDE = """\
 set -eu
@@ -68,6 +66,17 @@ genl ctrl get name ovs_datapath >/dev/null 2>&1 ||
 _CHECK_DOCKER = """\
 command -v plait >/dev/null && command -v docker >/dev/null ||
     refuse "Docker or Plait's package is missing: run 'sh install.sh', as docs/how-to/install.md says"
+"""
+
+# The pool may have changed since the script was printed, so a second run keeps the switch's targets.
+_KEEP_TARGETS = """\
+if [ "$(cat "$folder/issued" 2>/dev/null)" = "$issued_ms" ]; then
+    known=$(vsctl get-manager)
+    managers=${known:-$managers}
+    known=$(vsctl get-controller "$bridge" 2>/dev/null) || true
+    controllers=${known:-$controllers}
+fi
+set -f # The brackets of an IPv6 address are no pattern.
 """
 
 # Open vSwitch may run as a user of its own, which has its database's socket.
@@ -129,9 +138,10 @@ echo "$host has left: on a manager, run 'plait host delete $host'"
 def commands(host: AgentlessHost, controllers: Collection[Controller], folder: Path = ON_HOST) -> list[str]:
     """Return the commands that connect a host's switch to the pool. Its files are in `folder` there."""
     identity = [str(folder / name) for name in (KEY, CERTIFICATE, AUTHORITY)]
+    ovsdb, openflow = _targets(controllers)
     return [
-        shlex.join(["ovs-vsctl", "set-ssl", *identity, "--", *_set_manager(controllers)]),
-        shlex.join(["ovs-vsctl", *_set_bridge(host, controllers)]),
+        shlex.join(["ovs-vsctl", "set-ssl", *identity, "--", _PROBE, "set-manager", *ovsdb]),
+        shlex.join(["ovs-vsctl", *_set_bridge(host), *openflow]),
     ]
 
 
@@ -140,13 +150,15 @@ def join_script(
 ) -> str:
     """Return the script that connects a server, with its `files` by name and its undo inside."""
     names = _variables(host=host.name, bridge=host.bridge)
-    targets = [target for each in controllers for target in (each.ovsdb_target, each.openflow_target)]
+    ovsdb, openflow = _targets(controllers)
     settings = _variables(
         address=host.underlay_address,
         issued_ms=str(int(now * 1000)),
         datapath=host.datapath,
         mapped_bridges=" ".join(BridgeMapping(mapping).bridge for mapping in host.bridge_mappings),
-        targets=", ".join(sorted(target.removeprefix("ssl:") for target in targets)),
+        targets=", ".join(sorted(target.removeprefix("ssl:") for target in (*ovsdb, *openflow))),
+        managers=" ".join(ovsdb),
+        controllers=" ".join(openflow),
     )
     parts = [f"# Connects {host.name} to Plait's controllers. It has the host's key: keep it secret.\n"]
     parts += names, settings, _PRELUDE, _CHECK_SWITCH
@@ -157,14 +169,14 @@ def join_script(
     if host.docker:
         parts.append(_CHECK_DOCKER)
 
-    parts.append(_SAVE)
+    parts += _KEEP_TARGETS, _SAVE
     # The key comes last: Open vSwitch 3.1 misses a certificate that changes after its key.
     for name in (AUTHORITY, CERTIFICATE, KEY):
         parts.append(_with_input(f"save {name}", files[name].decode(), "FILE"))
     parts.append(_with_input("save leave.sh", names + _PRELUDE + _LEAVE, "FILE"))
     identity = " ".join(f'"$folder/{name}"' for name in (KEY, CERTIFICATE, AUTHORITY))
-    parts.append(f"vsctl set-ssl {identity} -- {shlex.join(_set_manager(controllers))}\n")
-    parts.append(f"vsctl {shlex.join(_set_bridge(host, controllers))}\n")
+    parts.append(f"vsctl set-ssl {identity} -- {_PROBE} set-manager $managers\n")
+    parts.append(f"vsctl {shlex.join(_set_bridge(host))} $controllers\n")
     if host.docker:
         parts.append(_START_RELAY)
     parts.append(_AWAIT_CONTROLLER)
@@ -172,18 +184,18 @@ def join_script(
     return _with_input("sh", "{\n" + "".join(parts) + "}\n", "PLAIT")
 
 
-def _set_manager(controllers: Collection[Controller]) -> list[str]:
+def _targets(controllers: Collection[Controller]) -> tuple[list[str], list[str]]:
     ordered = sorted(controllers, key=lambda controller: controller.name)
-    return [_PROBE, "set-manager", *(controller.ovsdb_target for controller in ordered)]
+    return [each.ovsdb_target for each in ordered], [each.openflow_target for each in ordered]
 
 
-def _set_bridge(host: AgentlessHost, controllers: Collection[Controller]) -> list[str]:
-    ordered = sorted(controllers, key=lambda controller: controller.name)
+def _set_bridge(host: AgentlessHost) -> list[str]:
+    """Return the arguments of ovs-vsctl, up to the controllers' targets."""
     # Without `secure` a switch floods while no controller answers.
     settings = f"datapath_type={host.datapath}", "fail_mode=secure", "other_config:disable-in-band=true"
     return [
         *("--may-exist", "add-br", host.bridge, "--", "set", "bridge", host.bridge, *settings),
-        *("--", _PROBE, "set-controller", host.bridge, *(each.openflow_target for each in ordered)),
+        *("--", _PROBE, "set-controller", host.bridge),
     ]
 
 

@@ -22,6 +22,7 @@ from plait.diagnose.confinement import confinement_problems
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.floating import floating_problems
 from plait.diagnose.hooks import FEATURE_STATUS
+from plait.diagnose.pool import pool_notices
 from plait.diagnose.problems import (
     PUBLISHED,
     SILENT,
@@ -42,7 +43,7 @@ from plait.diagnose.problems import (
 )
 from plait.diagnose.subnets import subnet_notices
 from plait.intent.cluster.acceptance import held_hosts
-from plait.intent.cluster.host_states import HostState, OneOffs, host_states
+from plait.intent.cluster.host_states import HostState, OneOffs, host_states, read_pool
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
 from plait.model import components, fault_kinds
@@ -302,7 +303,7 @@ class Overview(msgspec.Struct, frozen=True):
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
     shared = SharedReads(store)
-    (holding, known, snapshots, of_admission, reported), of_features = await asyncio.gather(
+    (holding, known, snapshots, of_admission, reported), pool, of_features = await asyncio.gather(
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
@@ -312,6 +313,7 @@ async def overview(store: Store) -> Overview:
             admission_problems(shared),
             reported_problems(shared),
         ),
+        read_pool(shared),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
     floating, published, admitted, applications, accepted = snapshots
@@ -332,6 +334,7 @@ async def overview(store: Store) -> Overview:
         *await floating_problems(store, floating.items, known, held.keys()),
         *publication_problems(published.items, known, ports, held.keys()),
     )
+    notices = (*ports.notices, *await pool_notices(store, pool))
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
     hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
     newest_copy = _host_to_recover_on(holding, members)
@@ -344,7 +347,7 @@ async def overview(store: Store) -> Overview:
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
-        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *ports.notices, *filling),
+        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *notices, *filling),
         copies=await _hosts_with_copy(shared, known, members),
         acceptances=acceptances,
     )

@@ -109,7 +109,8 @@ TOPICS = (
         "how-to/controllers.md",
         "container-former-gateway container-no-egress container-ports-closed container-replies "
         "container-will-lose-egress host-uplink-unsaved no-controller published-kept-closed "
-        "switch-disconnected",
+        "switch-disconnected "
+        "controller feature-missing",
     ),
     Topic("Service chains", "how-to/service-chains.md", "chain function"),
     Topic("Plugins", "how-to/plugins.md", "plugin"),

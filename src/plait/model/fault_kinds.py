@@ -97,6 +97,22 @@ HOST_UNREACHABLE = FaultKind(
     "check its power, link and switch",
 )
 NO_CONTROLLER = FaultKind("no-controller", "no controller drives it{details}", "see 'plait controller list'")
+CONTROLLER_DOWN = _notice(
+    "controller-down",
+    "not running",
+    "start it, or if it is gone for good, run 'plait controller retire {controller}'",
+)
+CONTROLLER_UNREACHED = _notice(
+    "controller-unreached",
+    "can't take over {hosts} without a connection from there",
+    "let the hosts reach {targets}, and see 'ovs-vsctl show' there",
+)
+FEATURE_MISSING = _notice(
+    "feature-missing",
+    "no agent, so without {feature} for {users} ({effect})",
+    "use a host with an agent",
+    subject="{feature}",
+)
 SWITCH_DISCONNECTED = FaultKind(
     "switch-disconnected",
     "not connected to a controller{details}",

@@ -9,6 +9,9 @@ from plait.model.mesh import endpoint_text
 
 OPENFLOW_PORT, OVSDB_PORT = 6653, 6640
 """The ports that IANA assigned."""
+PROBE_MS = 10_000
+"""The pause between a switch's probes, which are all that an idle controller works for. It is twice the
+default, and still finds a controller whose machine has rebooted before its grace period ends."""
 DATAPATHS = ("system", "netdev")
 HOST_FOLDER = "/etc/openvswitch/plait"
 """A host's key, its certificates, and the script that undoes its joining."""
@@ -113,3 +116,27 @@ class Controller(Entity, frozen=True, kw_only=True, gc=False):
     def ovsdb_target(self) -> str:
         """Its address as `ovs-vsctl set-manager` takes it."""
         return f"ssl:{endpoint_text(self.address, self.ovsdb_port)}"
+
+
+class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
+    """A controller that has run, whether it runs now or not. Switches connect to it until it `is_retired`.
+
+    `targets` are those for OVSDB and OpenFlow. `former` has its earlier ones, which switches may still have.
+    """
+
+    kind: ClassVar[str] = "member of the controller pool"
+
+    name: str
+    targets: tuple[str, str]
+    former: tuple[tuple[str, str], ...] = ()
+    is_retired: bool = False
+
+    def __post_init__(self) -> None:
+        checks.name(self.name, "controller")
+
+    @classmethod
+    def of(cls, controller: Controller, known: "PoolMember | None") -> "PoolMember":
+        """Return the record of a running controller, which was `known` before."""
+        targets = controller.ovsdb_target, controller.openflow_target
+        former = () if known is None else sorted({known.targets, *known.former} - {targets})
+        return cls(name=controller.name, targets=targets, former=tuple(former))

@@ -459,6 +459,10 @@ controller = KeyPattern[str]("pool/controller/{name}")
 """A live controller with the hosts that are connected to it, under its lease."""
 CONTROLLERS = controller.prefix()
 
+pool_member = KeyPattern[str]("pool/member/{name}")
+"""A controller that switches are to connect to, or that is retired. It outlasts the controller's lease."""
+POOL_MEMBERS = pool_member.prefix()
+
 claim = KeyPattern[str]("pool/claim/{host}")
 """The name of the controller that drives a host, under its lease."""
 CLAIMS = claim.prefix()

@@ -23,7 +23,7 @@ from plait.model.grants import Confinement
 from plait.model.label_needs import LabelReport
 from plait.model.mesh import MeshHost
 from plait.model.policy import AddressEntry, AddressGroup, Group, Rule
-from plait.model.pool import AgentlessHost, Controller
+from plait.model.pool import AgentlessHost, Controller, PoolMember
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, relations
@@ -214,6 +214,7 @@ _CORE = (
     RecordKind(keys.agentless.pattern, OBJECT | BUNDLED, AgentlessHost,
                needs=refers_to(keys.inventory("{name}"))),
     RecordKind(keys.controller.pattern, OBJECT | LOCAL | BUNDLED, Controller),
+    RecordKind(keys.pool_member.pattern, OBJECT | BUNDLED, PoolMember, command="controller"),
     RecordKind(keys.mesh_host.pattern, OBJECT | BUNDLED, MeshHost, derived=relations.of_mesh_host),
     RecordKind(keys.exit.pattern, OBJECT | BUNDLED, HostSnatAddresses,
                derived=relations.of_exit, needs=relations.exit_needs, view_id="{network}/{host}"),

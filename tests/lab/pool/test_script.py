@@ -71,8 +71,14 @@ def test_a_second_run_changes_no_flow_and_the_undo_leaves_nothing(lab: Lab) -> N
     lab.network("red", "10.0.0.0/24", transport=TransportChoice.DIRECT)
     lab.endpoint("one", network="red", host="h1")
     at_rest(lab)
-    watch = FlowWatch.start(host)
+    lab.pool.start_controller("c2")
+    lab.pool.wait_settled("h1")
+    watch, learned = FlowWatch.start(host), host.switch.vsctl("get-manager", "--", "get-controller", "br-int")
+    lab.pool.kill("c2", signal.SIGTERM)
+    lab.pool.wait_settled("h1")
     undo = host.run("sh", file).split("'")[-2]
+    assert host.switch.vsctl("get-manager", "--", "get-controller", "br-int") == learned
+    assert len(learned.split()) == 4
     assert watch.stop() == []
     host.switch.vsctl("del-br", "br-int")
     assert "has taken h1" in host.run("sh", file)

@@ -9,7 +9,7 @@ from tests.unit.cli.conftest import Cli
 from plait.intent import Intent
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
-from plait.model.pool import WITHOUT_WATCH, Controller
+from plait.model.pool import WITHOUT_WATCH, Controller, PoolMember
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store
@@ -65,16 +65,83 @@ def test_host_add_first_names_the_hosts_that_are_not_reached(pool: Cli, live, re
     assert (reason or "lacks") in first
 
 
-def test_status_names_what_a_host_lacks_and_that_it_does_not_call(pool: Cli) -> None:
+def test_status_reports_that_a_host_does_not_call_and_no_feature_that_nothing_needs(pool: Cli) -> None:
     pool(*ADD, "--datapath", "netdev")
     status = pool("status")
     assert status.code == 3
     assert "h4: not connected to a controller" in status.out
-    assert "h4: no agent, so without isolated devices" in status.out
+    assert "no agent" not in status.out
     assert (
         pool("status", "-o", "json").json["hosts"][0]["lacks"]
         == pool.ok("host", "show", "h4", "-o", "json").json["lacks"]
     )
+
+
+def notices(pool: Cli, code: str) -> list[str]:
+    return [line for line in pool("status").out.splitlines() if line.startswith("notice: ") and code in line]
+
+
+@pytest.mark.parametrize(
+    ("options", "commands", "feature"),
+    [
+        ("", "", None),
+        ("", "service create lb --network web --port 80; backend add lb one", None),
+        ("", "service create lb --network web --port 80 --health tcp; backend add lb one", "health checks"),
+        ("", "service create lb --network web --port 80 --health tcp; backend add lb far", None),
+        ("", "metadata set one --instance one", "metadata"),
+        ("", "host-uplink enable web", "the host uplink"),
+        ("", "host-uplink enable", None),
+        ("--docker", "host-uplink enable web", None),
+        ("--datapath netdev", "", "isolated devices"),
+        ("", "group create closed; port set one --group closed", None),
+        ("--datapath netdev", "group create closed; port set one --group closed", "flushes of cached flows"),
+    ],
+)
+def test_status_names_a_missing_feature_only_if_a_port_needs_it(
+    pool: Cli, options, commands, feature
+) -> None:
+    pool(*ADD, *options.split())
+    pool("network", "create", "web", "--subnet", "10.0.0.0/24")
+    pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
+    pool("port", "create", "far", "--network", "web")
+    for command in filter(None, commands.split(";")):
+        done = pool(*command.split())
+        assert done.code == 0, done.err
+    found = notices(pool, f"h4: no agent, so without {feature or ''}")
+    assert ["for 1 port (one)" in line for line in found] == ([True] if feature else [])
+
+
+def test_a_controller_that_is_down_is_a_notice_until_it_is_retired(pool: Cli) -> None:
+    def states(*options: str) -> dict[str, str]:
+        return {
+            row["name"]: row["state"] for row in pool.ok("controller", "list", *options, "-o", "json").json
+        }
+
+    pool(*ADD)
+    member = PoolMember(name="c3", targets=("ssl:192.0.2.3:6640", "ssl:192.0.2.3:6653"))
+    pool.put(Put(keys.pool_member("c3"), encode(member)))
+    assert (states().keys(), states("--all")["c3"]) == ({"c1", "c2"}, "down")
+    (notice,) = notices(pool, "controller c3: not running")
+    for _ in range(2):
+        pool.ok(*notice.split("'")[-2].split()[1:])
+    assert (states("--all")["c3"], notices(pool, "controller")) == ("retired", [])
+    assert pool.audit() == []
+
+
+@pytest.mark.parametrize(("name", "reason"), [("c1", "is running"), ("c9", "not known"), ("a/b", "'a/b'")])
+def test_only_a_stopped_member_is_retired(pool: Cli, name: str, reason: str) -> None:
+    before, refused = pool.stored(), pool("controller", "retire", name)
+    assert (refused.code, refused.err.count("\n"), pool.stored()) == (1, 1, before)
+    assert reason in refused.err
+
+
+def test_status_names_the_hosts_that_a_controller_could_not_take_over(pool: Cli) -> None:
+    pool(*ADD)
+    assert notices(pool, "controller") == []
+    called = Controller(name="c1", address="192.0.2.1", authority="", callers=("h4",))
+    pool.put(Put(keys.controller("c1"), encode(called)))
+    (notice,) = notices(pool, "controller")
+    assert "controller c2: can't take over 1 host (h4)" in notice
 
 
 def test_why_knows_that_a_container_leaves_by_its_hosts_gateway(pool: Cli) -> None:

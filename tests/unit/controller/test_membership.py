@@ -6,6 +6,8 @@ import pytest
 from tests.unit.controller.conftest import Scene, until
 
 from plait.agent.feeds.known_store import KnownStore
+from plait.controller.targets import Roster, Rosters
+from plait.intent.cluster.controllers import retire
 from plait.intent.cluster.host_states import read_pool
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
@@ -81,3 +83,28 @@ async def test_only_a_host_that_calls_nobody_loses_its_live_record(scene: Scene)
         await anext(batches)
     await scene.add("h3")
     assert list((await scene.store.snapshot(keys.HOSTS)).items) == [keys.host("h1")]
+
+
+async def test_a_member_outlasts_its_lease_and_a_retired_one_returns_by_running(scene: Scene) -> None:
+    one, two = await scene.controller("c1"), await scene.controller("c2")
+    await scene.call(one, await scene.add("h1"))
+
+    def roster() -> Roster:
+        return one.membership.rosters.get("h1", Rosters()).ovsdb
+
+    first = two.record.ovsdb_target
+    await until(lambda: first in roster().running)
+    await two.end()
+    await two.membership.part()
+    await until(lambda: first not in roster().running)
+    assert (first in roster().members, roster().retired) == (True, frozenset())
+    await retire(scene.store, "c2")
+    await until(lambda: roster().retired == {first})
+
+    moved = await scene.controller("c2")
+    await until(lambda: moved.record.ovsdb_target in roster().running)
+    assert roster().retired == frozenset()
+    await moved.end()
+    await moved.membership.part()
+    await retire(scene.store, "c2")
+    await until(lambda: roster().retired == {first, moved.record.ovsdb_target})

@@ -18,7 +18,7 @@ from plait.intent import Intent
 from plait.model import checks
 from plait.model.pool import DATAPATHS, OPENFLOW_PORT, OVSDB_PORT, AgentlessHost
 from plait.operations.cluster import hosts
-from plait.operations.cluster.membership import controllers
+from plait.operations.cluster.membership import controllers, retire_controller
 from plait.operations.operation import examples
 from plait.own_modules import run_again
 
@@ -125,7 +125,8 @@ class AddedHost(TypedDict):
 def controller(ctx: click.Context, /, log_level: str, log_format: str, **given: Any) -> None:
     """Drive the switches of hosts without an agent, until SIGTERM.
 
-    Their traffic keeps flowing while the controller is stopped.
+    Their traffic keeps flowing while the controller is stopped. Hosts learn of a further controller from
+    those that run.
     """
     if ctx.invoked_subcommand is not None:
         return
@@ -188,6 +189,7 @@ def init(session: Session, authority: Path) -> None:
 
 
 controller.add_command(controllers)
+controller.add_command(retire_controller)
 
 
 @local_command(

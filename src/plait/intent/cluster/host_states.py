@@ -10,7 +10,7 @@ from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Health, Host, LiveHost, Port
 from plait.model.external import HostSnatAddresses
-from plait.model.pool import AgentlessHost, Controller
+from plait.model.pool import AgentlessHost, Controller, PoolMember
 from plait.model.reachability import HostReachability
 from plait.store import keys, screened
 from plait.store.api import ABSENT, Item, KeyAt, Reader, Revision, Snapshot
@@ -26,6 +26,15 @@ class Pool(msgspec.Struct, frozen=True):
     controllers: Mapping[str, Controller]
     claims: Mapping[str, str]
     items: Mapping[str, Item]
+    members: Mapping[str, PoolMember] = {}
+
+    def present_members(self) -> dict[str, PoolMember]:
+        """Return the members as they are once the running controllers are noted."""
+        running = self.controllers.items()
+        return {
+            **self.members,
+            **{name: PoolMember.of(each, self.members.get(name)) for name, each in running},
+        }
 
     def as_read(self, key: str) -> KeyAt:
         """Return a compare that holds while the key is unchanged."""
@@ -47,6 +56,7 @@ def pool_in(found: Snapshot) -> Pool:
         {each.name: each for each in controllers},
         {key.removeprefix(keys.CLAIMS): item.value.decode(errors="replace") for key, item in claims},
         found.items,
+        {each.name: each for each in readable(PoolMember, below(found.items, keys.POOL_MEMBERS))},
     )
 
 

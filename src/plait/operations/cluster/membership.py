@@ -4,9 +4,8 @@ The other commands of these groups change the machine on which they are typed, a
 """
 
 import time
-from collections import Counter
 from collections.abc import Sequence
-from typing import TypedDict
+from typing import Literal, TypedDict
 
 import click
 
@@ -15,6 +14,7 @@ from plait.intent.cluster.host_states import Pool, host_states, read_hosts, read
 from plait.model.codec import decode
 from plait.model.membership import Admission, enforces_roles
 from plait.model.messages import Message
+from plait.model.pool import PoolMember
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import CommandError, Context, agent_socket, names_of, operation
 from plait.operations.results import Columns, Result, tabulated
@@ -202,9 +202,10 @@ async def _this_host(context: Context) -> str:
 
 
 class ControllerRow(TypedDict):
-    """A running controller: how many hosts it drives, how many connect to it, and its targets."""
+    """A controller: whether it runs, how many hosts it drives, how many connect to it, and its targets."""
 
     name: str
+    state: Literal["running", "down", "retired"]
     drives: int
     callers: int
     openflow: str
@@ -212,23 +213,41 @@ class ControllerRow(TypedDict):
     version: str
 
 
-@operation("controller list", "plait controller list", only_reads_store=True)
-async def controllers(context: Context) -> Result[list[ControllerRow]]:
+@operation("controller list", "plait controller list", "plait controller list --all", only_reads_store=True)
+@click.option("--all", "is_for_all", is_flag=True, help="Also list the controllers that are down or retired.")
+async def controllers(context: Context, is_for_all: bool) -> Result[list[ControllerRow]]:
     """List the running controllers."""
-    columns = Columns(("name", "drives", "callers", "openflow", "ovsdb"), wide=("version",))
-    return tabulated(_controller_rows(await read_pool(context.store)), columns)
+    pool = await read_pool(context.store)
+    members = (member for _, member in sorted(pool.present_members().items()))
+    rows = [_controller_row(pool, each) for each in members if is_for_all or each.name in pool.controllers]
+    names = "name", *(["state"] if is_for_all else []), "drives", "callers", "openflow", "ovsdb"
+    return tabulated(rows, Columns(names, wide=("version",)))
 
 
-def _controller_rows(pool: Pool) -> list[ControllerRow]:
-    loads = Counter(pool.claims.values())
-    return [
-        {
-            "name": name,
-            "drives": loads[name],
-            "callers": len(each.callers),
-            "openflow": each.openflow_target,
-            "ovsdb": each.ovsdb_target,
-            "version": each.version,
-        }
-        for name, each in sorted(pool.controllers.items())
-    ]
+@operation("controller retire", "plait controller retire h1")
+@click.argument("name")
+async def retire_controller(context: Context, name: str) -> Result[ControllerRow]:
+    """Remove a stopped controller from the switches of all hosts.
+
+    Hosts keep calling a controller that is only down. A host that is away forgets the controller when it
+    returns. A retired controller joins the pool again if it is started.
+    """
+    from plait.intent.cluster.controllers import retire
+
+    member = await retire(context.store, name)
+    row = _controller_row(await read_pool(context.store), member)
+    return Result(row, [f"controller {name} retired"], "name")
+
+
+def _controller_row(pool: Pool, member: PoolMember) -> ControllerRow:
+    running = pool.controllers.get(member.name)
+    ovsdb, openflow = member.targets
+    return {
+        "name": member.name,
+        "state": "running" if running else "retired" if member.is_retired else "down",
+        "drives": sum(controller == member.name for controller in pool.claims.values()),
+        "callers": len(running.callers) if running else 0,
+        "openflow": openflow,
+        "ovsdb": ovsdb,
+        "version": running.version if running else "",
+    }

@@ -277,7 +277,6 @@ def _findings(seen: Overview) -> Iterator[str]:
     yield from seen.notices[:PROBLEMS_SHOWN]
     if more := len(seen.notices[PROBLEMS_SHOWN:]):
         yield f"{counted(more, 'more notice')} ('plait status -o json' lists all)"
-    yield from _lacking(seen)
     yield from _backups(seen)
     yield from _pairs(seen)
     ports, up = sum(host.ports for host in seen.hosts), sum(host.up for host in seen.hosts)
@@ -321,16 +320,6 @@ def _backups(seen: Overview) -> Iterator[str]:
             f"warning: only {seen.copies[0]} has the cluster's current state: run a second host, or copy "
             "/var/lib/plait/standby to another machine"
         )
-
-
-def _lacking(seen: Overview) -> Iterator[str]:
-    """Name all that hosts without an agent lack; one line for hosts that lack the same."""
-    lacking: dict[tuple[str, ...], list[str]] = {}
-    for host in seen.hosts:
-        if host.state.agentless is not None:
-            lacking.setdefault(host.state.agentless.lacks, []).append(host.state.host.name)
-    for lacks, hosts in lacking.items():
-        yield f"{', '.join(hosts)}: no agent, so without {'; '.join(lacks)}"
 
 
 def _pairs(seen: Overview) -> Iterator[str]:

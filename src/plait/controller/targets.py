@@ -1,0 +1,98 @@
+"""Decide which controllers a switch connects to, by one protocol. Pure.
+
+A target is an address like `ssl:192.0.2.1:6640`. A *given* target is one of a switch that no member has: the
+address of a NAT in front of a controller, or a controller's former address.
+
+Rule 1: a switch learns every member, also one that is down. It loses only the targets of retired ones.
+Rule 2: a switch keeps a target at all times, because Open vSwitch flushes the flows of a bridge that gets its
+first controller or loses its last.
+Rule 3: a switch gets no second target for one controller, whose connections would replace each other. So a
+switch with given targets learns only running controllers that none of these has reached.
+"""
+
+from collections.abc import Collection, Iterable, Set
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from plait.intent.cluster.host_states import Pool
+
+
+@dataclass(frozen=True, slots=True)
+class Roster:
+    """The pool's targets for one host. `running` are among `members`, and it connects to the `called`."""
+
+    members: frozenset[str] = frozenset()
+    running: frozenset[str] = frozenset()
+    called: frozenset[str] = frozenset()
+    retired: frozenset[str] = frozenset()
+
+
+class Rosters(NamedTuple):
+    ovsdb: Roster = Roster()
+    openflow: Roster = Roster()
+
+
+@dataclass(frozen=True, slots=True)
+class TargetRow:
+    """A switch's target. `stands_for`: the members that the switch has reached by its given targets."""
+
+    target: str
+    is_connected: bool = False
+    stands_for: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class TargetChange:
+    """The targets to add and to remove, and the new `stands_for` of the `noted` rows."""
+
+    added: frozenset[str] = frozenset()
+    removed: frozenset[str] = frozenset()
+    noted: frozenset[str] = frozenset()
+    stands_for: frozenset[str] = frozenset()
+
+
+def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
+    """Return the rosters of these hosts."""
+    members = pool.present_members()
+    running = [members[name].targets for name in pool.controllers]
+    active = [member.targets for member in members.values() if not member.is_retired]
+    gone = [member for member in members.values() if member.is_retired]
+    retired = [targets for member in gone for targets in (member.targets, *member.former)]
+    called: dict[str, tuple[set[str], set[str]]] = {host: (set(), set()) for host in hosts}
+    for controller in pool.controllers.values():
+        for host in called.keys() & {*controller.callers, *controller.half_callers}:
+            called[host][0].add(controller.ovsdb_target)
+        for host in called.keys() & set(controller.callers):
+            called[host][1].add(controller.openflow_target)
+
+    def roster(host: str, protocol: int) -> Roster:
+        in_use = frozenset(targets[protocol] for targets in active)
+        return Roster(
+            in_use,
+            frozenset(targets[protocol] for targets in running),
+            frozenset(called[host][protocol]),
+            frozenset(targets[protocol] for targets in retired) - in_use,
+        )
+
+    return {host: Rosters(roster(host, 0), roster(host, 1)) for host in called}
+
+
+def change_of(rows: Collection[TargetRow], roster: Roster, overdue: Set[str]) -> TargetChange:
+    """Return the next step for a switch's rows.
+
+    `overdue`: the running members to which the switch has had the time to connect, and has not.
+    """
+    if not rows:
+        return TargetChange()
+    present = frozenset(row.target for row in rows)
+    # A retired controller does not run, so a connection to its address leads to another one.
+    unused = frozenset(row.target for row in rows if row.target in roster.retired and not row.is_connected)
+    given = [row for row in rows if row.target not in roster.members | unused]
+    stands_for = (roster.called - present).union(*(row.stands_for for row in given))
+    missing = roster.members - present - stands_for
+    return TargetChange(
+        added=missing & overdue if given else missing,
+        removed=unused if present - unused else frozenset(),
+        noted=frozenset(row.target for row in given if row.stands_for != stands_for),
+        stands_for=stands_for,
+    )
