@@ -30,6 +30,8 @@ _SUBNETS = "--subnet=10.0.0.0/24", "--subnet=fd00::/64"
 _PING_BYTES = 1000
 _HEADERS_BYTES = 14 + 20 + 8
 """Ethernet, IPv4 and ICMP. VXLAN would add 50."""
+_BACKENDS = "web-1", "web-2"
+_ALLOWED_PORT = 443
 
 
 @showing_progress()
@@ -37,23 +39,22 @@ def main(name: str | None = None) -> int:
     """Play the demo in a lab of its own, and return the exit code. Raises LabError."""
     require("tcpdump")
     began = monotonic()
-    print("Two controllers, and three servers without an agent: ", end="", flush=True)
+    print("One controller, and three servers without an agent: ", end="", flush=True)
     with Lab.up(name, hosts=3, direct=True, provider=True) as lab:
-        lab.pool.start("h1", "h2", controllers=2)
+        lab.pool.start("h1", "h2")
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
         _only_switches(stage)
         near, far = _two_tenants(stage)
         _capture(stage, near, far)
         _add_host(stage, near, far)
-        _kill_controller(stage, near, far)
         _first_packet(stage)
-        _gateway(stage)
+        _replace_controller(stage, near, far, _gateway(stage))
     return stage.summary(began, "docs/how-to/controllers.md")
 
 
 def _only_switches(stage: Stage) -> None:
-    stage.scene("h1 and h2 know only the addresses of their controllers")
+    stage.scene("h1 and h2 know only the address of their controller")
     stage.show(stage.plait("controller", "list").splitlines())
     checks = []
     for host in stage.lab.hosts.values():
@@ -114,17 +115,6 @@ def _add_host(stage: Stage, near: Endpoint, far: Endpoint) -> None:
         _new_container(stage, "red-3", host, far)
 
 
-def _kill_controller(stage: Stage, near: Endpoint, far: Endpoint) -> None:
-    pool = stage.lab.pool
-    controller = pool.records().claims["h1"]
-    stage.scene(f"h1's controller {controller} is killed under a running ping, and the other takes over")
-    with _without_loss(stage, near, far):
-        pool.kill(controller)
-        pool.wait_settled(*stage.lab.hosts)
-        stage.show(stage.plait("controller", "list").splitlines())
-        _new_container(stage, "red-4", near.host, far)
-
-
 def _first_packet(stage: Stage) -> None:
     stage.scene("In a network with tunnels, a switch can ask its controller about a first packet")
     near, far = _tenant(stage, "green", "--reach", "ask")
@@ -133,42 +123,93 @@ def _first_packet(stage: Stage) -> None:
     stage.claim("now the switch has the flow", holds=bool(_flows_to(near, far)))
 
 
-def _gateway(stage: Stage) -> None:
-    stage.scene("h3 gets Docker and Plait's relay, and is its containers' gateway")
+def _gateway(stage: Stage) -> str | None:
+    """Return the network namespace of a container; None without Docker."""
+    stage.scene("h3 gets Docker and Plait's relay, and is firewall, gateway and load balancer")
     try:
         require_docker()
     except LabError as error:
         stage.show([f"This scene is left out: {error}"])
-        return
+        return None
     lab, host = stage.lab, stage.lab.host("h3")
     lab.enable_host_uplink()
     lab.pool.add(host, docker=True, replaces=True)
     lab.pool.start_relay(host)
     (engine := Engine(host)).start(AS_INSTALLED)
     lab.pool.wait_settled(*lab.hosts)
+    stage.plait("group", "create", "web", "--isolated", "--egress", "deny")
+    stage.plait("rule", "add", "web", "--protocol", "tcp", "--port", "80", "--cidr", f"{FAR_V4}/32")
+    stage.plait("rule", "add", "web", "--egress", "--protocol", "tcp", "--port", str(_ALLOWED_PORT))
+    labels = "-l plait.groups=web -l plait.service=site:80 -l plait.publish=8080:80"
     for command in (
         "network create -d plait --ipam-driver plait shop",
-        f"run -d -h web --network shop -p 8080:80 {IMAGE} httpd -f -h /etc",
+        *(f"run -d -h {name} --network shop {labels} {IMAGE} httpd -f -h /etc" for name in _BACKENDS),
     ):
-        print(f"  h3# docker {command}", flush=True)
+        stage.show([f"h3# docker {command}"])
         engine.docker(*command.split())
-    answers = soon("web answers", lambda: answering_host(lab.provider.far, host.address, 8080) == "web")
-    stage.claims(f"a client outside reaches the container at {host.address}:8080", [answers])
-    (namespace,) = engine.namespaces().values()
-    leaves = soon("its source is h3's", lambda: _source_outside(lab, str(namespace)) == host.address)
-    stage.claims(f"the container reaches {FAR_V4} outside, from h3's own address", [leaves])
+    namespace = str(min(engine.namespaces().values()))
+    stage.claims(f"web-1 and web-2 answer a client outside at {host.address}:8080", [_is_balanced(lab)])
+    stage.claims(f"they reach {FAR_V4}:{_ALLOWED_PORT} from h3's own address", [_leaves(lab, namespace)])
+    stage.claims("their group blocks other clients and other egress", _is_filtered(lab, namespace))
+    return namespace
 
 
-def _source_outside(lab: Lab, namespace: str) -> str:
+def _replace_controller(stage: Stage, near: Endpoint, far: Endpoint, namespace: str | None) -> None:
+    stage.scene("A controller is added with no command on any server, and the first one is killed")
+    lab, pool = stage.lab, stage.lab.pool
+    with _without_loss(stage, near, far):
+        print("  $ plait controller --name c2 …", flush=True)
+        pool.start_controller("c2")
+        pool.wait_settled(*lab.hosts)
+        print("  $ kill -9 c1", flush=True)
+        pool.kill("c1")
+        if namespace is not None:
+            checks = _is_balanced(lab), _leaves(lab, namespace), *_is_filtered(lab, namespace)
+            stage.claims("the published port, the egress and the group go on", checks)
+        pool.wait_settled(*lab.hosts)
+        stage.show(stage.plait("controller", "list", "--all").splitlines())
+        _new_container(stage, "red-4", near.host, far)
+
+
+def _is_balanced(lab: Lab) -> Check:
+    answered: set[str | None] = set()
+
+    def have_all_answered() -> bool:
+        answered.update(answering_host(lab.provider.far, lab.host("h3").address, 8080) for _ in range(4))
+        return answered >= set(_BACKENDS)
+
+    return soon("both containers answer", have_all_answered)
+
+
+def _leaves(lab: Lab, namespace: str) -> Check:
+    address = lab.host("h3").address
+    return soon("the source is h3's", lambda: _source_outside(lab, namespace, _ALLOWED_PORT) == address)
+
+
+def _is_filtered(lab: Lab, namespace: str) -> list[Check]:
+    published = lab.host("h3").address, 8080
+    return [
+        ("the provider's gateway gets no answer", not _connects(lab.settings.fabric, published)),
+        ("another port is not reached", not _source_outside(lab, namespace, _ALLOWED_PORT + 1)),
+    ]
+
+
+def _source_outside(lab: Lab, namespace: str, port: int) -> str:
     """Return the address from which a server outside gets a namespace's connection; "" if none arrives."""
-    with netns.inside(lab.provider.far, lambda: socket.create_server((FAR_V4, 0))) as server:
-        try:
-            netns.inside(namespace, lambda: socket.create_connection(server.getsockname(), 3)).close()
-        except OSError:
+    with netns.inside(lab.provider.far, lambda: socket.create_server((FAR_V4, port))) as server:
+        if not _connects(namespace, (FAR_V4, port)):
             return ""
         connection, (source, _) = server.accept()
         connection.close()
         return str(source)
+
+
+def _connects(namespace: str, server: tuple[str, int]) -> bool:
+    try:
+        netns.inside(namespace, lambda: socket.create_connection(server, 0.5)).close()
+    except OSError:
+        return False
+    return True
 
 
 def _tenant(stage: Stage, name: str, *options: str) -> tuple[Endpoint, Endpoint]:
