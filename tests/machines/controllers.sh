@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# The machines of the guide to hosts without an agent, as containers: the manager h1, and the servers h2 and h4.
+# The machines of the guide to hosts without an agent, as containers: the managers h1 and h5, and the servers h2 and h4.
 
 . tests/machines/containers.sh
-hosts="h1 h2 h4"
+hosts="h1 h2 h4 h5"
 released= # No trial upgrades.
 # The guides ask for this on kernels without the module.
 OWN_VALUES=

@@ -12,6 +12,7 @@ all_trials() {
     the_remedies_work
     a_reboot_opens_and_closes_nothing
     a_hundred_containers_outlast_power_cuts
+    a_new_controller_replaces_the_first
     a_server_leaves
     a_new_manager_follows_the_remedies
     a_bare_server_follows_the_remedies
@@ -22,6 +23,7 @@ all_trials() {
 the_hosts_are_prepared() {
     offer_installer
     walk $guide '^## Install'
+    on h5 <<<'sh install.sh'
     [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
     offer_compose 'h2 h4'
     pull_images 'h2 h4'
@@ -29,7 +31,7 @@ the_hosts_are_prepared() {
 }
 
 the_servers_join() {
-    walk $guide '^## (Start|Add)'
+    walk $guide '^## (Start|Add the)'
     ! grep "^warning" "$place/output" || fail "hosts that reach each other got a warning"
     copy_script h2
     copy_script h4
@@ -112,6 +114,8 @@ a_hundred_containers_outlast_power_cuts() {
 the_server_returns_first() {
     say "h1 and h2 lose their power, and h2 returns first"
     cut_power h1
+    the_crowd_has_its_ports
+    say "100 containers have their ports and their egress without a controller"
     cut_power h2
     power_on h2
     await_boot h2
@@ -134,15 +138,42 @@ the_controller_returns_first() {
 
 the_crowd_runs() { [ "$(on h2 <<<'docker ps -q --filter name=crowd- --filter status=running' | wc -l)" = 100 ]; }
 
-the_crowd_answers() {
+the_crowd_has_its_ports() { # By address, because a controller resolves the containers' names.
     local number
+    for number in {100..199}; do
+        within 30 "crowd-$number has its port and its egress" fetches "http://192.0.2.12:9$number/cgi-bin/fetch?198.51.100.10/large"
+    done
+}
+
+the_crowd_answers() {
     within 600 "all containers run" the_crowd_runs
     on h1 <<<'plait status --wait 120'
-    for number in {100..199}; do
-        within 30 "crowd-$number has its port and its egress" fetches "http://192.0.2.12:9$number/cgi-bin/fetch?far.example/large"
-    done
+    the_crowd_has_its_ports
     eventually h4 "docker run --rm --network red alpine sh -ec 'for n in $(echo {100..199}); do wget -qO- crowd-\$n; done'"
     say "100 containers answer at their published ports, and by name from h4"
+}
+
+a_new_controller_replaces_the_first() {
+    local host red_web='http://192.0.2.12:8080/cgi-bin/fetch?far.example/large'
+    on h5 <<<"plait cluster join $(token --manager)"
+    cp -a "$place/h1/etc/plait/pool" "$place/h5/etc/plait"
+    pings_begin h4 'docker run --rm --network red alpine ping -i 0.1 red-web'
+    walk $guide '^## Add a'
+    eventually h1 'plait controller list | grep -E "^h5 +2 +2 "'
+    walk $guide '^### Retire'
+    on h1 <<<'plait status --wait 60'
+    for host in h2 h4; do
+        eventually $host '[ "$(ovs-vsctl get-manager -- get-controller br-int | xargs)" = "ssl:192.0.2.15:6640 ssl:192.0.2.15:6653" ]'
+    done
+    pings_end h4
+    say "the switch and the relay find the new controller after a reboot"
+    reboot_host h2
+    within 120 "red-web has its port and its egress" fetches "$red_web"
+    say "the first controller joins again"
+    on h1 <<<'systemctl enable --now plait-controller'
+    eventually h1 'plait controller list | grep -E "^h1 +1 +2 "'
+    on h5 <<<'systemctl disable --now plait-controller'
+    on h1 <<<'plait status --wait 60; plait controller retire h5'
 }
 
 a_server_leaves() {

@@ -91,7 +91,7 @@ END
 
 remove_wire() {
     local name
-    for name in dnsmasq far pebble tcpdump; do
+    for name in client dnsmasq far pebble tcpdump; do
         stop_process $name
     done
     for name in wire far ${routers:-}; do

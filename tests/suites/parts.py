@@ -138,6 +138,7 @@ def machines() -> Iterator[Part]:
             "swarm",
             "podman",
             "controllers",
+            "relays",
             "direct",
             "openstack",
             "containers",

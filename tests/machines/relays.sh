@@ -1,0 +1,6 @@
+# shellcheck shell=bash
+# The manager h1 and the servers h2 and h4 without an agent, which begin with the last release.
+
+. tests/machines/controllers.sh
+hosts="h1 h2 h4"
+released=65159631

@@ -1,0 +1,78 @@
+# shellcheck shell=bash
+# dpkg upgrades commit $released under traffic: h2's relay before the controller, and h4's after it.
+
+servers="h2 h4"
+
+all_trials() {
+    the_released_guide_is_followed
+    the_pool_is_upgraded
+    a_restart_gives_the_host_uplink
+}
+
+the_released_guide_is_followed() {
+    local host tree=$cache/$released
+    for host in $hosts; do cp "$tree/packaging/install.sh" "$place/$host/root/released"; done
+    on_each "$hosts" 'cd released; sh install.sh'
+    [ -z "$OWN_VALUES" ] || move_nics_to_bridges "$hosts"
+    pull_images "$servers"
+    start_bystanders "$servers"
+    follow "$tree/docs/how-to/controllers.md" '^## (Start|Add)'
+    for host in $servers; do copy_script "$host"; done
+    follow "$tree/docs/how-to/controllers.md" '^(### Run|## Create)'
+    on h1 <<<'plait group create closed'
+    on h4 <<<'docker run -d --restart always --name red-web-4 --network red -p 8080:80 nginx'
+    for host in $servers; do
+        on "$host" <<<"docker run -d --restart always --name closed-$host --network red --label plait.groups=closed nginx"
+    done
+    nothing_has_changed
+}
+
+has_gateway() { fetches "http://$(address_of "$1"):$2/cgi-bin/fetch?far.example/large"; } # $1: server, $2: its port
+
+nothing_has_changed() {
+    local host
+    for host in $servers; do
+        within 60 "$host has its port and its egress" has_gateway "$host" 8080
+        on "$host" <<<"docker exec closed-$host ping -c 1 127.0.0.1; if docker exec closed-$host ping -c 2 -W 2 198.51.100.10; then exit 1; fi"
+    done
+    bystanders_are_unchanged "$servers"
+}
+
+upgrade() { # $1: host
+    local host
+    say "$1 is upgraded"
+    on "$1" <<<'apt-get install ./plait_*.deb'
+    for host in $servers; do
+        eventually "$host" "docker run -d --rm --stop-signal KILL --name new --network red -p 8081:80 nginx"
+        within 60 "a new container on $host has its port and its egress" has_gateway "$host" 8081
+        on "$host" <<<'docker rm -f new'
+    done
+    nothing_has_changed
+}
+
+the_pool_is_upgraded() {
+    local host
+    pings_begin h2 'docker run --rm --network red alpine ping -i 0.1 198.51.100.10'
+    pings_begin h4 'docker run --rm --network red alpine ping -i 0.1 red-web'
+    # shellcheck disable=SC2016
+    in_background client ip netns exec "$far" sh -c 'for _ in $(seq 6000); do
+        for host in 12 14; do curl -sm 10 -o /dev/null -w "%{http_code}\n" http://192.0.2.$host:8080/large; done; sleep 0.2; done'
+    for host in h2 h1 h4; do upgrade $host; done
+    stop_process client
+    sort "$place/client.log" | uniq -c
+    [ "$(sort -u "$place/client.log")" = 200 ] || fail "a client outside has lost a request"
+    for host in $servers; do pings_end "$host"; done
+}
+
+a_restart_gives_the_host_uplink() {
+    on h1 <<<'plait status --wait 60 | tee said; grep "^notice.*red-web" said; plait controller list --all | grep "^h1 *running"'
+    on h2 <<<'docker restart -t 0 red-web blue-web closed-h2'
+    reboot_host h4
+    eventually h4 'docker exec closed-h4 ping -c 1 127.0.0.1'
+    nothing_has_changed
+    on h2 <<<'docker rm -f closed-h2; docker run -d --name closed-h2 --network red --label plait.groups=closed nginx'
+    eventually h2 'docker exec closed-h2 ping -c 1 -W 2 198.51.100.10'
+    on h1 <<<'plait status --wait 60'
+    eventually h1 '! plait status | grep docker_gwbridge'
+    on_each "$servers" '! docker network inspect docker_gwbridge 2>/dev/null | grep EndpointID'
+}
