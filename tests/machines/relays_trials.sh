@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# dpkg upgrades commit $released under traffic: h2's relay before the controller, and h4's after it.
+# dpkg upgrades commit $released under traffic: the servers, and then the controller, as the upgrade steps say.
 
 servers="h2 h4"
 
@@ -57,7 +57,7 @@ the_pool_is_upgraded() {
     # shellcheck disable=SC2016
     in_background client ip netns exec "$far" sh -c 'for _ in $(seq 6000); do
         for host in 12 14; do curl -sm 10 -o /dev/null -w "%{http_code}\n" http://192.0.2.$host:8080/large; done; sleep 0.2; done'
-    for host in h2 h1 h4; do upgrade $host; done
+    for host in $servers h1; do upgrade $host; done
     stop_process client
     sort "$place/client.log" | uniq -c
     [ "$(sort -u "$place/client.log")" = 200 ] || fail "a client outside has lost a request"
@@ -65,7 +65,10 @@ the_pool_is_upgraded() {
 }
 
 a_restart_gives_the_host_uplink() {
-    on h1 <<<'plait status --wait 60 | tee said; grep "^notice.*red-web" said; plait controller list --all | grep "^h1 *running"'
+    local host
+    # shellcheck disable=SC2016
+    on h1 <<<'for host in h2 h4; do plait problem accept container-no-egress $host:closed-$host; done
+        plait status --wait 60 >said; cat said; grep "^notice.*red-web.*docker_gwbridge" said'
     on h2 <<<'docker restart -t 0 red-web blue-web closed-h2'
     reboot_host h4
     eventually h4 'docker exec closed-h4 ping -c 1 127.0.0.1'
@@ -73,6 +76,8 @@ a_restart_gives_the_host_uplink() {
     on h2 <<<'docker rm -f closed-h2; docker run -d --name closed-h2 --network red --label plait.groups=closed nginx'
     eventually h2 'docker exec closed-h2 ping -c 1 -W 2 198.51.100.10'
     on h1 <<<'plait status --wait 60'
-    eventually h1 '! plait status | grep docker_gwbridge'
-    on_each "$servers" '! docker network inspect docker_gwbridge 2>/dev/null | grep EndpointID'
+    eventually h1 '! plait status | grep container.*docker_gwbridge'
+    for host in $servers; do
+        eventually "$host" '! { docker network inspect docker_gwbridge; nft list tables; } | grep -E "EndpointID|plait-relay"'
+    done
 }

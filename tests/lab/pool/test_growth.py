@@ -3,6 +3,7 @@
 import signal
 
 import pytest
+from tests.lab.conftest import lab_name
 from tests.lab.pool.conftest import DRIVEN, at_rest, mixed, undisturbed
 from tests.lab.pool.test_nat import in_fabric
 
@@ -44,7 +45,10 @@ def test_a_new_controller_takes_over_and_only_a_command_removes_the_first() -> N
 @pytest.mark.parametrize("v6_underlay", [False, True])
 def test_a_host_keeps_the_addresses_of_its_nat_and_learns_only_other_controllers(v6_underlay: bool) -> None:
     """h1 also reaches c1's own address, so two targets for c1 would replace each other's connection."""
-    with mixed(controllers=1, lease_ttl_s=3, grace_s=9, v6_underlay=v6_underlay) as lab:
+    with Lab.up(lab_name(), hosts=2, v6_underlay=v6_underlay) as lab:
+        lab.pool.start(grace_s=9)
+        lab.network("blue", "10.0.0.0/24", "fd00:10::/64")
+        one, two = (lab.endpoint(f"on-{host}", network="blue", host=host) for host in DRIVEN)
         given = []
         for target in lab.pool.records().present_members()["c1"].targets:
             address, _, port = target.rpartition(":")
@@ -54,6 +58,8 @@ def test_a_host_keeps_the_addresses_of_its_nat_and_learns_only_other_controllers
         switch = lab.host("h1").switch
         switch.vsctl("set-manager", given[0], "--", "set-controller", "br-int", given[1])
         lab.pool.wait_settled(*DRIVEN)
+        wait_until(lambda: all(map(one.reaches, two.addresses)), "the endpoints meet")
+        at_rest(lab)
         with undisturbed(lab):
             lab.pool.start_controller("c2", grace_s=2)
             lab.pool.wait_settled(*DRIVEN)
