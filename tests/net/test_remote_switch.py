@@ -88,3 +88,16 @@ async def test_a_host_can_t_put_intent_into_its_own_view(connect: Connect, switc
     memory = SwitchMemory(await connect(1, is_claimed=True))
     await memory.read()
     assert memory.load() == {"number/zone/p": b"b"}
+
+
+async def test_a_key_is_written_without_spaces_and_read_in_both_forms(connect: Connect, switch: Any) -> None:
+    key = "number/shared/port to its host"
+    switch.vsctl("set", "open_vswitch", ".", f'external_ids:"plait/{key}"=old')
+    memory = SwitchMemory(await connect(1, is_claimed=True))
+    await memory.read()
+    assert memory.load()[key] == b"old"
+    memory.save([(key, b"new")])
+    await memory._write({key})
+    await memory.read()
+    assert memory.load()[key] == b"new"
+    assert " to " not in switch.vsctl("get", "open_vswitch", ".", "external_ids")

@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import ClassVar
+from urllib.parse import unquote
 
 from plait.agent.state_cache import is_own
 from plait.agent.switch.access import SwitchAccess
@@ -37,6 +38,8 @@ _NOT_OURS = "another controller drives it, or the store can't confirm which one 
 PAUSE_S = 0.05
 """After a write, so that a burst of changes takes few transactions."""
 _TABLE, _COLUMN, _PREFIX = "Open_vSwitch", "external_ids", "plait/"
+_ESCAPES = {ord(character): f"%{ord(character):02X}" for character in ' "\\=%'}
+"""For keys: the `leave.sh` of a host that joined before version 0.5 fails at these characters."""
 
 
 class RemoteSwitch:
@@ -152,7 +155,7 @@ class SwitchMemory:
             (str(key), str(value)) for row in found.rows for key, value in as_map(row.get(_COLUMN)).items()
         )
         ours = ((key.removeprefix(_PREFIX), value) for key, value in pairs if key.startswith(_PREFIX))
-        self._records = {key: value.encode() for key, value in ours if is_own(key)}
+        self._records = {unquote(key): value.encode() for key, value in ours if is_own(key)}
 
     def load(self) -> Mapping[str, bytes]:
         return dict(self._records)
@@ -186,6 +189,7 @@ class SwitchMemory:
 
     async def _write(self, owed: set[str]) -> None:
         database = await self._access.database()
-        fresh = {_PREFIX + key: self._records[key].decode() for key in owed if key in self._records}
-        former = sorted(_PREFIX + key for key in owed)
+        written = {key: _PREFIX + key.translate(_ESCAPES) for key in owed}
+        fresh = {written[key]: self._records[key].decode() for key in owed if key in self._records}
+        former = sorted({*written.values(), *(_PREFIX + key for key in owed)})
         await database.transact(mutate(_TABLE, [], [(_COLUMN, "delete", former), (_COLUMN, "insert", fresh)]))

@@ -126,8 +126,8 @@ vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"
 for port in $(vsctl --bare --columns=name find interface type=patch external_ids:plait=owned); do
     vsctl --if-exists del-port "$port"
 done
-for key in $(vsctl get open_vswitch . external_ids | grep -o '"plait/[^"]*"=' | tr -d =); do
-    vsctl remove open_vswitch . external_ids "$key"
+vsctl get open_vswitch . external_ids | grep -oE '"plait/([^"\\\\]|\\\\.)*"=' | while read -r key; do
+    vsctl remove open_vswitch . external_ids "${{key%=}}"
 done
 rm -f "$folder/host.key" "$folder/host.crt" "$folder/ca.crt" "$folder/issued" "$folder/leave.sh"
 rmdir --ignore-fail-on-non-empty "$folder"

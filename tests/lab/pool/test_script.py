@@ -87,6 +87,7 @@ def test_a_second_run_changes_no_flow_and_the_undo_leaves_nothing(lab: Lab) -> N
     assert "has taken h1" in host.run("sh", script(lab))  # With a new key.
     with pytest.raises(CommandError, match="has a newer key"):
         host.run("sh", former)
+    host.switch.vsctl("set", "open_vswitch", ".", 'external_ids:"plait/number/mapping/\\"a b\\""=1')
     host.run("sh", "-c", undo)
     assert state(host) == before
 
