@@ -12,7 +12,8 @@ all_trials() {
     the_remedies_work
     a_reboot_opens_and_closes_nothing
     a_hundred_containers_outlast_power_cuts
-    a_new_controller_replaces_the_first
+    a_new_controller_is_learned
+    the_first_controller_is_retired
     a_server_leaves
     a_new_manager_follows_the_remedies
     a_bare_server_follows_the_remedies
@@ -153,13 +154,16 @@ the_crowd_answers() {
     say "100 containers answer at their published ports, and by name from h4"
 }
 
-a_new_controller_replaces_the_first() {
-    local host red_web='http://192.0.2.12:8080/cgi-bin/fetch?far.example/large'
+a_new_controller_is_learned() {
     on h5 <<<"plait cluster join $(token --manager)"
     cp -a "$place/h1/etc/plait/pool" "$place/h5/etc/plait"
     pings_begin h4 'docker run --rm --network red alpine ping -i 0.1 red-web'
     walk $guide '^## Add a'
-    eventually h1 'plait controller list | grep -E "^h5 +2 +2 "'
+    eventually h1 'plait controller list | grep -E "^h5 +1 +2 "'
+}
+
+the_first_controller_is_retired() {
+    local host red_web='http://192.0.2.12:8080/cgi-bin/fetch?far.example/large'
     walk $guide '^### Retire'
     on h1 <<<'plait status --wait 60'
     for host in h2 h4; do

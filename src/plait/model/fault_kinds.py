@@ -109,7 +109,7 @@ CONTROLLER_UNREACHED = _notice(
 )
 FEATURE_MISSING = _notice(
     "feature-missing",
-    "no agent, so without {feature} for {users} ({effect})",
+    "no agent, so without {feature} ({effect}) for {users}",
     "use a host with an agent",
     subject="{feature}",
 )

@@ -16,12 +16,15 @@ from tests.lab.pool.probes import Probe, Socket, answers
 from tests.support.tiers import sized
 
 from plait.cli.main import run
+from plait.diagnose.status import overview
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 FAR = (FAR_V4, "198.51.100.11", FAR_V6, "2001:db8:1::11")
 PROTOCOLS, SERVED, OUTSIDE = ("tcp", "udp"), (80, 81), (7000, 7001)
@@ -139,18 +142,26 @@ def observe(lab: Lab, engine: Engine, containers: list[Container]) -> Observed:
                     label = f"{source} to {container.name}'s {kind} at {name} by {protocol}"
                     probes[label] = Probe(client, address, port)
     roles = {address: name for name, address in at.items()}
+    exits = lab.frontend.run(lambda intent: intent.hosts.get(host.name)).exits
+    roles |= {each.address: "own SNAT address" for record in exits for each in record.addresses}
     return {name: (by, roles.get(seen, seen)) for name, (by, seen) in answers(servers, probes).items()}
 
 
 def agreed(lab: Lab, engines: dict[str, Engine], containers: list[Container]) -> Observed:
     """Return what passes on both hosts. A first packet may be lost, so each host gets several attempts."""
-    plait(lab, "status", "--wait", "60")
+
+    def are_up() -> bool:
+        hosts = lab.frontend.run(lambda intent: overview(intent.store)).hosts
+        return all(host.up >= len(containers) for host in hosts)
+
+    wait_until(are_up, "all ports are up", timeout_s=60)
     judged: Observed = {}
     found: Observed = {}
-    for attempt in range(5):
+    for _ in range(6):
+        before = len(judged), len(found)
         judged |= observe(lab, engines["h1"], containers)
         found |= observe(lab, engines["h2"], containers)
-        if attempt and found == judged:
+        if found == judged and before == (len(judged), len(found)):
             break
     assert found == judged
     return judged
@@ -222,5 +233,6 @@ def test_the_same_connections_pass_with_the_same_sources(
     lab.pool.kill("c1")
     alone: Observed = {}
     for _ in range(3):
-        alone |= observe(lab, engines["h2"], containers) if alone != second else {}
+        if alone != second:
+            alone |= observe(lab, engines["h2"], containers)
     assert alone == second
