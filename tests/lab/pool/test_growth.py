@@ -57,6 +57,8 @@ def test_a_host_keeps_the_addresses_of_its_nat_and_learns_only_other_controllers
             given.append(f"{address}:1{port}")
         switch = lab.host("h1").switch
         switch.vsctl("set-manager", given[0], "--", "set-controller", "br-int", given[1])
+        role = "--bare", "--columns=role", "list", "controller"
+        wait_until(lambda: "master" in switch.vsctl(*role), "c1 drives h1 by the NAT", timeout_s=60)
         lab.pool.wait_settled(*DRIVEN)
         wait_until(lambda: all(map(one.reaches, two.addresses)), "the endpoints meet")
         at_rest(lab)
