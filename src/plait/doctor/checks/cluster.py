@@ -25,7 +25,7 @@ from plait.intent import audit
 from plait.intent.errors import counted, some
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS, held_by_members, read_reserved
 from plait.model import fault_kinds
-from plait.model.faults import FaultKind
+from plait.model.faults import Fault, FaultKind
 from plait.model.messages import Message
 from plait.net.firewall.openings import Opening
 from plait.reach.opening import Plane
