@@ -6,12 +6,14 @@ Only an operator's settings on them do, and only while both stores have the obje
 """
 
 import hashlib
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any
 
 import msgspec
 
+from plait.intent import domain_groups
 from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT, Port
 from plait.model.external import Publication
 from plait.model.policy import CLOSED, PERSONAL, Group, Rule
@@ -33,6 +35,9 @@ _NOT_CHOSEN = frozenset(
 """Fields that Plait allocates or maintains."""
 _OF_ENGINES = frozenset({"namespace", "workload", "is_auxiliary", "declared", "is_declared", "orchestration"})
 """Fields that only the objects of rule 2 have."""
+_OF_DOMAINS: Fields = {"ingress": "allow", "egress": "deny", "restrict_dns": True}
+"""The settings that a label gives its group of domains."""
+_DIGEST = re.compile("[0-9a-f]{16}")
 
 
 def policy_of(records: Mapping[str, bytes]) -> Policy:
@@ -53,7 +58,7 @@ def policy_of(records: Mapping[str, bytes]) -> Policy:
             names[str(fields.get("id"))] = _described(_with_names(fields, names))
         path = [key.split("/")[at] for at in kind.fields.values()]
         title = f"{kind.type.kind} {'/'.join(names.get(part, part) for part in path)}"
-        if _is_of_engine(fields):
+        if _is_of_engine(fields) or (kind.type is Group and _is_of_domains(fields)):
             settings = _with_names(_settings(kind, fields, by_id), names)
             if added := uses.get(str(fields.get("id"))):
                 settings["uses"] = sorted(added)
@@ -143,7 +148,14 @@ def _is_derived(kind: RecordKind, fields: Fields, by_id: Mapping[str, Fields]) -
         return _is_of_engine(target)
     if kind.type is Group:
         return _is_internal(fields)
-    return by_id.get(str(fields.get("group")), {}).get("name") == CLOSED
+    group, name = by_id.get(str(fields.get("group")), {}), str(fields.get("name"))
+    is_of_label = _is_of_domains(group) and name != fields.get("id") and bool(_DIGEST.fullmatch(name))
+    return is_of_label or group.get("name") == CLOSED
+
+
+def _is_of_domains(group: Fields) -> bool:
+    """Whether a group is one of `plait.domains`, and no file describes it."""
+    return str(group.get("name")).startswith(domain_groups.PREFIX) and not group.get("is_kept")
 
 
 def _is_added_use(kind: RecordKind, fields: Fields, target: Fields) -> bool:
@@ -159,6 +171,9 @@ def _is_internal(group: Fields) -> bool:
 
 def _settings(kind: RecordKind, fields: Fields, by_id: Mapping[str, Fields]) -> Fields:
     """Return an operator's settings of an engine's object."""
+    if kind.type is Group:
+        chosen = {*fields, *_OF_DOMAINS} - _NOT_CHOSEN - {"name", "project"}
+        return {name: fields.get(name) for name in chosen if fields.get(name) != _OF_DOMAINS.get(name)}
     if kind.type is not Port:
         return {name: value for name, value in fields.items() if name.startswith("own_") and value}
     if "pod" in fields or "is_auxiliary" in fields:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from plait.cluster.admission.join_protocol import AskAuthorities
 from plait.cluster.recovery import losses, rivals
 from plait.cluster.recovery.history import Fork, History, fork_records, forks_after, forks_in, lost_changes
-from plait.cluster.recovery.policy import differences, digest, policy_of, ports_only_in
+from plait.cluster.recovery.policy import differences, digest, policy_of, ports_only_in, without_defaults
 from plait.cluster.recovery.standby import Copies, Copy, Origin
 from plait.cluster.recovery.standby_keeper import Keeper
 from plait.cluster.recovery.terms import term_in
@@ -20,12 +20,13 @@ from plait.features.alerts.records import RECEIVERS
 from plait.features.border.records import neighbour_key
 from plait.features.https.model import HttpRoute, RouteOptions
 from plait.intent import Intent
+from plait.intent.domain_groups import destination, groups_for
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.membership import Admission, Recovery
-from plait.model.policy import CLOSED, PERSONAL, Direction, Group, Protocol
+from plait.model.policy import CLOSED, PERSONAL, Action, Direction, Group, Protocol
 from plait.model.services import Backend, BackendHealth, Declaration, Service
 from plait.reach.gossip.key_ring import KeyRing, new_key
 from plait.store import keys
@@ -319,3 +320,17 @@ async def test_neighbours_and_urls_are_compared_and_no_bundle_has_a_url_s_digest
 
 def test_a_store_without_neighbours_and_urls_has_the_policy_that_earlier_releases_saved() -> None:
     assert policy_of(of_term(1)) == {"host h3": "member"}
+
+
+async def test_a_label_s_group_of_domains_counts_only_with_an_operator_s_changes() -> None:
+    async def policy() -> dict[str, str]:
+        items = (await intent.store.snapshot(keys.ROOT)).items
+        return policy_of({key: item.value for key, item in items.items()})
+
+    intent = Intent(MemoryStore())
+    (id,) = await groups_for(intent, [destination("example.com:443")])
+    name, labelled = (await intent.groups.get(id)).name, await policy()
+    assert ([*differences(labelled, {})], without_defaults(labelled)) == ([], {})
+    await intent.groups.set(id, ingress=Action.DENY)
+    await intent.rules.add(id, Direction.EGRESS, name="more", domain="example.net")
+    assert [*differences(await policy(), labelled)] == [f"rule {name}/more", f"the settings of group {name}"]
