@@ -13,6 +13,8 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.diagnose.status import overview
+from plait.frontends.engines import reconciler
+from plait.frontends.engines.labels import read
 from plait.intent import audit, domain_groups
 from plait.intent.label_objects import end_all_unused
 from plait.intent.services.service_spec import ServiceSpec, parse_port
@@ -109,6 +111,48 @@ async def test_a_replaced_container_leaves_its_service_and_group_untouched(h1, h
         await asyncio.sleep(6)
     assert len(before) == 2
     assert (await h1.intent.store.get(claims)).items == before
+
+
+@on_two_hosts
+async def test_a_container_that_is_only_created_keeps_the_objects_of_its_predecessor(h1, h2):
+    old = await run(h1.docker, "old", ALL)
+    new = h1.docker.create("new", ALL, ("back",))
+    await h1.docker.stop(old, remove=True)
+    assert await made(h1) == {"shop", DOMAINS}
+    await h1.docker.stop(new, remove=True)
+    assert await made(h1) == set()
+
+
+@on_two_hosts
+async def test_a_group_outlasts_its_creation_in_a_slow_store(h1, h2):
+    async def slow(intent, destinations):
+        ids = await domain_groups.groups_for(intent, destinations)
+        await asyncio.sleep(10)
+        return ids
+
+    with patch.object(reconciler, "groups_for", slow):
+        await h1.agent.plugin._reconciler.provide_groups("default", read(ALL))
+    assert await h1.intent.groups.get(DOMAINS)
+    assert await made(h1) == set()
+
+
+@on_two_hosts
+async def test_a_container_stays_filtered_if_its_group_ends_during_its_start(h1, h2):
+    last = await run(h1.docker, "last", ALL)
+    ended = (await h1.intent.groups.get(DOMAINS)).id
+    h2.set_cut(True)
+    await run(h2.docker, "hidden", ALL)
+    await h1.docker.stop(last, remove=True)
+    await made(h1)
+    memberships = set()
+    h2.agent.own.records.watchers.append(
+        lambda _: memberships.update(port.groups for port in h2.agent.ports().values())
+    )
+    h2.set_cut(False)
+    await made(h1)
+    closed, created = (h1.groups["missing"][0], (await h1.intent.groups.get(DOMAINS)).id)
+    assert (created,) in memberships
+    assert all({ended, closed, created}.intersection(groups) for groups in memberships)
 
 
 @on_two_hosts

@@ -21,6 +21,7 @@ class LabelReport(Entity, frozen=True, kw_only=True, gc=False):
     """`needs`: those of the host's containers, running or not.
 
     `leaving`: those of containers that were removed a moment ago, and whose replacements may be on their way.
+    `attached`: the part of `needs` that no engine lists again, by podman's ids and for CNI.
     """
 
     kind: ClassVar[str] = "label report"
@@ -28,6 +29,7 @@ class LabelReport(Entity, frozen=True, kw_only=True, gc=False):
     host: str
     needs: tuple[LabelNeed, ...] = ()
     leaving: tuple[LabelNeed, ...] = ()
+    attached: dict[str, tuple[LabelNeed, ...]] = msgspec.field(default_factory=dict)
 
 
 def services_named(needs: Iterable[LabelNeed], services: Collection[Service]) -> set[str]:

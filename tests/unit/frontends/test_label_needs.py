@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
-from tests.histories.test_containers import cluster
+from tests.histories.test_containers import Disk, cluster
 from tests.histories.test_stores import rush
 
 from plait.frontends.engines import label_needs, labels, podman
-from plait.frontends.engines.containers import Container, ContainerEndpoint, Member
+from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, read_member
 from plait.intent import PortSpec
 
 pytestmark = pytest.mark.ci
@@ -51,12 +51,38 @@ def test_podman_s_database_decides(tmp_path, monkeypatch):
                 "CREATE TABLE ContainerConfig (ID, JSON); INSERT INTO ContainerConfig VALUES ('abc', '{}')"
             )
             assert await services(intent) == ["shop"]
+            await host.halt()
+            host.disk = Disk()
+            host.boot()
+            await host.own.use_network("default", "web")
+            host.reconciler.needs.begin()
+            assert await services(intent) == ["shop"], "the host has lost its disk"
             execute("DELETE FROM ContainerConfig")
             assert await services(intent) == []
             assert host.own.records.notes("labels of stopped", list) == {}
 
     monkeypatch.setattr(podman, "storage_folders", lambda option: (tmp_path,))
     monkeypatch.setattr(label_needs, "to_its_end", at_once)
+    rush(play())
+
+
+def test_a_service_ends_after_a_port_that_has_outlasted_its_container():
+    async def play():
+        async with cluster() as (intent, host, _):
+            port = await host.own.create(
+                "default", PortSpec(network="web", host=host.name, device="p0000-000000001")
+            )
+            endpoint = ContainerEndpoint(
+                port=port.id, project="default", network=port.network, engine_network="n"
+            )
+            member = read_member("c", {"plait.service": "shop:80"}, {})
+            await host.reconciler.put(Container(id="c", members=(member,), endpoints=(endpoint,)))
+            await asyncio.sleep(3)
+            host.reconciler.forget("c")
+            assert await services(intent) == ["shop"]
+            host.sweep()
+            assert await services(intent) == []
+
     rush(play())
 
 

@@ -7,12 +7,14 @@
 Rule 1: the host releases nothing until it knows all containers of its Docker.
 Rule 2: podman reports no removal, so its database is asked for a container that has stopped.
 Rule 3: nothing tells whether a container of a CNI runtime was removed. It counts while its objects exist.
+Rule 4: the report names the containers of rules 2 and 3, so a host that has lost its disk still counts them.
+Rule 5: a service is not released while it has a backend on this host, whose port may outlast its container.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 from plait.agent.frontend import Site
 from plait.frontends.engines.backends import service_names
@@ -37,6 +39,8 @@ GRACE_S = 2.0
 """A replacement that comes within this time finds the name in force. A later one gets the same address."""
 _STOPPED, _OF_CNI = "labels of stopped", "cni"
 """The topic of notes by podman's ids, and the one note for all containers of CNI runtimes."""
+_BACKENDS = "backends"
+"""The holder of rule 5."""
 
 
 def groups_needed(settings: ContainerSettings, project: str) -> Iterator[LabelNeed]:
@@ -59,12 +63,14 @@ class LabelNeeds:
         self._records = site.own.records
         self._host = self._records.host
         self._held: dict[str, frozenset[LabelNeed]] = {}
+        self._attached: dict[str, str] = {}
+        """For each holder of rule 4, podman's id or `_OF_CNI`."""
         self._counts = Counter[LabelNeed]()
         self._leaving, self._expiring, self._released = set[LabelNeed](), set[LabelNeed](), set[LabelNeed]()
         self._projects = set[str]()
         """The projects that may have objects to end."""
         self._stored: LabelReport | None = None
-        self._is_read = self._knows_docker = False
+        self._is_read = self._was_read = self._knows_docker = False
         self._storing = asyncio.Lock()
         for id, needs in self._records.notes(_STOPPED, frozenset[LabelNeed]).items():
             self._hold_stopped(id, needs)
@@ -79,11 +85,15 @@ class LabelNeeds:
             self._projects.update(thing.project for thing in (*self._dockers(), *networks) if thing)
             self._queue.add("", self._report)
 
-    def put(self, holder: str, needs: Iterable[LabelNeed]) -> None:
-        """Replace the needs of a holder."""
+    def put(self, holder: str, needs: Iterable[LabelNeed], *, attached: str = "") -> None:
+        """Replace the needs of a holder. `attached`: its key in `LabelReport.attached`."""
         before, after = self._held.pop(holder, frozenset()), frozenset(needs)
+        if (self._attached.pop(holder, "") or attached) and before != after:
+            self._queue.add("", self._report)
         if after:
             self._held[holder] = after
+        if after and attached:
+            self._attached[holder] = attached
         for need in after - before:
             self._counts[need] += 1
             if self._counts[need] == 1:
@@ -94,23 +104,25 @@ class LabelNeeds:
             self._counts[need] -= 1
             if not self._counts[need]:
                 del self._counts[need]
-                self.expect([need])
+                self._leaving.add(need)
+                self._queue.add("", self._report)
 
-    def expect(self, needs: Iterable[LabelNeed]) -> None:
-        """Hold needs for a moment, for a container that is not known yet."""
-        if new := set(needs).difference(self._counts):
-            self._leaving |= new
-            self._expiring -= new
-            self._queue.add("", self._report)
+    @contextmanager
+    def holding(self, needs: Iterable[LabelNeed]) -> Iterator[None]:
+        """Hold needs during a block and for a moment after it, for a container that is not known yet."""
+        holder = f"starting {id(asyncio.current_task())}"
+        self.put(holder, needs)
+        try:
+            yield
+        finally:
+            self.put(holder, ())
 
     def put_running(self, id: str, before: Container | None, after: Container | None) -> None:
         """Replace the record of a running container; None: it has none."""
         needs = _needs_of(after)
-        is_of_docker = before is not None and any(endpoint.engine_network for endpoint in before.endpoints)
-        if before is not None and not is_of_docker and (ended := _needs_of(before) - needs):
-            holder = max(endpoint.options.podman_id for endpoint in before.endpoints) or _OF_CNI
+        if (holder := _attached_as(before)) and (ended := _needs_of(before) - needs):
             self._hold_stopped(holder, ended.union(self._held.get(f"stopped {holder}", ())))
-        self.put(f"running {id}", needs)
+        self.put(f"running {id}", needs, attached=_attached_as(after))
 
     def note_docker(self, *, is_known: bool) -> None:
         """Note whether the holders include all containers of Docker."""
@@ -135,8 +147,15 @@ class LabelNeeds:
             needs.update(self._stored.needs)
         elif not (needs or self._leaving or self._dockers()):
             return None
-        leaving = self._leaving - needs
-        return LabelReport(host=self._host, needs=tuple(sorted(needs)), leaving=tuple(sorted(leaving)))
+        attached: dict[str, set[LabelNeed]] = {}
+        for holder, id in self._attached.items():
+            attached.setdefault(id, set()).update(self._held[holder])
+        return LabelReport(
+            host=self._host,
+            needs=tuple(sorted(needs)),
+            leaving=tuple(sorted(self._leaving - needs)),
+            attached={id: tuple(sorted(own)) for id, own in attached.items()},
+        )
 
     async def store(self, store: Store) -> None:
         """Make the stored report current; usually it is. Raises Stale, StoreError."""
@@ -145,6 +164,11 @@ class LabelNeeds:
         async def make(failed: Failed) -> Plan[LabelReport | None]:
             items = (await store.get([key])).items
             self._stored = next(readable(LabelReport, items), None)
+            if self._stored is not None and not self._was_read:
+                for id, needs in self._stored.attached.items():
+                    if id not in self._attached.values():
+                        self._hold_stopped(id, needs)
+            self._was_read = True
             if self._stored is not None:  # An earlier agent may have written it.
                 self._leaving |= (
                     {*self._stored.needs, *self._stored.leaving} - self._released - {*self._counts}
@@ -174,8 +198,10 @@ class LabelNeeds:
         await asyncio.sleep(GRACE_S)
         if not self._is_complete():
             return True  # `note_docker` repeats this.
+        self.put(_BACKENDS, self._with_backends({*self._held.get(_BACKENDS, ()), *self._expiring}))
         self._leaving -= self._expiring
         self._released |= self._expiring
+        self._expiring = set()
         try:
             await self._site.store_backends((), self._end_released)
         except Stale:
@@ -186,9 +212,12 @@ class LabelNeeds:
         await self.store(store)
         for project in sorted(self._projects | {need.project for need in self._released}):
             released = {need for need in self._released if need.project == project}
-            await end_unused(Intent(store, project=project), host=self._host, released=released)
-            self._projects.discard(project)
-            self._released -= released
+            if released:
+                await end_unused(Intent(store, project=project), host=self._host, released=released)
+                self._released -= released
+            if project in self._projects:
+                await end_unused(Intent(store, project=project), host=self._host)
+                self._projects.discard(project)
 
     def _records_changed(self, changed: Collection[str]) -> None:
         prefix, items = keys.docker.prefix(self._host), self._records.items
@@ -199,12 +228,30 @@ class LabelNeeds:
                 self._queue.add("", self._report)
             elif key.endswith("/info") and key not in items and f"stopped {_OF_CNI}" in self._held:
                 self._queue.add(_OF_CNI, self._follow_stopped)
+            elif key.startswith((keys.BOUND, keys.SERVICES)) and key not in items and _BACKENDS in self._held:
+                self._queue.add("", self._follow_backends)
+
+    # -- rule 5
+
+    def _with_backends(self, needs: Collection[LabelNeed]) -> set[LabelNeed]:
+        def has_backend(service: str) -> bool:
+            ports = self._records.values(keys.backend.prefix(service))
+            return any(map(self._records.port, ports))
+
+        services = {project: self._services_in(project) for project in {need.project for need in needs}}
+        return {
+            need for need in needs if any(map(has_backend, services_named([need], services[need.project])))
+        }
+
+    async def _follow_backends(self, _: str) -> bool:
+        self.put(_BACKENDS, self._with_backends(self._held.get(_BACKENDS, ())))
+        return True
 
     # -- rules 2 and 3
 
     def _hold_stopped(self, id: str, needs: Collection[LabelNeed]) -> None:
         self._records.note(_STOPPED, id, sorted(needs) or None)
-        self.put(f"stopped {id}", needs)
+        self.put(f"stopped {id}", needs, attached=id)
         if needs:
             self._queue.add(id, self._follow_stopped)
 
@@ -225,12 +272,21 @@ class LabelNeeds:
         return False
 
     def _exists(self, need: LabelNeed) -> bool:
-        records = self._records
         if not need.network:
-            return keys.name(Group.kind, need.project, need.name) in records.items
-        ids = records.values(keys.name.prefix(Service.kind, need.project)).values()
-        services = [service for id in ids if (service := records.find(Service, keys.service(id.decode())))]
-        return bool(services_named([need], services))
+            return keys.name(Group.kind, need.project, need.name) in self._records.items
+        return bool(services_named([need], self._services_in(need.project)))
+
+    def _services_in(self, project: str) -> list[Service]:
+        records = self._records
+        ids = records.values(keys.name.prefix(Service.kind, project)).values()
+        return [service for id in ids if (service := records.find(Service, keys.service(id.decode())))]
+
+
+def _attached_as(container: Container | None) -> str:
+    """Return podman's id of a container, or `_OF_CNI`; "" for Docker's."""
+    if container is None or any(endpoint.engine_network for endpoint in container.endpoints):
+        return ""
+    return max((endpoint.options.podman_id for endpoint in container.endpoints), default="") or _OF_CNI
 
 
 def _needs_of(container: Container | None) -> frozenset[LabelNeed]:

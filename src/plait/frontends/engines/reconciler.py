@@ -126,8 +126,8 @@ class ContainerReconciler(Part):
             for group in settings.groups:
                 await intent.groups.get(group)
 
-        self.needs.expect(groups_needed(settings, project))
-        await self._site.transact(project, provide)
+        with self.needs.holding(groups_needed(settings, project)):
+            await self._site.transact(project, provide)
 
     @contextmanager
     def starting(
