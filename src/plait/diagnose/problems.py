@@ -17,7 +17,7 @@ from plait.diagnose.containers import ContainerReports
 from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
-from plait.intent.label_objects import reports_among
+from plait.intent.label_objects import reports_among, without_reports
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
 from plait.model import causes, fault_kinds
@@ -257,22 +257,24 @@ async def service_problems(
         for service in readable(Service, by_part["info"])
     ]
     reports = ContainerReports(hosts)
-    resting = await _without_containers(store, states)
+    resting = await _without_containers(store, states, without_reports(living.values()))
     judged = (state for state in states if state.service.id not in resting)
     problems = [problem for state in judged if (problem := _service_problem(state, reports))]
     by_address = [state for state in states if any(member.backend.port is None for member in state.backends)]
     return problems + (await _unrouted_backend_problems(store, by_address) if by_address else [])
 
 
-async def _without_containers(store: Store, states: Sequence[ServiceState]) -> set[str]:
+async def _without_containers(store: Store, states: Sequence[ServiceState], older: set[str]) -> set[str]:
     """Return the ids of the services of labels that lack no backend, because their containers were removed.
 
     A site's service is among them while its containers are stopped, too, because it has no route then.
+    `older`: the hosts of an earlier version, whose reports are left from before a rollback.
     """
     empty = [state.service for state in states if state.service.declared and not state.backends]
     if not empty:
         return set()
-    reports = reports_among(await screened.below(store, keys.HOST_REPORTS)).values()
+    by_host = reports_among(await screened.below(store, keys.HOST_REPORTS))
+    reports = [report for host, report in by_host.items() if host not in older]
     services = [state.service for state in states]
     needed = services_named((need for report in reports for need in report.needs), services)
     leaving = services_named((need for report in reports for need in report.leaving), services)

@@ -22,7 +22,7 @@ async def subnet_notices(store: Store) -> list[Problem]:
     for key, item in claims.items.items():
         if holder(item.value) is None:
             used.setdefault(key.removeprefix(keys.ADDRESSES).partition("/")[0], {})[key] = item
-    notices = []
+    notices, census = [], None
     for subnet in readable(
         Subnet, {key: item for key, item in networks.items.items() if keys.is_subnet(key)}
     ):
@@ -36,7 +36,9 @@ async def subnet_notices(store: Store) -> list[Problem]:
         holders = await address_holders(store, subnet, owners)
         network = next(readable(Network, below(networks.items, keys.network(subnet.network))), None)
         remedy = holders.remedy(network.name if network else subnet.network)
-        if holders.has_idle_services and (hosts := (await read_census(store)).unreported.get(subnet.project)):
+        if holders.has_idle_services:
+            census = census or await read_census(store)
+        if holders.has_idle_services and census and (hosts := census.unreported.get(subnet.project)):
             remedy = (
                 f"services of labels can't end without the report of {some('host', list(hosts))}: "
                 "start Docker and the agent there, upgrade the agent, or delete the host"

@@ -6,13 +6,14 @@ lease, so a silent host's containers count until that host is deleted.
 Rule 1: an object ends if no report names it. A host reports a name before it creates or joins that service,
 and the commit that ends an object compares all reports.
 Rule 2: nothing ends in a project while a host has an engine's network there and no report. It has an earlier
-version, or has never seen all of its containers.
+version, or has never seen all of its containers. The report of a host that was rolled back does not count.
 Rule 3: an object stays if an operator has changed it, refers to it, or has described it in a file. Such a
 service is retired, and so no problem.
 Rule 4: an ended service leaves only its addresses (`commit/kept_addresses.py`).
+Rule 5: only a project with an object that may end pays for reading all hosts' reports.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -28,16 +29,17 @@ from plait.intent.lookup.network_view import load, touched
 from plait.intent.policy.groups import plan_group_deletion
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network
+from plait.model.entities import LiveHost, Network
 from plait.model.grants import Confinement, NetworkGrant
 from plait.model.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.policy import Group, Rule
 from plait.model.services import Service
 from plait.store import keys, screened
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Store, StoreError
+from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Put, Store, StoreError
 from plait.store.kinds import key_of, records_of
-from plait.store.reads import Items, below, read_all, read_object, readable
+from plait.store.reads import Items, below, portions, read_all, read_object, readable
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,24 +74,28 @@ def reports_among(items: Items) -> dict[str, LabelReport]:
     }
 
 
+def without_reports(hosts: Iterable[LiveHost]) -> set[str]:
+    """Return the hosts whose agents write no report. It came in one version with the list of containers."""
+    return {host.name for host in hosts if LISTS_CONTAINERS not in host.abilities}
+
+
 async def read_census(store: Store) -> Census:
-    reported, dockers, confined = await screened.snapshots(
-        store, [keys.HOST_REPORTS, keys.DOCKER, keys.CONFINED]
+    reported, known, live, confined = await screened.snapshots(
+        store, [keys.HOST_REPORTS, keys.INVENTORY, keys.HOSTS, keys.CONFINED]
     )
     reports, confinements = reports_among(reported.items), screened.confinements_in(confined.items)
-    of_others = {
-        key: item
-        for key, item in dockers.items.items()
-        if key.removeprefix(keys.DOCKER).partition("/")[0] not in reports
-    }
+    others = {key.removeprefix(keys.INVENTORY) for key in known.items} - reports.keys()
+    others |= without_reports(readable(LiveHost, live.items))
     unreported: dict[str, set[str]] = {}
-    for docker in readable(DockerNetwork, of_others):
-        unreported.setdefault(docker.project, set()).add(docker.host)
+    for prefixes in portions([keys.docker.prefix(host) for host in sorted(others)]):
+        for dockers in await store.snapshots(prefixes):
+            for docker in readable(DockerNetwork, dockers.items):
+                unreported.setdefault(docker.project, set()).add(docker.host)
     unchanged = PrefixUnchanged(keys.HOST_REPORTS, reported.revision)
     return Census(list(reports.values()), unreported, confinements, unchanged)
 
 
-def is_as_labelled(service: Service) -> bool:
+def is_as_labelled(service: Service, network: Network) -> bool:
     """Whether a service has only settings that labels have given it."""
     if (declared := service.declared) is None:
         return False
@@ -107,15 +113,15 @@ def is_as_labelled(service: Service) -> bool:
         is_retired=service.is_retired,
     )
     # A namesake in a second network is NAME-NETWORK, which a digest may shorten, with the alias NAME.
-    aliases = [alias for alias in service.aliases[:1] if service.name.startswith(f"{alias}-"[:55])]
+    aliases = [alias for alias in service.aliases[:1] if service.name[:55] == f"{alias}-{network.name}"[:55]]
     return replace(plain, aliases=tuple(aliases), schema=service.schema) == service
 
 
 async def end_unused(intent: Intent, *, host: str = "", released: Collection[LabelNeed] = ()) -> None:
     """End the objects of a project that no container's labels name. Raises Stale, StoreError.
 
-    `released`: the needs that `host` has just dropped. Those of their services that stay are retired. A
-    confined host does only that, and a manager ends its objects.
+    `released`: the needs that `host` has just dropped; nothing ends if all their objects are still in use.
+    Those of their services that stay are retired. A confined host does only that, and a manager ends them.
     """
     await _Ending(intent, host, released).run()
 
@@ -143,10 +149,11 @@ async def keep(intent: Intent, services: Collection[Service], groups: Collection
 
 async def end_all_unused(store: Store) -> None:
     """As `end_unused` in all projects, after a host's deletion. A later pass makes up for a failure."""
-    with suppress(Stale, StoreError):
+    with suppress(StoreError):
         claims = (await store.snapshot(keys.name.prefix(Network.kind))).items
         for project in sorted({key.split("/")[-2] for key in claims}):
-            await end_unused(Intent(store, project=project))
+            with suppress(Stale):
+                await end_unused(Intent(store, project=project))
 
 
 class _Ending:
@@ -165,17 +172,31 @@ class _Ending:
         self._services = list(readable(Service, await read_all(store, map(keys.service, ids))))
         # A swarm decides about its own services.
         labelled = [s.id for s in self._services if s.declared is not None and s.orchestration is None]
-        if not labelled and not of_groups.items:
+        groups = {
+            key.rpartition("/")[2]: claim.value.decode(errors="replace")
+            for key, claim in of_groups.items.items()
+        }
+        if await self._are_in_use(labelled, groups):
             return
         await self._read_census()
         for id in labelled:
             with suppress(NotFound, NotGranted, Invalid):  # Its network or grant is gone, or unreadable.
                 for subnet in await carry_out(store, partial(self._plan_service, id), f"service {id}"):
                     await kept_addresses.trim(store, subnet)
-        for key, claim in of_groups.items.items():
-            make = partial(self._plan_group, key.rpartition("/")[2], claim.value.decode(errors="replace"))
+        for name, id in groups.items():
+            make = partial(self._plan_group, name, id)
             with suppress(InUse, Invalid):
                 await remove_all(store, await carry_out(store, make, "a group of domains"))
+
+    async def _are_in_use(self, services: Collection[str], groups: Mapping[str, str]) -> bool:
+        """Whether one request shows that the released objects, or else all, have backends or members."""
+        if released := self._released:
+            services = services_named(released, self._services).intersection(services)
+            groups = {name: id for name, id in groups.items() if LabelNeed(self._project, name) in released}
+        prefixes = [*map(keys.backend.prefix, services), *map(keys.member.prefix, groups.values())]
+        if len(prefixes) > MAX_COMMIT_OPS:
+            return False
+        return not prefixes or all(users.items for users in await self._store.snapshots(prefixes))
 
     async def _read_census(self) -> None:
         census = self._census = await read_census(self._store)
@@ -200,8 +221,8 @@ class _Ending:
         if service is None or below(own.items, backends):
             return Plan([])
         compares = (KeyAt(key, own.items[key].revision), PrefixUnchanged(backends, own.revision))
-        if self._may_end and not uses.items and is_as_labelled(service):
-            view = await load(self._store, self._project, service.network)
+        view = await load(self._store, self._project, service.network)
+        if self._may_end and not uses.items and is_as_labelled(service, view.network):
             kept = list(kept_addresses.keeping(service))
             removed = {*records_of(service), *own.items} - {put.key for put in kept}
             return Plan(

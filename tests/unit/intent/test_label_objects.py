@@ -9,6 +9,7 @@ from plait.cluster.confinement import upkeep
 from plait.cluster.confinement.committing import Committer
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import admission_writes
+from plait.diagnose.status import overview
 from plait.diagnose.subnets import subnet_notices
 from plait.frontends.engines import labels, serving
 from plait.intent import Full, Intent, PortSpec, audit, egress
@@ -20,7 +21,9 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.label_objects import end_unused
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_port
 from plait.model.codec import encode
+from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.docker import DockerNetwork
+from plait.model.entities import LiveHost
 from plait.model.grants import Grant
 from plait.model.label_needs import LabelNeed, LabelReport
 from plait.model.membership import Admission
@@ -77,6 +80,11 @@ async def _refer(intent: Intent) -> None:
     await intent.rules.add("db", Direction.INGRESS, remote_group=GROUP)
 
 
+async def _shorten(intent: Intent) -> None:
+    await declare(intent, "api-v2")
+    await intent.services.set("api-v2", aliases=("api",))
+
+
 BUILT_ON = {
     "nothing": (lambda intent: intent.services.list(), set()),
     "published port": (_publish, {"shop"}),
@@ -84,6 +92,7 @@ BUILT_ON = {
     "backend": (lambda intent: intent.backends.add("shop", "10.0.0.77"), {"shop"}),
     "affinity": (lambda intent: intent.services.set("shop", affinity=Affinity.CLIENT), {"shop"}),
     "alias": (lambda intent: intent.services.set("shop", aliases=("store",)), {"shop"}),
+    "short alias": (_shorten, {"api-v2"}),
     "port": (lambda intent: intent.services.set("shop", ports=(parse_port("81"),)), {"shop"}),
     "check": (
         lambda intent: intent.services.set("shop", health=HealthCheckChange(check=Check.TCP)),
@@ -124,6 +133,58 @@ async def test_a_label_keeps_its_network_s_service_or_else_one_that_a_router_may
     assert await left(intent) == {"shop-other", "db"}
 
 
+async def dock(intent: Intent, host: str, id: str = "0" * 64) -> None:
+    network = (await intent.networks.get("web")).id
+    await write_docker(intent.store, DockerNetwork(host=host, id=id, network=network, project="default"))
+
+
+async def test_the_report_of_a_host_that_was_rolled_back_does_not_count():
+    async def run_agent(*abilities: str) -> None:
+        live = LiveHost(name="h1", vtep="192.0.2.1", abilities=abilities)
+        await intent.store.commit([], [Put(keys.host("h1"), encode(live))])
+
+    intent = await project()
+    removed, _ = await declare(intent, "removed"), await declare(intent, "stopped")
+    await dock(intent, "h1")
+    await report(intent, LabelNeed("default", "removed", removed.network))
+    await run_agent()
+    await intent.declarations.settle(removed.id, is_retired=True)
+    assert await left(intent) == {"removed", "stopped"}
+    assert [p.name for p in (await overview(intent.store)).verdict if p.kind == "service"] == ["stopped"]
+    await run_agent(LISTS_CONTAINERS)
+    assert await left(intent) == {"removed"}
+
+
+class Counting(MemoryStore):
+    read = ()
+
+    async def snapshots(self, prefixes):
+        snapshots = await super().snapshots(prefixes)
+        self.read = [*self.read, *(key for snapshot in snapshots for key in snapshot.items)]
+        return snapshots
+
+
+async def test_a_pass_reads_other_hosts_reports_only_for_an_end_and_never_their_networks():
+    async def read_by(**released) -> set[str]:
+        store.read = ()
+        await end_unused(intent, host="h1", **released)
+        return {prefix for prefix in (keys.HOST_REPORTS, keys.DOCKER) for key in store.read if prefix in key}
+
+    intent = await project(store=(store := Counting()))
+    await intent.hosts.create("h2")
+    await dock(intent, "h2")
+    await report(intent, host="h2")
+    shop, groups = await declare(intent, "shop"), await groups_for(intent, DOMAINS)
+    port = await intent.ports.create(PortSpec(network="web", groups=groups))
+    await intent.backends.add("shop", port.id)
+    assert await read_by() == set()
+    await declare(intent, "preview")
+    in_use = [LabelNeed("default", "shop", shop.network), LabelNeed("default", GROUP)]
+    assert await read_by(released=in_use) == set()
+    assert await read_by(released=[LabelNeed("default", "preview", shop.network)]) == {keys.HOST_REPORTS}
+    assert [service.name for service in await intent.services.list()] == ["shop"]
+
+
 class Overtaken(MemoryStore):
     """Runs `rival` just before the first commit that deletes `key`."""
 
@@ -155,6 +216,23 @@ async def test_a_successor_has_the_addresses_and_the_mac_while_the_subnet_has_ot
         assert set(port.ips).isdisjoint(shop.ips)
     assert await declare(intent, "shop") == shop
     assert (await audit(intent.store), (await intent.store.snapshot(keys.SPARES)).items) == ([], {})
+
+
+async def test_a_file_that_describes_an_ended_service_gives_it_its_address_again():
+    intent = await project()
+    (shop,) = await ended(intent, "shop")
+    await apply(intent, "services: {shop: {network: web, ports: [80]}}")
+    assert (await intent.services.get("shop")).ips == shop.ips
+    assert await left(intent) == {"shop"}
+
+
+async def test_a_successor_in_a_file_leaves_its_address_to_an_object_that_asks_for_it():
+    intent = await project()
+    (shop,) = await ended(intent, "shop")
+    both = "network: web, ports: [80]"
+    await apply(intent, f"services: {{shop: {{{both}}}, web: {{{both}, addresses: [{shop.ips[0]}]}}}}")
+    assert (await intent.services.get("web")).ips == shop.ips
+    assert await left(intent) == {"shop", "web"}
 
 
 async def test_a_full_subnet_takes_the_address_of_the_service_that_has_ended_first():
@@ -219,10 +297,7 @@ async def test_the_notice_and_the_refusal_name_the_holders_of_a_subnet_s_address
         await intent.ports.create(PortSpec(network="web"))
     problem = f"subnet 10.0.0.0/28 is full: 13 of 13 addresses in use by {holders.replace('7', '8')}"
     assert str(refusal.value) == f"{problem}: {remedy}"
-    network = await intent.networks.get("web")
-    await write_docker(
-        intent.store, DockerNetwork(host="h1", id="0" * 64, network=network.id, project="default")
-    )
+    await dock(intent, "h1")
     assert "without the report of 1 host (h1)" in (await subnet_notices(intent.store))[0].remedy
 
 

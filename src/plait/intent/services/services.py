@@ -180,7 +180,7 @@ class _Making:
                 f"network {view.network.name!r} is external, so it can't have a service",
                 "choose a network that is not external, and expose the service with 'plait publish'",
             )
-        if spec.is_declared and not spec.addresses and self._last is None:
+        if not spec.addresses and self._last is None:
             await self._succeed(view)
         if spec.subnets or not spec.addresses:
             await self._searches.begin(view.subnets, [checks.ip(each) for each in spec.addresses])

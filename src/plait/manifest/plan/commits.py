@@ -21,6 +21,7 @@ from plait.manifest.plan.traffic import disturbance
 from plait.model.entities import Port, PortAnnex
 from plait.model.external import FloatingAddress, Publication
 from plait.model.services import Backend, Service
+from plait.store import keys
 from plait.store.api import (
     ABSENT,
     MAX_COMMIT_BYTES,
@@ -167,7 +168,12 @@ def _limit(commits: Sequence[RehearsedCommit], start: int, last: int) -> int:
 
 async def _recall_spares(store: Store, commits: Sequence[MergedCommit], rehearsed_on: Snapshot) -> bool:
     """Recall the spare addresses that commits need, and return whether there were any. Raises Taken."""
-    needed = (key for each in commits for key in each.keys if not isinstance(each.writes.get(key), Delete))
+    removed = {key for each in commits for key, write in each.writes.items() if isinstance(write, Delete)}
+    # The commits themselves take the address of an ended service.
+    taken = {spares.claim_key(key) for key in removed if key.startswith(keys.spare.prefix(spares.ENDED))}
+    needed = (
+        key for each in commits for key in each.keys - taken if not isinstance(each.writes.get(key), Delete)
+    )
     items = rehearsed_on.items
     held = {key: host for key in needed if key in items and (host := spares.holder(items[key].value))}
     if held and not await spares.recall(store, held):

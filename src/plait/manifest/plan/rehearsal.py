@@ -89,7 +89,8 @@ class StoreCopy(MemoryStore):
         """No other task uses the copy, and it has no leases."""
 
     def _is_reserved(self, key: str) -> bool:
-        if key in self._items or not key.startswith((keys.VNIS, _ADDRESSES)):
+        is_taken = key in self._items and self._items[key].value != spares.ENDED_OWNER
+        if is_taken or not key.startswith((keys.VNIS, _ADDRESSES)):
             return False
         *_, subnet, value = key.split("/")
         claim = "" if key.startswith(keys.VNIS) else self._network_of(subnet), value
