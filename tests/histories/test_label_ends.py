@@ -116,6 +116,7 @@ async def test_a_replaced_container_leaves_its_service_and_group_untouched(h1, h
 @on_two_hosts
 async def test_a_container_that_is_only_created_keeps_the_objects_of_its_predecessor(h1, h2):
     old = await run(h1.docker, "old", ALL)
+    await asyncio.sleep(5)
     new = h1.docker.create("new", ALL, ("back",))
     await h1.docker.stop(old, remove=True)
     assert await made(h1) == {"shop", DOMAINS}

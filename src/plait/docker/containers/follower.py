@@ -429,13 +429,11 @@ class ContainerFollower:
         return container is None or not may_change_silently(container)
 
     async def _list_created(self, id: str) -> bool:
-        """List a container that has not started. Its labels only keep their objects from ending."""
+        """List a container that has not started. Its names and labels have no effect yet."""
         if id in self._created and self._starting.has_started:
             shown = await self._engine.container(id)
             inspected = None if shown is None else await self._identities.inspected(shown)
-            entry = None if inspected is None else await self._roster_entry(inspected)
             if id in self._created:  # Otherwise a later inspection may be finished.
-                self._roster.put(id, entry)
                 self._listing.note(id, None if inspected is None else inspected.container)
         self._created.discard(id)
         return True
