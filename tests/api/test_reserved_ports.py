@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from tests.api.client import serving
 
 from plait.agent.options.config import Config
+from plait.diagnose.status import Overview
 from plait.doctor.checks.cluster import records
 
 
@@ -13,7 +14,8 @@ def test_a_member_gets_no_reserved_port_and_the_doctor_names_those_that_it_has(t
     url = f"sqlite://{tmp_path}/plait.db"
 
     async def findings():
-        facts = SimpleNamespace(need_cluster=lambda: None, config=Config(host="h1", store=url))
+        cluster = SimpleNamespace(overview=Overview(hosts=()))
+        facts = SimpleNamespace(need_cluster=lambda: cluster, config=Config(host="h1", store=url))
         return str([each async for each in records(facts)])
 
     def publish(client, number, *listen):
