@@ -73,3 +73,14 @@ def _copy_of_renewed(holder: Identity, signer: Identity) -> bytes:
     )
     signed = copy.sign(serialization.load_pem_private_key(signer.key, None), hashes.SHA256())
     return signed.public_bytes(serialization.Encoding.PEM)
+
+
+@pytest.mark.parametrize("label", ["TRUSTED CERTIFICATE", "X509 CERTIFICATE"])
+def test_no_other_ca_is_trusted_because_it_shares_a_text_with_a_known_one(label: str, tmp_path) -> None:
+    old, other = OLD.certificate.decode(), certificates.new_authority(NOW).certificate.decode()
+    for first, second in ((old, other), (other, old)):
+        offered = first.replace("CERTIFICATE", label) + second
+        (tmp_path / "ca.crt").write_text(with_renewals(old, offered))
+        assert len(ssl.create_default_context(cafile=tmp_path / "ca.crt").get_ca_certs()) == 1
+        for certificate in certificates.split_bundle(offered):  # A joining host trusts one of these.
+            assert len(ssl.create_default_context(cadata=certificate).get_ca_certs()) == 1

@@ -289,9 +289,16 @@ def is_key_of(key: bytes, certificate: bytes) -> bool:
 
 
 def split_bundle(bundle: str) -> list[str]:
-    """Split a PEM bundle into its certificates."""
+    """Split a PEM bundle into its certificates, without any other text. A damaged part stays as it is."""
     end = "-----END CERTIFICATE-----"
-    return [part.strip() + f"\n{end}\n" for part in bundle.split(end) if part.strip()]
+    return [_one_certificate(part.strip() + f"\n{end}\n") for part in bundle.split(end) if part.strip()]
+
+
+def _one_certificate(text: str) -> str:
+    """OpenSSL would also trust further blocks with other labels, which no fingerprint covers."""
+    with suppress(ValueError):
+        return _load_certificate(text.encode()).public_bytes(_PEM).decode()
+    return text
 
 
 def needs_renewal(certificate: bytes, authority: bytes, now: float) -> bool:
