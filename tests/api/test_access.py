@@ -37,7 +37,7 @@ def test_secrets_are_for_the_server_s_user_alone(served):
     assert text[-40:] not in f"{served.records()}{(folder / 'audit.log').read_text()}"
     assert {
         stat.S_IMODE((folder / name).stat().st_mode)
-        for name in ("api.sock", "ca.key", "server.key", "audit.log")
+        for name in ("api.sock", "api-ca.key", "api-server.key", "audit.log")
     } == {0o600}
 
 

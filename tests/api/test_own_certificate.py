@@ -19,9 +19,10 @@ from tests.support.daemons.api import api_server
 
 from plait.api import tls
 from plait.cluster.files import Paths
-from plait.cluster.pki import certificates
+from plait.cluster.pki import certificates, inventory
 from plait.cluster.pki.certificates import DAY_S, Identity
 from plait.lab.waiting import wait_until
+from plait.model.checks import Invalid
 
 NOW = time.time()
 
@@ -49,9 +50,13 @@ def shown(port: int) -> bytes:
     return ssl.get_server_certificate(("127.0.0.1", port)).encode()
 
 
+def pairs(folder: Path, *stems: str) -> list[Paths]:
+    return [Paths(folder / f"{stem}.crt", folder / f"{stem}.key") for stem in stems]
+
+
 def posing_as(name: str, folder: Path) -> ssl.SSLContext:
     """Return a server whose certificate the CA in `folder` has signed, but also for another name."""
-    authority, pair = (Paths(folder / f"{stem}.crt", folder / f"{stem}.key") for stem in ("ca", "other"))
+    authority, pair = pairs(folder, "api-ca", "other")
     names = certificates.new_server_authority("plait api CA", [name, "127.0.0.1"]).certificate
     pair.write(certificates.issue_server(Identity(names, authority.read().key), "plait api", now=NOW, days=9))
     assert certificates.is_signed_by(pair.certificate.read_bytes(), authority.certificate.read_bytes())
@@ -80,7 +85,7 @@ def test_a_running_server_renews_below_the_file_that_clients_have(tmp_path: Path
     trusted = Path(shutil.copy(own.for_clients, tmp_path / "client.crt"))
     with serving(tls.following(own)) as port:
         first = shown(port)
-        authority, server = (Paths(tmp_path / f"{n}.crt", tmp_path / f"{n}.key") for n in ("ca", "server"))
+        authority, server = pairs(tmp_path, "api-ca", "api-server")
         aged = certificates.issue_server(authority.read(), "api", now=NOW - days_ago * DAY_S, days=820)
         server.certificate.write_bytes(aged.certificate)
         server.key.write_bytes(aged.key)
@@ -115,11 +120,46 @@ def test_clients_of_a_former_certificate_work_until_its_end(tmp_path: Path, end:
         assert is_trusted(port, own.for_clients, "former.example")
 
 
-@pytest.mark.parametrize("name", ["bank.example", "192.0.2.9"])
+@pytest.mark.parametrize("name", ["bank.example", "bank.test", "192.0.2.9"])
 def test_the_ca_is_valid_for_no_other_server(tmp_path: Path, name: str) -> None:
-    own = tls.OwnCertificate(tmp_path, "127.0.0.1", NOW)
+    own = tls.OwnCertificate(tmp_path, "example", NOW)
+    with serving(tls.following(own)) as port:
+        assert is_trusted(port, own.for_clients, "example")
     with serving(posing_as(name, tmp_path)) as port:
         assert not is_trusted(port, own.for_clients, name)
+
+
+def test_the_ca_is_valid_for_a_name_below_another_of_its_names(tmp_path: Path) -> None:
+    own = tls.OwnCertificate(tmp_path, "api.localhost", NOW)
+    with serving(tls.following(own)) as port:
+        assert is_trusted(port, own.for_clients, "api.localhost")
+
+
+def test_other_certificates_in_the_state_folder_stay(tmp_path: Path) -> None:
+    others, identity = pairs(tmp_path, "ca", "server"), certificates.new_authority(NOW)
+    for pair in others:
+        pair.write(identity)
+    tls.OwnCertificate(tmp_path, "127.0.0.1", NOW)
+    assert [pair.read() for pair in others] == [identity, identity]
+
+
+def test_an_upgraded_server_starts_and_reports_if_it_can_not_write(tmp_path: Path) -> None:
+    former = write_former_api_certificate(tmp_path, NOW)
+    (tmp_path / "api-ca.key").mkdir()
+    own = tls.OwnCertificate(tmp_path, "127.0.0.1", NOW)
+    assert own.served(NOW).certificate.read_bytes() == former
+    (fault,) = inventory.faults(own.rows(NOW), NOW)
+    assert "let the API write" in fault.remedy
+    with pytest.raises(Invalid, match="can't be written"):
+        tls.OwnCertificate(tmp_path, "127.0.0.1", NOW + 821 * DAY_S)
+
+
+def test_a_file_for_clients_that_lacks_the_ca_is_reported(tmp_path: Path) -> None:
+    former = write_former_api_certificate(tmp_path, NOW, "*.example")
+    own = tls.OwnCertificate(tmp_path, "127.0.0.1", NOW)
+    assert list(inventory.faults(own.rows(NOW), NOW)) == []
+    own.for_clients.write_bytes(former)
+    assert [fault.kind.code for fault in inventory.faults(own.rows(NOW), NOW)] == ["tls-unknown-ca"]
 
 
 def test_a_supplied_certificate_is_read_again_once_it_fits_its_key(tmp_path: Path) -> None:
@@ -156,9 +196,12 @@ def test_the_status_and_the_doctor_show_the_end_of_a_former_certificate(tmp_path
 @pytest.mark.slow
 @pytest.mark.skipif(not (shutil.which("chromium") and shutil.which("certutil")), reason="needs chromium")
 def test_chromium_trusts_the_ca_for_its_server_only(tmp_path: Path) -> None:
-    own = tls.OwnCertificate(tmp_path, "127.0.0.1", NOW)
+    own = tls.OwnCertificate(tmp_path, "example", NOW)
     (database := tmp_path / ".pki/nssdb").mkdir(parents=True)
-    for change in (["-N", "--empty-password"], ["-A", "-n", "plait", "-t", "C,,", "-i", tmp_path / "ca.crt"]):
+    for change in (
+        ["-N", "--empty-password"],
+        ["-A", "-n", "plait", "-t", "C,,", "-i", tmp_path / "api-ca.crt"],
+    ):
         subprocess.run(["certutil", "-d", f"sql:{database}", *change], check=True)
 
     def page(context: ssl.SSLContext, name: str) -> str:
@@ -200,4 +243,5 @@ def test_go_trusts_both_certificates_of_an_upgraded_server_and_no_other(tmp_path
     assert "response is invalid json" in complaint(tls.following(own))
     (tmp_path / "api.key").unlink()
     assert "response is invalid json" in complaint(tls.following(own))
-    assert "not authorized to sign for this name" in complaint(posing_as("bank.example", tmp_path))
+    for name in ("bank.example", "bank.former.example"):
+        assert "not authorized to sign for this name" in complaint(posing_as(name, tmp_path))

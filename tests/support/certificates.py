@@ -26,16 +26,16 @@ def ending_authority(now: float) -> Identity:
     return certificates.new_authority(now, days=3650)
 
 
-def write_former_api_certificate(folder: Path, now: float) -> bytes:
-    """Write the self-signed `api.crt` and its key, for 127.0.0.1 and former.example; return the first."""
+def write_former_api_certificate(folder: Path, now: float, name: str = "former.example") -> bytes:
+    """Write the self-signed `api.crt` and its key, for 127.0.0.1 and `name`; return the first."""
     key = certificates.new_key()
     private = serialization.load_pem_private_key(key, None)
     assert isinstance(private, ec.EllipticCurvePrivateKey)
-    name = x509.Name.from_rfc4514_string("CN=plait api")
+    subject = x509.Name.from_rfc4514_string("CN=plait api")
     begins = datetime.fromtimestamp(now, UTC) - timedelta(days=1)
-    hosts = x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName("former.example")
+    hosts = x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName(name)
     certificate = (
-        x509.CertificateBuilder(name, name, private.public_key(), x509.random_serial_number())
+        x509.CertificateBuilder(subject, subject, private.public_key(), x509.random_serial_number())
         .not_valid_before(begins)
         .not_valid_after(begins + timedelta(days=821))
         .add_extension(x509.SubjectAlternativeName(hosts), critical=False)

@@ -1,15 +1,16 @@
 """The certificate of the API's port: a supplied one, or one below a CA of its own in the state folder.
 
-    api.crt               what clients trust: the CA, after the certificate of an earlier version
-    ca.crt, ca.key        the CA, which has no end, and is valid only for this machine's names
-    server.crt, .key      the certificate that the server shows, and renews
-    api.key               the key of an earlier version's self-signed certificate
+    api.crt                 what clients trust: the CA, after the certificate of an earlier version
+    api-ca.crt, .key        the CA, which has no end, and is valid only for this machine's names
+    api-server.crt, .key    the certificate that the server shows, and renews
+    api.key                 the key of an earlier version's self-signed certificate
 
 Rule 1: the CA is not the cluster's, and the server asks clients for no certificate. So neither admits the
 other's clients.
 Rule 2: a self-signed certificate can't sign a successor, so it is served until it ends or until `api.key` is
 removed. Clients that got `api.crt` meanwhile trust both.
 Rule 3: only a start replaces the CA, if it is damaged or lacks the address to listen on.
+Rule 4: all names begin with `api`, because the folder may have other certificates.
 """
 
 import socket
@@ -58,15 +59,16 @@ class OwnCertificate:
     def __init__(self, folder: Path, host: str, now: float) -> None:
         self.for_clients = folder / "api.crt"
         self._former = Paths(self.for_clients, folder / "api.key")
-        self._authority = Paths(folder / "ca.crt", folder / "ca.key")
-        self._server = RenewablePaths(folder / "server.crt", folder / "server.key")
+        self._authority = Paths(folder / "api-ca.crt", folder / "api-ca.key")
+        self._server = RenewablePaths(folder / "api-server.crt", folder / "api-server.key")
         self._has_former = _is_pair_for(self._former, host)
         try:
             self._prepare(host, now)
         except OSError as error:
-            raise Invalid(
-                f"{self.for_clients} can't be written ({error.strerror})", "choose another --state-dir"
-            ) from None
+            if not self._serves_former(now):  # An earlier version needed no write. `rows` shows the lack.
+                raise Invalid(
+                    f"{self.for_clients} can't be written ({error.strerror})", "choose another --state-dir"
+                ) from None
 
     def served(self, now: float) -> Paths:
         """Return the files to serve, after a renewal if one is due. `rows` shows a failed renewal."""
@@ -82,7 +84,7 @@ class OwnCertificate:
             Row(inventory.API, pair.certificate, pair.key, authority.certificate)
             if pair is self._server
             else Row(inventory.FORMER_API, pair.certificate, pair.key),
-            Row(inventory.API_CA, authority.certificate, authority.key),
+            Row(inventory.API_CA, authority.certificate, authority.key, self.for_clients),
         ]
 
     def _serves_former(self, now: float) -> bool:
@@ -96,8 +98,8 @@ class OwnCertificate:
         authority = _certificate_of(self._authority)
         if authority is None or not certificates.is_for(authority, host):
             names = (host, socket.gethostname(), socket.getfqdn(), "localhost", "127.0.0.1", "::1")
-            hosts = dict.fromkeys((*names, *(certificates.hosts(former) if former else ())))
-            self._authority.write(certificates.new_server_authority(_CA_NAME, list(hosts)))
+            kept = (name for name in (certificates.hosts(former) if former else ()) if "*" not in name)
+            self._authority.write(certificates.new_server_authority(_CA_NAME, [*names, *kept]))
         trusted = former + self._authority.certificate.read_bytes()
         if not self.for_clients.exists() or self.for_clients.read_bytes() != trusted:
             write(self.for_clients, trusted)

@@ -42,7 +42,7 @@ def member(folder: Path, *, is_manager: bool) -> Rows:
 
 def unwritable_api(folder: Path) -> Rows:
     own = OwnCertificate(folder, "127.0.0.1", NOW)
-    (folder / ".server.1").touch()  # The next pair's folder can't be created.
+    (folder / ".api-server.1").touch()  # The next pair's folder can't be created.
     return own.rows
 
 
@@ -72,7 +72,7 @@ ENDING = {
     ),
     "CA": (lambda folder: member(folder, is_manager=True), ["ca.crt"], 3650, "plait cluster renew"),
     "COPY_OF_CA": (lambda folder: member(folder, is_manager=False), ["ca.crt"], 3650, "on a manager"),
-    "API": (unwritable_api, ["server.crt"], 820, "let the API write"),
+    "API": (unwritable_api, ["api-server.crt"], 820, "let the API write"),
     "FORMER_API": (former_api, ["api.crt"], 820, "give this file to all clients"),
     "POOL_HOST": (pool_host, ["ca.crt"], 3650, "'plait host add h2' with its options and --replace"),
     "SUPPLIED": (supplied, ["site.crt"], 365, "have a new certificate issued"),
@@ -108,9 +108,9 @@ def test_a_certificate_that_is_not_renewed_is_reported_weeks_before_its_end(
 def test_the_api_reports_a_ca_that_can_not_sign_any_more(tmp_path: Path) -> None:
     own, later = OwnCertificate(tmp_path, "127.0.0.1", NOW), NOW + 600 * DAY_S
     trusted = own.for_clients.read_bytes()
-    (tmp_path / "ca.key").write_bytes(certificates.new_key())
+    (tmp_path / "api-ca.key").write_bytes(certificates.new_key())
     (fault,) = inventory.faults(own.rows(later), later)
-    assert (fault.kind, "restart the API" in fault.remedy) == (fault_kinds.TLS_KEY_MISMATCH, True)
+    assert (fault.kind, "restart it" in fault.remedy) == (fault_kinds.TLS_KEY_MISMATCH, True)
     assert own.for_clients.read_bytes() == trusted
 
 

@@ -140,10 +140,17 @@ def new_server_authority(name: str, hosts: Sequence[str]) -> Identity:
         x509.IPAddress(ipaddress.ip_network(name.value)) if isinstance(name, x509.IPAddress) else name
         for name in names
     ]
+    # A permitted name includes its subdomains, and a machine may be named like a top-level domain, as "dev".
+    domains = [name.value.lower() for name in names if isinstance(name, x509.DNSName)]
+    excluded = [
+        x509.DNSName(f".{domain}")
+        for domain in domains
+        if not any(other.endswith(f".{domain}") for other in domains)
+    ]
     certificate = (
         _authority_builder(name, key, _LONG_AGO, None)
         .add_extension(x509.SubjectAlternativeName(names), critical=False)
-        .add_extension(x509.NameConstraints(permitted, None), critical=True)
+        .add_extension(x509.NameConstraints(permitted, excluded or None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
     )
     return Identity(_signed(certificate, key), key)

@@ -36,7 +36,7 @@ _JOIN_AGAIN = "'plait cluster join TOKEN', with a token from 'plait cluster toke
 _NEW_CA = "'plait cluster replace-authority' while the store answers, or else 'plait cluster recover --force'"
 _ISSUE = "have a new certificate issued"
 _WRITABLE = "let the API write to {folder}, for example by freeing disk space"
-_NEW_API_CA = "restart the API, and give its clients the new {folder}/api.crt"
+_NEW_API_CA = "let the API write to {folder}, restart it, and give its clients the new {folder}/api.crt"
 _COPY_POOL = "copy {folder} from another controller"
 _ADD_AGAIN = "repeat 'plait host add {owner}' with its options and --replace, and run the script on {owner}"
 
