@@ -6,6 +6,7 @@ from dataclasses import replace as changed
 import pytest
 from msgspec.structs import replace
 from tests.cluster.conftest import until
+from tests.cluster.test_doctor import examined
 from tests.cluster.test_roles import writable
 from tests.support.log_hosts import log_host
 
@@ -22,6 +23,7 @@ from plait.cluster.admission.join_protocol import (
 from plait.cluster.confinement import confining, upkeep
 from plait.cluster.confinement.forwarding import for_member
 from plait.cluster.files import Files
+from plait.cluster.pki import reporting
 from plait.diagnose.status import overview
 from plait.docker.compose.grants import of_labels
 from plait.features.https.label import LABEL
@@ -35,6 +37,7 @@ from plait.intent.cluster.containers import Scope
 from plait.intent.commit import spares
 from plait.intent.errors import NotGranted
 from plait.intent.external.publishing import PortNumber
+from plait.model import fault_kinds
 from plait.model.applications import ApplicationService
 from plait.model.checks import Invalid
 from plait.model.codec import encode
@@ -315,3 +318,21 @@ async def test_it_leaves_the_last_addresses_of_a_subnet_to_the_others(shop):
     with pytest.raises(NotGranted, match=r"last addresses of 10\.0\.0\.0/24"):
         await spares.claim(shop.own.store, "h2", shop.web.id, claims[200:])
     await spares.claim(shop.store, "m1", shop.web.id, claims[200:])
+
+
+async def test_the_doctor_shows_the_certificate_of_an_api_that_may_not_report(shop, tmp_path, monkeypatch):
+    fault = fault_kinds.TLS_EXPIRING(file="api.crt", time="noon", renew_it="renew it")
+    found = [fault.of(reporting.KIND, "the API on h2")]
+
+    async def examine():
+        return list(found)
+
+    monkeypatch.setattr(reporting, "API_SOCKET", socket := tmp_path / "api.sock")
+    reporter = reporting.Reporter(shop.own.store, "api", examine, file=reporting.file_beside(socket))
+    for codes in (["tls-expiring"], []):
+        for _ in range(2):
+            await reporter.step()
+        assert (await shop.store.snapshot(keys.problems("certificates/"))).items == {}
+        findings = (await examined(shop.files))["findings"]
+        assert [finding["code"] for finding in findings if finding["check"] == "certificates"] == codes
+        found.clear()

@@ -72,7 +72,7 @@ async def serve(
             where["url"] = f"{'https' if listener.tls else 'http'}://{host}:{port.getsockname()[1]}"
             where["certificate"] = str(listener.certificate.for_clients if listener.certificate else "none")
             if listener.certificate:
-                work.append(_report(store, listener.certificate, port.getsockname()[1]))
+                work.append(_report(store, listener.certificate, port.getsockname()[1], unix))
         serving = asyncio.gather(*(server.serve([bound]) for bound, server in servers.items()))
         log.info("listening", **where)
         Notifier().ready()
@@ -87,7 +87,7 @@ async def serve(
             await store.close()
 
 
-async def _report(store: Store, certificate: Certificate, port: int) -> None:
+async def _report(store: Store, certificate: Certificate, port: int, unix: Path) -> None:
     """Renew the port's certificate and report its faults, for ever."""
     host = socket.gethostname()
 
@@ -95,7 +95,7 @@ async def _report(store: Store, certificate: Certificate, port: int) -> None:
         faults = inventory.faults(certificate.rows(now := time.time()), now)
         return [fault.of(reporting.KIND, f"the API on {host}") for fault in faults]
 
-    await reporting.Reporter(store, f"api/{host}:{port}", examine).run()
+    await reporting.Reporter(store, f"api/{host}:{port}", examine, file=reporting.file_beside(unix)).run()
 
 
 class _Server(uvicorn.Server):

@@ -19,6 +19,7 @@ from plait.agent.planes import ReachPlanes
 from plait.cluster import membership, services
 from plait.cluster.files import FOLDER, Files, of_store
 from plait.cluster.machine import local_faults, machine
+from plait.cluster.pki import inventory
 from plait.cluster.recovery import evidence, rivals, standby, terms
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
@@ -50,7 +51,7 @@ def parts(driver: Driver) -> Iterator[Part]:
         driver.parts.get(ReachPlanes).is_leaving = lambda: membership.read(files.folder).unfinished == "leave"
         yield StandbyCopies(driver, files)
         if files.folder == FOLDER:
-            yield EarlyRenewals(driver)
+            yield EarlyRenewals(driver, files)
             yield OtherManagers(driver)
         if driver.planes.gossip is not None:
             _name_store_in_gossip(driver, driver.planes.gossip)
@@ -148,7 +149,8 @@ class StandbyCopies(Part):
 class EarlyRenewals(Part):
     """Starts the renewal while the store fails or is split, which fixes certificates and chooses managers."""
 
-    def __init__(self, driver: Driver) -> None:
+    def __init__(self, driver: Driver, files: Files) -> None:
+        self._files = files
         self._faults = driver.engine.faults
         self._store = driver.store
         self._is_split = False
@@ -165,8 +167,7 @@ class EarlyRenewals(Part):
 
     def _has_invalid_certificate(self) -> bool:
         """An open connection outlasts its certificate, as after a clock was set right."""
-        codes = fault_kinds.TLS_EXPIRED.code, fault_kinds.TLS_NOT_YET_VALID.code
-        return any(problem.code in codes for problem in self._faults.reported)
+        return bool(inventory.invalid_now(inventory.of_member(self._files, ""), time.time()))
 
     async def _renew(self) -> None:
         async for retry in Retry(first_s=2 * CHECK_EVERY_S, last_s=20.0):

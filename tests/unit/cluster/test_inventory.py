@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from tests.support.certificates import ending_authority, write_former_api_certificate
@@ -17,6 +18,7 @@ from plait.cluster.pki.inventory import Row
 from plait.cluster.pki.reporting import KIND, Reporter
 from plait.controller.certificates import PoolCA
 from plait.diagnose.problems import reported_problems
+from plait.doctor.member import EarlyRenewals
 from plait.intent.cluster.hosts import add_host
 from plait.model import fault_kinds
 from plait.model.pool import AgentlessHost
@@ -150,6 +152,15 @@ def test_a_failed_command_names_the_certificates_that_are_not_valid_now(tmp_path
     assert {fault.kind for fault in inventory.invalid_now(rows, NOW - DAY_S)} == {
         fault_kinds.TLS_NOT_YET_VALID
     }
+
+
+def test_an_agent_renews_early_only_for_a_certificate_that_is_not_valid_now(tmp_path: Path) -> None:
+    member(tmp_path, is_manager=True)
+    files, driver = Files(tmp_path), SimpleNamespace(engine=SimpleNamespace(faults=None), store=None)
+    renewals = EarlyRenewals(driver, files)
+    for days, is_due in ((-80, False), (-91, True), (365, True)):
+        files.server.write(certificates.issue(files.signer(), "manager:h1", now=NOW + days * DAY_S))
+        assert renewals._has_invalid_certificate() == is_due
 
 
 async def test_a_server_reports_a_fault_while_it_lasts_and_writes_it_once() -> None:

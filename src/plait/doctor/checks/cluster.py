@@ -49,10 +49,10 @@ async def certificates(facts: Facts) -> Results:
             # Other programs may read a key that is not the cluster's.
             close = partial(to_thread, key.chmod, mode & ~stat.S_IRWXO) if files else None
             yield Finding(faults.TLS_KEY_READABLE(key=key), close)
-    if not isinstance(facts.cluster, Exception):
-        for problem in facts.cluster.overview.verdict:
-            if problem.kind == reporting.KIND:
-                yield agents.as_finding(problem)
+    verdict = () if isinstance(facts.cluster, Exception) else facts.cluster.overview.verdict
+    for problem in (*reporting.denied_problems(), *verdict):
+        if problem.kind == reporting.KIND:
+            yield agents.as_finding(problem)
     if files is not None and len(files.read().managers) == 2:
         yield Finding(faults.TWO_MANAGERS(), is_advice=True)
 
