@@ -146,6 +146,16 @@ async def test_a_chosen_gateway_is_dockers_and_is_not_guarded(host):
 
 
 @in_virtual_time
+async def test_a_network_without_a_gateway_keeps_each_new_container_closed(host):
+    await host.docker.create_network("closed", "10.3.0.0/24", {"plait.gateway": "none"})
+    web = await start(host, "closed")
+    assert (web.error, host.given, await is_closed(host), faults(host)) == ("", set(), True, [])
+    await host.check_quiet()
+    shop = await start(host, "closed", name="shop", published=8080)
+    assert ("plait.gateway=none" in shop.error, await host.published()) == (True, {})
+
+
+@in_virtual_time
 async def test_a_running_container_keeps_the_bridge_until_it_restarts(host):
     web = await with_bridge(host, "front", "back")
     assert {port.foreign_networks for port in await host.intent.ports.list()} == {("docker_gwbridge",)}

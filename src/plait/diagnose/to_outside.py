@@ -81,7 +81,10 @@ def leave(
             note = f"Docker and the firewall of host {sender.host!r} decide from there on"
             return replace(leaving, host=sender.host, whose=f"the address of host {sender.host!r}", note=note)
         if sender.lacks_host_uplink:
-            reason = f"port {sender.name!r} is older than the host uplink of its host: create it again"
+            reason = (
+                f"port {sender.name!r} is older than the host uplink of its host, or its Docker network has "
+                "plait.gateway=none: create it again, without that option"
+            )
             return replace(leaving, host=sender.host or "", reason=reason)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:

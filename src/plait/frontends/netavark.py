@@ -92,6 +92,8 @@ class PodmanNetwork(msgspec.Struct, frozen=True):
             raise Invalid(
                 "option plait.gateway=docker is for Docker", "leave it out, podman shows ports anyway"
             )
+        if requested.lacks_host_uplink:
+            raise Invalid("option plait.gateway=none is for Docker", "use --internal")
         return requested
 
     @property

@@ -156,6 +156,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     and is deleted with its last Docker network. `router`: the id of the router that its options name.
     `listen`: the host address for ports that are published without one; "": all addresses.
     `has_docker_gateway`: its containers leave by `GATEWAY_BRIDGE`, where Docker publishes their ports.
+    `lacks_host_uplink`: its containers get no egress and no `-p` by the host uplink.
     `allows_host_gateway`: before version 0.5, its host without an agent gave containers that bridge.
     `earlier_containers`: the ids of its containers from that time, or `UNLISTED`; None: its host has an
     agent, or no later version has served it yet.
@@ -183,6 +184,7 @@ class DockerNetwork(Entity, frozen=True, kw_only=True, gc=False):
     allows_host_gateway: bool = False
     given: tuple[str, ...] = ()
     earlier_containers: tuple[str, ...] | None = None
+    lacks_host_uplink: bool = False
 
     def had_container(self, id: str) -> bool:
         """Whether a container may be from before its host without an agent had the host uplink."""

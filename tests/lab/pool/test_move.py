@@ -67,6 +67,8 @@ def test_a_moved_project_has_egress_only_if_its_bridge_had(tmp_path, is_closed):
         if is_closed:
             engine.host.run("iptables", "-I", "DOCKER-USER", "-i", "br-+", "-j", "DROP")
         assert has_egress() != is_closed
-        said = folder.move(code=int(is_closed))
-        driver = engine.ask("GET", "/networks/notes_default")["Driver"]
-        assert (driver, has_egress()) == (("bridge", False) if is_closed else ("plait", True)), said
+        for _ in range(2):
+            folder.move()
+            driver = engine.ask("GET", "/networks/notes_default")["Driver"]
+            assert (driver, has_egress()) == ("plait", not is_closed)
+            folder.compose("down")

@@ -143,6 +143,8 @@ def _opening(setting: str, before: str, after: str) -> str:
             return "OPENS the cloud's metadata service"
         case "plait.gateway" if after == "docker":
             return "OPENS a path to the outside that security groups don't see"
+        case "plait.gateway" if before == "none":
+            return "OPENS egress and published ports"
         case "ipam":
             return "may OPEN what rules for the former addresses block"
     return ""
@@ -153,7 +155,8 @@ def is_local(has: NetworkDefinition, wanted: NetworkDefinition) -> bool:
 
     def of_all_hosts(network: NetworkDefinition) -> options.NetworkOptions:
         given = {k: v for k, v in network.options.items() if options.is_for_driver(k) and k not in _IDENTITY}
-        return replace(options.read(given), groups=(), listen="", has_docker_gateway=False)
+        given.pop(options.GATEWAY, None)
+        return replace(options.read(given), groups=(), listen="")
 
     return not any(_of_addressing(has, wanted)) and of_all_hosts(has) == of_all_hosts(wanted)
 

@@ -3,6 +3,7 @@
 The override file defines the networks there, and Compose recreates the containers. Functions raise Invalid.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 import msgspec
@@ -13,7 +14,7 @@ from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.adoption.plan import Step as NetworkStep
 from plait.docker.adoption.records import Adoption
 from plait.docker.compose import obstacles, orphans, planner, steps
-from plait.docker.compose.client import Config, Network
+from plait.docker.compose.client import Config, Network, Service
 from plait.docker.compose.decision import decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
 from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
@@ -33,12 +34,14 @@ from plait.model.messages import Message
 from plait.net.docker.containers import Container
 
 _WITHOUT_GATEWAY = "# This host is not the gateway, because its firewall had rules for the project's bridges."
+_REMEDY = f"give the device {host_uplink.DEVICE} the same rules, and repeat the move after one with --undo"
 
 
 def plan_move(
     project: Project, cluster: ClusterFacts, resolver: Resolver, request: Request, kernel: Kernel
 ) -> Plan:
-    config, file = project.config, _guarded_file(project, kernel)
+    config, missed = project.config, _missed_rules(project, kernel)
+    file = _guarded_file(project, cluster, missed)
     names = {network.name: name_in_plait(network) for network in config.movable_networks}
     decision = decide(project, cluster, NetworkPlan(warnings=[*file.remarks], networks=names), request)
     bridges = [name for name in names if project.driver(name) == BRIDGE]
@@ -52,6 +55,12 @@ def plan_move(
         stale = project.stranded(decision.touched if request.is_only else decision.here)
     restarted = decision.here & {*services_of(running(stale)), *project.files.before.restarts}
     decision = replace(decision, started=decision.started | restarted)
+    for name in sorted(restarted & config.services.keys()) if missed and request.starts else ():
+        if _needs_published_ports(config, config.services[name]):
+            raise Invalid(
+                f"service {name} could not start with its published ports, because {missed[0]}",
+                f"give the device {host_uplink.DEVICE} the same rules",
+            )
     # After an interruption, nothing but the override file would show that these have run.
     noted = sorted(restarted - project.active if request.starts else restarted)
     lines = [
@@ -88,8 +97,8 @@ def plan_move(
     return planner.as_plan(decision, planned, texts, warnings)
 
 
-def _guarded_file(project: Project, kernel: Kernel) -> OverrideFile:
-    """Return the `network_file`. Raises Invalid if the host uplink would open what a bridge has closed."""
+def _missed_rules(project: Project, kernel: Kernel) -> list[str]:
+    """Return how the host uplink would open what the host's firewall closes for the project's bridges."""
     trial = NetworkPlan()
     for network in project.config.movable_networks:
         if project.driver(network.name) == BRIDGE and not network.internal:
@@ -100,20 +109,33 @@ def _guarded_file(project: Project, kernel: Kernel) -> OverrideFile:
             trial.steps.append(NetworkStep("adopt", Adoption(bridge=bridge, wanted=wanted)))
     server = Server(host="", networks=project.networks, containers=project.containers)
     firewall.check(trial, server, kernel, egress="allow")
-    for obstacle in trial.obstacles:
-        raise Invalid(
-            Message.quoting(obstacle).problem, f"give the device {host_uplink.DEVICE} the same rules"
-        )
-    if trial.steps and kernel.failures:
-        raise Invalid(f"the firewall can't be read ({kernel.failures[0]})", "run this as root")
-    if _WITHOUT_GATEWAY not in project.files.before.override:
+    reasons = [Message.quoting(obstacle).problem for obstacle in trial.obstacles]
+    return reasons + [f"the firewall can't be read ({why})" for why in kernel.failures if trial.steps]
+
+
+def _guarded_file(project: Project, cluster: ClusterFacts, missed: Sequence[str]) -> OverrideFile:
+    """Return the `network_file`, without the host uplink if that has ever `missed` a rule."""
+    before = project.files.before.override
+    if not missed and _WITHOUT_GATEWAY not in before:
         return network_file(project.config)
-    # Compose would create the networks again without the option of an earlier version.
-    file = network_file(project.config, {"plait.gateway": "plait"})
-    return replace(file, lines=(_WITHOUT_GATEWAY, *file.lines))
+    remarks = [Message(f"the containers get no egress and no -p, because {why}", _REMEDY) for why in missed]
+    # Version 0.4 knows only the value plait, and Compose would create a network again for another value.
+    is_former = cluster.has_former_gateway if missed else f"{options.GATEWAY}: none" not in before
+    if is_former:
+        problem = "from version 0.5 on, a container of this project has egress once it is created again"
+        remarks.append(Message(problem, f"give the device {host_uplink.DEVICE} the rules of its bridges"))
+    file = network_file(project.config, "plait" if is_former else "none")
+    return replace(file, lines=(_WITHOUT_GATEWAY, *file.lines), remarks=(*file.remarks, *remarks))
 
 
-def network_file(config: Config, defaults: dict[str, str] | None = None) -> OverrideFile:
+def _needs_published_ports(config: Config, service: Service) -> bool:
+    """Whether a service can't start without the host uplink."""
+    networks = (config.networks[key] for key in service.networks)
+    chosen = [options.read(each.driver_opts) for each in networks if each.is_movable and not each.internal]
+    return bool(service.ports and chosen) and not any(o.external or o.has_docker_gateway for o in chosen)
+
+
+def network_file(config: Config, gateway: str = "") -> OverrideFile:
     """Return the part of the override file that gives the networks to Plait."""
     networks = {
         key: ComposeNetwork(
@@ -127,7 +149,7 @@ def network_file(config: Config, defaults: dict[str, str] | None = None) -> Over
         )
         for key, network in config.used_networks.items()
     }
-    file = override_of(ComposeProject(config.name, networks, {}), defaults)
+    file = override_of(ComposeProject(config.name, networks, {}), gateway)
     if file.refusals:
         raise Invalid(file.refusals[0])
     return file

@@ -69,9 +69,6 @@ class Service(msgspec.Struct, frozen=True):
     scale: int | None = None
     deploy: dict[str, Any] = {}
     healthcheck: object = None
-    privileged: bool = False
-    cap_add: tuple[str, ...] = ()
-    cap_drop: tuple[str, ...] = ()
 
     @property
     def replicas(self) -> int:

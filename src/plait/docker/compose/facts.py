@@ -204,6 +204,8 @@ class ClusterFacts:
     """This host's record, if it is confined."""
     missing_groups: Mapping[str, str] = field(default_factory=dict)
     """The error for each security group that only a label has."""
+    has_former_gateway: bool = False
+    """A controller before version 0.5 drives this host."""
 
     def live_hosts(self, service: str) -> set[str]:
         """Return the other hosts that run a service."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from plait.docker.compose.client import Config, Service
 from plait.docker.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
+from plait.frontends.engines.options import GATEWAY
 from plait.frontends.engines.options import read as read_options
 from plait.model.checks import Invalid
 from plait.model.docker import plait_name
@@ -45,8 +46,8 @@ class Resolver:
     options: Sequence[str] = ()
 
 
-def override_of(project: ComposeProject, defaults: Mapping[str, str] | None = None) -> OverrideFile:
-    """Return the networks' file, with `defaults` for their options. Raises Invalid if none can be moved."""
+def override_of(project: ComposeProject, gateway: str = "") -> OverrideFile:
+    """Return the networks' file, with a `gateway` for Plait's. Raises Invalid if none can be moved."""
     stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
     moved = {key: network for key, network in project.networks.items() if key not in stays}
     remarks = [f"network {key!r} stays as it is, because {reason}" for key, reason in stays.items()]
@@ -58,9 +59,7 @@ def override_of(project: ComposeProject, defaults: Mapping[str, str] | None = No
         for key, network in moved.items()
         if _BRIDGE_NAME in network.options
     ]
-    networks = [
-        line for key, network in moved.items() for line in _network_lines(key, network, defaults or {})
-    ]
+    networks = [line for key, network in moved.items() for line in _network_lines(key, network, gateway)]
     services = list(_service_lines(project, moved))
     refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
     return OverrideFile(
@@ -89,9 +88,10 @@ def _refusals(network: ComposeNetwork) -> Iterator[str]:
         yield str(error)
 
 
-def _network_lines(key: str, network: ComposeNetwork, defaults: Mapping[str, str]) -> Iterator[str]:
+def _network_lines(key: str, network: ComposeNetwork, gateway: str) -> Iterator[str]:
     options = {_NAME_OPTION: network.options.get(_NAME_OPTION) or plait_name(network.name)}
-    options |= {name: value for name, value in defaults.items() if name not in network.options}
+    if gateway and network.options.get(GATEWAY) != "docker":
+        options[GATEWAY] = gateway
     tag = ""
     if _BRIDGE_NAME in network.options:
         options = {name: value for name, value in network.options.items() if name != _BRIDGE_NAME} | options

@@ -30,6 +30,8 @@ from plait.model.docker import (
     DockerNetwork,
     plait_name,
 )
+from plait.model.entities import LiveHost
+from plait.model.host_uplink import ABILITY
 from plait.model.volumes import with_holders
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
@@ -38,7 +40,7 @@ from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
 from plait.net.unix_http import HttpError
 from plait.store import keys
-from plait.store.reads import read_below
+from plait.store.reads import read_all, read_below, readable
 
 R = TypeVar("R")
 
@@ -191,6 +193,7 @@ async def read_application(project: Project, intent: Intent) -> Application:
 async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFacts:
     stored = await read_application(project, intent)
     ports = [port for port in await container_ports(intent.store, stored.project) if port.host != host]
+    hosts = readable(LiveHost, await read_all(intent.store, [keys.host(host)]))
     return ClusterFacts(
         host=host,
         stored=stored,
@@ -198,6 +201,7 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
         down=await down_hosts(intent.store, also=stored.hosts_with_data),
         confined=await grants.confined_member(intent.store, host),
         missing_groups=await _missing_groups(project.config, intent.within(stored.project)),
+        has_former_gateway=any(ABILITY not in live.abilities for live in hosts),
     )
 
 

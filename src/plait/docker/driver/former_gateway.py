@@ -202,7 +202,7 @@ class FormerGateway:
         if device is None and container.id in self._devices:  # It has lost that port.
             await self.bridge.set_gateway_link(self._devices.pop(container.id), False)
         had_it = [docker for docker in await self._networks.all() if docker.had_container(container.id)]
-        closed = [port for _, port in joined if port.lacks_host_uplink]
+        closed = [port for docker, port in joined if port.lacks_host_uplink and not docker.lacks_host_uplink]
         if chosen := [port for docker, port in joined if docker.has_docker_gateway]:
             with suppress(OSError):  # A relay before version 0.3 lacks the call, and guards no port.
                 await self.bridge.exempt_gateway(chosen[0].device or "")
@@ -356,4 +356,5 @@ class FormerGateway:
         is_allowed = (
             docker.allows_host_gateway or docker.has_docker_gateway or docker.earlier_containers == ()
         )
-        return Membership(bool(routers), is_filtered or not (is_plain and is_enabled and is_allowed))
+        is_barred = is_filtered or not (is_plain and is_enabled and is_allowed)
+        return Membership(bool(routers) and not docker.lacks_host_uplink, is_barred)

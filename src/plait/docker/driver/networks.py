@@ -290,6 +290,7 @@ class DockerNetworks:
                 router=None if requested.router is None else (await intent.routers.get(requested.router)).id,
                 listen=requested.listen,
                 has_docker_gateway=requested.has_docker_gateway,
+                lacks_host_uplink=requested.lacks_host_uplink,
                 earlier_containers=None if self._site.ask_docker is None else (),
             )
             if docker.is_of_swarm and provided.is_new:

@@ -366,8 +366,8 @@ class DockerPlugin(Part):
                 raise StoreUnavailable(
                     f"a project's first security group needs the store, but {error}"
                 ) from None
-        is_withheld = False
-        if self.gateway is not None and (port := await self.endpoints.port(request.endpoint_id)):
+        is_withheld = docker.lacks_host_uplink
+        if self.gateway and not is_withheld and (port := await self.endpoints.port(request.endpoint_id)):
             port = msgspec.structs.replace(port, namespace=request.sandbox_key)
             is_withheld = await self.gateway.withholds(docker, port, starting, groups, request.published)
         attached = await self.endpoints.join(
@@ -472,6 +472,11 @@ class DockerPlugin(Part):
         if request.published:
             docker = await self.networks.get(request.network_id)
             port = await self.endpoints.port(request.endpoint_id)
+            if docker.lacks_host_uplink and docker.external is None:
+                raise IntentError(
+                    "the container can't publish ports, because its network has plait.gateway=none",
+                    "create the network again without that option",
+                )
             if port is not None and not docker.has_docker_gateway:
                 await self._published.publish(docker, port, request.published)
         return NOTHING

@@ -112,7 +112,11 @@ def _as_composed(name: str, project: str, docker: DockerNetwork) -> ListedNetwor
         options.LISTEN: docker.listen,
         "plait.project": docker.project,
         "plait.external": docker.external,
-        "plait.gateway": "docker" if docker.has_docker_gateway else "",
+        "plait.gateway": "docker"
+        if docker.has_docker_gateway
+        else "none"
+        if docker.lacks_host_uplink
+        else "",
     }
     return ListedNetwork(
         id=docker.id,

@@ -22,6 +22,7 @@ _DOCKERS = "com.docker.network."
 _BRIDGES = f"{_DOCKERS}bridge."
 _DOCKERS_MTU = f"{_DOCKERS}driver.mtu"
 BRIDGE_NAME = f"{_BRIDGES}name"
+GATEWAY = "plait.gateway"
 HOST_BINDING = f"{_BRIDGES}host_binding_ipv4"
 OF_ALL_HOSTS = (_DOCKERS_MTU, "plait.metadata")
 """Properties of a bridge that a host leaves to the network that it joins."""
@@ -34,7 +35,7 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     network for its egress, and the one on which containers' ports are published. Its containers are in
     `groups`. Rates are (kbit/s, kbit of burst), of each container. `domain` is appended to containers' names,
     besides Plait's. `listen`: the host's address for ports that are published without one. `metadata`: see
-    `Network.reaches_metadata`. `has_docker_gateway`: see `DockerNetwork`.
+    `Network.reaches_metadata`. `has_docker_gateway` and `lacks_host_uplink`: see `DockerNetwork`.
     """
 
     network: str | None = None
@@ -52,6 +53,7 @@ class NetworkOptions(msgspec.Struct, frozen=True, kw_only=True):
     listen: str = ""
     metadata: bool | None = None
     has_docker_gateway: bool = False
+    lacks_host_uplink: bool = False
 
     @property
     def limits(self) -> QosChange:
@@ -76,8 +78,8 @@ def _boolean(text: str) -> bool:
 
 
 def _is_docker(text: str) -> bool:
-    if text not in ("plait", "docker"):
-        raise Invalid("choose plait or docker; --gateway sets the address")
+    if text not in ("plait", "docker", "none"):
+        raise Invalid("choose plait, docker or none; --gateway sets the address")
     return text == "docker"
 
 
@@ -122,7 +124,7 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     "plait.domain": ("domain", spelling.domain),
     LISTEN: ("listen", lambda text: "".join(listen_addresses([text]))),
     "plait.metadata": ("metadata", _boolean),
-    "plait.gateway": ("has_docker_gateway", _is_docker),
+    GATEWAY: ("has_docker_gateway", _is_docker),
     HOST_BINDING: ("listen", _listen),
 }
 _TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
@@ -196,4 +198,4 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             "with plait.gateway=docker, Docker publishes the ports",
             "leave out plait.external and host_binding_ipv4, and write '-p ADDRESS:PORT:PORT'",
         )
-    return NetworkOptions(**wanted)
+    return NetworkOptions(**wanted, lacks_host_uplink=options.get(GATEWAY) == "none")

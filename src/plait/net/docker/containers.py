@@ -7,7 +7,7 @@ waits for nothing. Source: Docker Engine API, 1.41; moby, daemon/list.go and dae
 
 import re
 import signal
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple
 
@@ -170,13 +170,6 @@ class _HostPort(EngineObject, frozen=True, kw_only=True):
     host_port: str = ""
 
 
-def grants_net_admin(cap_add: Iterable[str], cap_drop: Iterable[str]) -> bool:
-    """Source: moby, oci/caps/utils.go (`TweakCapabilities`)."""
-    added = {name.upper().removeprefix("CAP_") for name in cap_add}
-    dropped = {name.upper().removeprefix("CAP_") for name in cap_drop}
-    return "NET_ADMIN" not in dropped if "ALL" in added else "NET_ADMIN" in added
-
-
 class _HostConfig(EngineObject, frozen=True, kw_only=True):
     network_mode: str = ""
     restart_policy: _RestartPolicy = _RestartPolicy()
@@ -192,8 +185,10 @@ class _HostConfig(EngineObject, frozen=True, kw_only=True):
 
     @property
     def has_net_admin(self) -> bool:
-        """Docker's list of containers does not show this."""
-        return self.privileged or grants_net_admin(self.cap_add or (), self.cap_drop or ())
+        """Docker's list of containers does not show this. Source: moby, `TweakCapabilities`."""
+        added = {name.upper().removeprefix("CAP_") for name in self.cap_add or ()}
+        dropped = {name.upper().removeprefix("CAP_") for name in self.cap_drop or ()}
+        return self.privileged or ("NET_ADMIN" not in dropped if "ALL" in added else "NET_ADMIN" in added)
 
 
 class Container(EngineObject, frozen=True, kw_only=True):

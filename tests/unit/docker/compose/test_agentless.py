@@ -1,6 +1,5 @@
 """A move on a host without an agent opens nothing that the host's firewall has closed."""
 
-from contextlib import nullcontext
 from dataclasses import replace
 
 import msgspec
@@ -10,10 +9,13 @@ from tests.unit.docker.compose.test_planner import shop
 from tests.unit.docker.compose.world import NETWORK
 
 from plait.docker.adoption.facts import Kernel
+from plait.docker.compose import agentless
 from plait.model.checks import Invalid
 from plait.model.docker import AddressPool
 from plait.net.docker.networks import PresentNetwork
 from plait.net.inventory import Inventory
+
+CLOSED = Kernel(Inventory(tables=[iptables("filter", "FORWARD -i br-+ -j DROP")]))
 
 
 @pytest.mark.parametrize(
@@ -31,12 +33,49 @@ from plait.net.inventory import Inventory
         (Inventory(failures=["nft: 1"]), True),
     ],
 )
-def test_a_project_with_rules_for_its_bridge_is_refused(firewall, is_closed):
+def test_a_project_with_rules_for_its_bridge_stays_without_the_host_uplink(firewall, is_closed):
+    h1, project = on_bridge()
+    first = h1.plan(project=project, kernel=Kernel(firewall))
+    assert any("no egress" in warning for warning in first.warnings) == is_closed
+    h1.take(first.steps)
+    for plan in (first, h1.plan()):
+        assert ("plait.gateway: none" in plan.override) == is_closed
+        assert not any("created again" in warning for warning in plan.warnings)
+
+
+def test_an_earlier_controller_gets_the_option_that_it_knows_and_the_project_keeps_it():
+    h1, project = on_bridge()
+    first = h1.plan(project=project, kernel=CLOSED, cluster=replace(h1.cluster(), has_former_gateway=True))
+    h1.take(first.steps)
+    for plan in (first, h1.plan()):
+        assert "plait.gateway: plait" in plan.override
+        assert any("created again" in warning for warning in plan.warnings)
+
+
+@pytest.mark.parametrize(("chosen", "is_closed"), [("plait", True), ("docker", False)])
+def test_only_dockers_gateway_in_the_files_outweighs_the_firewall(chosen, is_closed):
+    h1, project = on_bridge(options={"plait.gateway": chosen})
+    assert ("plait.gateway: none" in h1.plan(project=project, kernel=CLOSED).override) == is_closed
+
+
+def test_a_move_is_refused_before_it_stops_a_service_that_could_not_publish_its_ports(monkeypatch):
+    monkeypatch.setattr(agentless, "_check_unchanged", lambda project, container: None)
+    h1, project = on_bridge(ports=({"target": 80, "published": "8080"},))
+    assert h1.plan(project=project).steps
+    with pytest.raises(Invalid, match="could not start with its published ports"):
+        h1.plan(project=project, kernel=CLOSED)
+
+
+def on_bridge(options=(), **settings):
+    """Return a host, and its project with these `options` of networks and `settings` of services."""
     h1, _ = shop(without_agent=["h1"])
-    project = h1.project()
-    bridge = msgspec.structs.replace(
-        project.networks[NETWORK].definition, pools=(AddressPool("172.18.0.0/16"),)
+    project, changed = h1.project(), msgspec.structs.replace
+    bridge = changed(project.networks[NETWORK].definition, pools=(AddressPool("172.18.0.0/16"),))
+    config = changed(
+        project.config,
+        services={name: changed(each, **settings) for name, each in project.config.services.items()},
+        networks={
+            key: changed(each, driver_opts=dict(options)) for key, each in project.config.networks.items()
+        },
     )
-    project = replace(project, networks={NETWORK: PresentNetwork(h1.network, bridge)})
-    with pytest.raises(Invalid, match="firewall") if is_closed else nullcontext():
-        assert "plait.gateway" not in h1.plan(project=project, kernel=Kernel(firewall)).override
+    return h1, replace(project, config=config, networks={NETWORK: PresentNetwork(h1.network, bridge)})
