@@ -34,7 +34,7 @@ from plait.diagnose.to_outside import (
 from plait.intent.lookup import names
 from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.stored_view import Stored
-from plait.model import spelling
+from plait.model import fault_kinds, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication
@@ -227,6 +227,8 @@ class _IngressCheck:
         clients = publication.routed_from
         if clients and not any(span(prefix).covers(span(entering.client)) for prefix in clients):
             return f"published port {publication.name!r} admits only {', '.join(clients)}"
+        if closed := await self._kept_closed(host, asked):
+            return f"on host {host!r}, {closed}"
         await self._records.reading.objects(SnatAddressesSource, [host])
         if publication.service is not None:
             await self._records.read_service(publication.service)
@@ -239,6 +241,17 @@ class _IngressCheck:
         reason = await self._to_published_port(uplink, publication)
         entering.client = client
         return reason
+
+    async def _kept_closed(self, host: str, asked: Listener) -> str:
+        """Return a host's notice that it does not serve a published port: only it knows its firewall."""
+        port, version = f"{asked.number}/{asked.protocol}", version_of(asked.address)
+        wanted = fault_kinds.PORT_KEPT_CLOSED(port=port, version=version, rule="")
+        notices = (
+            notice for health in (await self._records.healths([host])).values() for notice in health.notices
+        )
+        return next(
+            (n.text for n in notices if (n.code, n.subject) == (wanted.kind.code, wanted.subject)), ""
+        )
 
     async def _by_number(
         self, network: Network, holders: Collection[str | None], *, at: str, remedy: str

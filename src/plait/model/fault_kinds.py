@@ -425,9 +425,10 @@ PORTS_WITHOUT_GATEWAY = FaultKind(
 )
 PORT_KEPT_CLOSED = _notice(
     "published-kept-closed",
-    "published port {port} is older than this host's host uplink, and stays closed there by rule '{rule}'",
-    "to serve it there, open it in that host's firewall, or publish it again",
-    subject="{port}",
+    "published port {port} is older than this host's host uplink, and stays closed there for IPv{version} "
+    "by rule '{rule}'",
+    "to serve it there, open it for all clients in that host's firewall, or publish it again",
+    subject="{port} IPv{version}",
 )
 UPLINK_UNSAVED = _warning(
     "host-uplink-unsaved",

@@ -7,6 +7,7 @@ import pytest
 from tests.unit.cli.conftest import Cli
 
 from plait.intent import Intent
+from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import Health, LiveHost
 from plait.model.pool import WITHOUT_WATCH, Controller, PoolMember
@@ -179,6 +180,23 @@ def test_why_knows_that_an_earlier_port_lacks_the_host_uplink(
     pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
     asyncio.run(upgrade())
     assert answer in pool("why", "one", "198.51.100.10").out
+
+
+@pytest.mark.parametrize(("port", "version"), [("8080/tcp", 4), ("8080/tcp", 6), ("8080/udp", 4)])
+def test_why_knows_that_a_host_keeps_an_earlier_published_port_closed(
+    pool: Cli, port: str, version: int
+) -> None:
+    notice = fault_kinds.PORT_KEPT_CLOSED(port=port, version=version, rule="-j DROP").of("host", "h4")
+    live = LiveHost(name="h4", vtep="192.0.2.4", abilities=("host uplink",), addresses=("192.0.2.4",))
+    pool(*ADD)
+    pool.put(Put(keys.host("h4"), encode(live)))
+    pool.put(Put(keys.health("h4"), encode(Health(host="h4", notices=(notice,)))))
+    pool("network", "create", "web", "--subnet", "10.0.0.0/24")
+    pool("host-uplink", "enable", "web")
+    pool("port", "create", "one", "--network", "web", "--host", "h4", "--device", "one")
+    pool.ok("publish", "one", "8080:80")
+    answer = pool("why", "--from-outside", "198.51.100.10", "192.0.2.4", "--port", "8080").out
+    assert ("stays closed" if (port, version) == ("8080/tcp", 4) else "is not ready") in answer
 
 
 def test_host_delete_leaves_nothing_of_a_driven_host_in_the_pool(pool: Cli) -> None:

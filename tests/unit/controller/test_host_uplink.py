@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tests.unit.docker.adoption.servers import iptables
 
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
+from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.machine import UplinkMachine
 from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.orders import Order, Report
@@ -142,6 +143,28 @@ async def test_only_addresses_reach_the_rules(tmp_path, address):
             assert machine.orders == recalled(file) == []
 
 
+def with_port(**fields):
+    return {"ports": (dataclasses.replace(order(80).desired.ports[0], **fields),)}
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"mtu_bytes": -1},
+        {"tunnel_ports": (1 << 16,)},
+        {"exits": {4: "198.19.64.0/24"}},
+        {"exits": {6: "198.19.64.2"}},
+        with_port(target=Target("10.0.0.0/24", 80, "10.0.0.1")),
+        with_port(relayed=Port("tcp", "::", 1 << 16, "10.0.0.2", 80, "10.0.0.1", "")),
+        with_port(relayed=Port("tcp", "::", 80, "10.0.0.2", 80, "10.0.0.1", "web")),
+    ],
+)
+def test_a_saved_order_that_the_kernel_can_not_have_is_not_obeyed(tmp_path, fields):
+    wanted = Order(desired=dataclasses.replace(order().desired, **fields))
+    (file := tmp_path / "order").write_bytes(formats.encode(wanted))
+    assert recalled(file) == []
+
+
 @pytest.mark.parametrize("seed", range(30))
 def test_a_damaged_file_raises_nothing(tmp_path, seed):
     chance, data = random.Random(seed), bytearray(formats.encode(order(80)))
@@ -209,6 +232,26 @@ async def test_an_earlier_port_is_served_only_if_the_input_chains_admit_it(monke
     wanted = dataclasses.replace(wanted, ports=tuple(ports))
     assert await served("INPUT -p tcp --dport 443 -j ACCEPT", "INPUT -j DROP") == {443, 8080}
     assert await served("INPUT -p tcp --dport 22 -j DROP") == {80, 443, 8080}
+
+
+@pytest.mark.parametrize(
+    ("rules", "is_closed"),
+    [
+        (["-s 2001:db8::/32 -j DROP"], True),
+        (["-i eth1 -j DROP"], True),
+        (["-d 2001:db8::1/128 -j DROP"], True),
+        (["-m set --match-set banned src -j DROP"], True),
+        (["-s 2001:db8::/32 -p tcp --dport 80 -j DROP", "-p tcp --dport 80 -j ACCEPT"], True),
+        (["-i eth0 -p tcp --dport 80 -j ACCEPT", "-j DROP"], True),
+        (["-p tcp --dport 80 -j ACCEPT", "-s 2001:db8::/32 -j DROP", "-j DROP"], False),
+        (["-s 2001:db8::/32 -p tcp --dport 22 -j DROP"], False),
+        (["-i lo -j ACCEPT", "-s ::1/128 -j DROP", "-m conntrack --ctstate INVALID -j DROP"], False),
+        (["-m rt --rt-type 0 -j DROP", "-s fd7a::/48 ! -i tailscale0 -j DROP"], False),
+    ],
+)
+def test_an_earlier_port_stays_closed_if_a_rule_refuses_some_of_its_clients(rules, is_closed):
+    tables = [iptables("filter", *(f"INPUT {rule}" for rule in rules), tool="ip6tables")]
+    assert bool(closed_ports(order(80).desired.ports, tables, {6: "eth0"})) == is_closed
 
 
 @pytest.mark.parametrize(("prefix", "is_missed"), [("fd00::/64", True), ("10.0.0.0/24", False)])

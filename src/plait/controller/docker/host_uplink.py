@@ -5,13 +5,14 @@
 
 Rule 1: the relay keeps its last order in force without a controller, also after a restart or a boot.
 Rule 2: only the controller that has announced itself last gives orders.
-Rule 3: the text of an order reaches nftables, so the relay takes nothing but addresses there.
+Rule 3: an order reaches nftables and the disk, so the relay takes only addresses and numbers that the kernel
+can have. A saved order that raised an exception would end the relay at each start.
 """
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import cast
 
@@ -29,8 +30,9 @@ from plait.controller.listener import HostConnections
 from plait.model import checks, fault_kinds, formats
 from plait.model.checks import Invalid
 from plait.model.docker import GATEWAY_BRIDGE
+from plait.model.entities import MAX_UDP_PORT
 from plait.model.faults import Fault
-from plait.model.host_uplink import Listener
+from plait.model.host_uplink import Listener, version_of
 from plait.net.files import write_secret
 from plait.net.threads import to_its_end
 from plait.tasks import until_one_ends
@@ -61,15 +63,22 @@ def check(order: Order) -> None:
     """Apply rule 3. Raises ValueError."""
     if (desired := order.desired) is None:
         return
-    addresses = [*desired.exits.values(), *(subnet.prefix for subnet in order.container_subnets)]
-    addresses += (text for subnet in desired.routed for text in (subnet.prefix, subnet.gateway))
+    prefixes = [subnet.prefix for subnet in (*order.container_subnets, *desired.routed)]
+    addresses = [*desired.exits.values(), *(subnet.gateway for subnet in desired.routed)]
+    numbers = [*desired.tunnel_ports, desired.mtu_bytes]
     for port in desired.ports:
-        addresses += port.listener.address, port.target.address, port.target.gateway, *port.target.routed_from
-        addresses += port.relayed.address, port.relayed.target, port.relayed.from_host
-    for address in set(addresses):
-        ip_network(address.replace("%", " "))  # The scope of an IPv6 address may be any text.
-    if not {*desired.exits, *desired.forwarded} <= {4, 6}:
-        raise ValueError("an IP version is unknown")
+        listener, relayed, target = port.listener, port.relayed, port.target
+        prefixes += target.routed_from
+        addresses += listener.address, target.address, target.gateway, relayed.address, relayed.target
+        addresses += relayed.from_host, relayed.from_others or relayed.from_host
+        numbers += listener.number, relayed.number, relayed.target_number, target.number
+    for parse, texts in ((ip_network, prefixes), (ip_address, addresses)):
+        for text in set(texts):
+            parse(text.replace("%", " "))  # The scope of an IPv6 address may be any text.
+    if not all(0 <= number <= MAX_UDP_PORT for number in numbers):
+        raise ValueError("a port or the MTU is out of range")
+    if not {*desired.forwarded} <= {4, 6} or any(v != version_of(ip) for v, ip in desired.exits.items()):
+        raise ValueError("an IP version is wrong")
 
 
 def read_order(file: Path) -> Order:
