@@ -11,7 +11,10 @@ from msgspec.structs import replace
 from tests.histories.test_docker import Host, docker_host, restart
 from tests.histories.test_stores import rush
 
+from plait.agent.state_cache import from_disk
 from plait.controller.docker.saved_containers import read_container
+from plait.controller.driven_host import mark_if_new
+from plait.controller.remote_switch import SwitchMemory
 from plait.frontends.engines.options import HOST_BINDING
 from plait.intent import PortSpec, egress
 from plait.intent.cluster.docker import docker_networks
@@ -21,7 +24,7 @@ from plait.model.entities import LiveHost
 from plait.model.view.records import Change, EarlierPublications
 from plait.net.docker.containers import ListedContainer
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
 
 
 class Bridge:
@@ -240,10 +243,33 @@ async def test_a_port_beside_docker_gains_no_egress(host):
     assert await is_closed(host)
 
 
+@pytest.mark.parametrize("is_new", [False, True])
+@in_virtual_time
+async def test_a_host_without_docker_networks_is_upgraded_once_unless_it_is_new(host, is_new):
+    intent, engine = host.intent, host.agent.engine
+    await intent.ports.create(PortSpec(network="front", name="machine", host="h1", device="tap0"))
+    publish = partial(intent.published.publish, network="plait/host", port="machine")
+    earlier = await publish(PortNumber(8080, 80))
+    await intent.store.commit([], [Delete(keys.docker("h1", id)) for id in host.docker.networks.values()])
+    memory = SwitchMemory(None)
+    memory.save([] if is_new else [("known-store/", b"{}")])
+    mark_if_new(memory)
+    engine.change(from_disk(memory.load()))
+    await asyncio.sleep(2)
+    await host.agent.plugin.gateway.close_ports()
+    await publish(PortNumber(8081, 80))
+    assert await is_closed(host) != is_new
+
+    host.agent.link.lose()  # The relay connects again while the store is unavailable.
+    await asyncio.wait_for(host.agent.plugin.gateway.close_ports(), 5)
+    assert engine.view.get(EarlierPublications, "").ids == (set() if is_new else {earlier.id})
+
+
 @in_virtual_time
 async def test_the_published_ports_of_that_time_are_noted_until_they_end(host):
     async def noted():
         await host.agent.plugin.gateway.close_ports()
+        await host.agent.plugin.gateway.list_earlier("")
         return (host.agent.engine.view.get(EarlierPublications, "") or EarlierPublications()).ids
 
     await start(host, "front", labels={"plait.service": "shop:80"})

@@ -14,6 +14,7 @@ from plait.agent.options.config import Config
 from plait.agent.options.switch import BridgeMapping, Datapath
 from plait.agent.part import ConnectionPart, Part, Turn
 from plait.agent.report.presence import HostClaim
+from plait.agent.state_cache import to_disk
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
@@ -28,7 +29,7 @@ from plait.flows.actions import tunnel_to
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 from plait.model.pool import AgentlessHost
-from plait.model.view.records import Tunnels
+from plait.model.view.records import Change, EarlierPublications, Tunnels
 from plait.net.openflow import OpenFlowConnection
 from plait.retry import Reconnect, Retry
 from plait.store.api import Store, StoreError
@@ -57,6 +58,12 @@ def config_of(host: AgentlessHost) -> Config:
         )
     except ValueError as error:
         raise Invalid(f"host {host.name!r}: {error}") from None
+
+
+def mark_if_new(memory: SwitchMemory) -> None:
+    """Note that a switch which no controller has driven yet has nothing from before its host uplink."""
+    if not memory.load():
+        memory.save(to_disk([Change(EarlierPublications, "", EarlierPublications())]))
 
 
 class DrivenHost:
@@ -107,6 +114,7 @@ class DrivenHost:
         )
         self._machine = RelayedMachine(self._line)
         if self._host.docker:
+            mark_if_new(memory)
             await self._machine.recall()
         driver = Driver(
             config,

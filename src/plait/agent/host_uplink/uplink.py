@@ -40,6 +40,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
         "network",
         "exit",
         "publications",
+        "earlier publications",
         "service",
         "gateways to",
         "interfaces",

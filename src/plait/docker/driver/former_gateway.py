@@ -3,7 +3,7 @@
 Docker's gateway bridge stood in for the host uplink then, but only for containers that no rule filtered.
 
 Rule 1: the ports of that time get `Port.lacks_host_uplink`, before the host uplink exists. The published
-ports of that time are noted for `agent/host_uplink/earlier_ports.py`.
+ports of that time are noted for `agent/host_uplink/earlier_ports.py`. That note also marks the host as done.
 Rule 2: a running container keeps the bridge. Its link there is down while an `obstacle` applies.
 Rule 3: at its next start, it gets the host uplink if it would have got the bridge, and if the host's firewall
 closes no less for the host uplink. It is an ordinary container from then on.
@@ -98,34 +98,37 @@ class FormerGateway:
     # -- the upgrade
 
     async def close_ports(self) -> None:
-        """Apply rule 1. Raises IntentError, StoreError."""
+        """Apply rule 1. After the upgrade this needs no store. Raises IntentError, StoreError."""
         dockers, host = await self._networks.all(), self._site.config.host
         earlier = [docker for docker in dockers if docker.earlier_containers is None]
-        is_first_time = bool(earlier) and len(earlier) == len(dockers)
-        await self._note_publications(is_first_time=is_first_time)
-        if not earlier:
+        if not earlier and self._site.engine.view.get(EarlierPublications, "") is not None:
             return
+        is_first_time = len(earlier) == len(dockers)
         networks = {docker.network for docker in earlier}
         for port in self._records.find_all(Port, keys.bound.prefix(host)):
             if port.network in networks or (is_first_time and not is_of_docker(port)):
                 await self._set_closed(port, is_closed=True)
         await self._site.own.stored()
+        published = await self._read_publications()
+        self._note(found.id for found in published if found.host in (None, host if is_first_time else None))
         for docker in earlier:
             await self._set_earlier(docker, UNLISTED)
 
-    async def _note_publications(self, *, is_first_time: bool) -> None:
-        noted = self._site.engine.view.get(EarlierPublications, "")
-        if not is_first_time and noted is None:
-            return
-        ids = frozenset[str]()
-        if (uplink := await find_host_uplink(self._site.store)) is not None:
-            prefix = keys.publication_on_network.prefix(uplink.id)
-            ids = frozenset(found.id for found in await read_below(self._site.store, Publication, prefix))
-        ids = ids if noted is None else ids & noted.ids
-        self._site.engine.change([Change(EarlierPublications, "", EarlierPublications(ids) if ids else None)])
+    async def _read_publications(self) -> list[Publication]:
+        if (uplink := await find_host_uplink(self._site.store)) is None:
+            return []
+        prefix = keys.publication_on_network.prefix(uplink.id)
+        return list(await read_below(self._site.store, Publication, prefix))
+
+    def _note(self, publications: Iterable[str]) -> None:
+        self._site.engine.change(
+            [Change(EarlierPublications, "", EarlierPublications(frozenset(publications)))]
+        )
 
     async def list_earlier(self, _: str) -> bool:
-        """Record which of Docker's containers are earlier ones. Raises StoreError, and as `DockerEngine`."""
+        """Record the earlier containers and published ports that remain. Raises StoreError, `TROUBLE`."""
+        if (noted := self._site.engine.view.get(EarlierPublications, "")) and noted.ids:
+            self._note(noted.ids & {found.id for found in await self._read_publications()})
         dockers = [docker for docker in await self._networks.all() if docker.earlier_containers]
         listed = await self._site.docker_engine().containers() if dockers else []
         for docker in dockers:

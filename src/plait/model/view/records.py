@@ -249,7 +249,10 @@ class RoutedSubnet(msgspec.Struct, frozen=True, gc=False):
 
 
 class EarlierPublications(msgspec.Struct, frozen=True):
-    """The published ports that are older than this host's host uplink. The record's id is empty."""
+    """The published ports that are older than this host's host uplink. The record's id is empty.
+
+    A host without an agent that lacks the record has been driven without the host uplink so far.
+    """
 
     ids: frozenset[str] = frozenset()
 
