@@ -237,10 +237,12 @@ async def test_an_earlier_container_with_net_admin_gains_no_egress(host, setting
 
 
 @in_virtual_time
-async def test_a_port_beside_docker_gains_no_egress(host):
+async def test_a_port_beside_docker_gains_no_egress_until_it_leaves_its_host(host):
     await host.intent.ports.create(PortSpec(network="front", name="machine", host="h1", device="tap0"))
     await upgrade(host)
     assert await is_closed(host)
+    await host.intent.ports.set("machine", host=None)
+    assert not await is_closed(host)
 
 
 @pytest.mark.parametrize("is_new", [False, True])

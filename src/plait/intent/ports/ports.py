@@ -186,7 +186,7 @@ class Ports(NamedObjects[Port]):
                 compares.extend(conditions)
                 more_writes.extend(moves)
             if after.host != before.host:
-                after = msgspec.structs.replace(after, sequence=before.sequence + 1)
+                after = msgspec.structs.replace(after, sequence=before.sequence + 1, lacks_host_uplink=False)
                 compares.extend(await known_hosts(self.store, [] if after.host is None else [after.host]))
                 more_writes.extend(
                     [Delete(keys.status(before.host, before.id))] if before.host is not None else []

@@ -110,7 +110,9 @@ def _moves(subports: Iterable[tuple[Port, Revision]], parent: Port) -> tuple[lis
     for subport, revision in subports:
         if subport.parent != parent.id or subport.host == parent.host:
             continue
-        moved = msgspec.structs.replace(subport, host=parent.host, sequence=subport.sequence + 1)
+        moved = msgspec.structs.replace(
+            subport, host=parent.host, sequence=subport.sequence + 1, lacks_host_uplink=False
+        )
         more, changes = updated(subport, moved, revision)
         compares += more
         writes += changes
