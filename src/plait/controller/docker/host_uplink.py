@@ -63,7 +63,8 @@ def check(order: Order) -> None:
     """Apply rule 3. Raises ValueError."""
     if (desired := order.desired) is None:
         return
-    prefixes = [subnet.prefix for subnet in (*order.container_subnets, *desired.routed)]
+    prefixes = [subnet.prefix for subnet in order.container_subnets]
+    prefixes += (subnet.prefix for subnet in desired.routed)
     addresses = [*desired.exits.values(), *(subnet.gateway for subnet in desired.routed)]
     numbers = [*desired.tunnel_ports, desired.mtu_bytes]
     for port in desired.ports:
