@@ -23,6 +23,7 @@ from plait.store import keys, relations
 CONTAINER_FIELDS = frozenset(
     {"name", "mac", "addresses", "device", "groups", "hostname", "aliases", "namespace", "other_names"}
     | {"workload", "labelled", "foreign_networks", "has_foreign_egress", "is_secondary", "qos"}
+    | {"lacks_host_uplink"}
 )
 """The fields of a port that follow from its container."""
 

@@ -71,6 +71,10 @@ async def test_a_new_port_has_only_granted_properties(fields, refusal):
     assert refusal in await verdict(replace(NEW, **fields))
 
 
+async def test_a_host_may_keep_its_own_port_from_its_host_uplink():
+    assert not await verdict(replace(NEW, lacks_host_uplink=True))
+
+
 async def test_an_existing_port_gains_only_granted_properties():
     assert "--name shop/db" in await verdict(replace(OWN, workload="shop/db"))
     assert "take the address" in await verdict(replace(OWN, addresses=at(1)))
