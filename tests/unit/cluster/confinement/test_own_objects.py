@@ -72,7 +72,7 @@ async def test_a_new_port_has_only_granted_properties(fields, refusal):
 
 
 async def test_a_host_may_keep_its_own_port_from_its_host_uplink():
-    assert not await verdict(replace(NEW, lacks_host_uplink=True))
+    assert await verdict(replace(NEW, lacks_host_uplink=True)) == "accepted"
 
 
 async def test_an_existing_port_gains_only_granted_properties():
