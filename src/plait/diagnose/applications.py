@@ -5,6 +5,7 @@ Rule 2: a placed server that does not run is one problem. If it has failed, that
 Rule 3: the problem is planned if the owner has stopped or removed the server's containers.
 Rule 4: while a server is stopped on purpose, the unhealthy and restarting containers of its project are
 planned, too, because they may only lack that server.
+Rule 5: the parts that an end concerns are only one notice. All others are watched, also beside that end.
 """
 
 import time
@@ -14,7 +15,7 @@ from msgspec.structs import replace
 
 from plait.diagnose.containers import ContainerReports, start_remedy
 from plait.diagnose.idle_services import IdleServices
-from plait.intent.cluster.applications import container_ports
+from plait.intent.cluster.applications import container_ports, ending_hosts
 from plait.intent.cluster.containers import read_containers
 from plait.intent.cluster.host_states import HostState
 from plait.model import causes, fault_kinds
@@ -27,7 +28,7 @@ from plait.model.applications import (
     open_services,
     running_ports,
 )
-from plait.model.compose_projects import ProjectName
+from plait.model.compose_projects import UNWATCHED, ProjectName
 from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.messages import Message
@@ -49,14 +50,24 @@ async def application_problems(
 
     The store can't show which services run on a `held` host.
     """
-    applications, reports = list(readable(Application, items)), ContainerReports(hosts)
+    stored, reports = list(readable(Application, items)), ContainerReports(hosts)
+    applications = [application for application in stored if not application.is_ended]
     dead = {state.host.name for state in hosts if state.is_down} - held
     placed = {(application.project, application.name) for application in applications}
-    idle = IdleServices(await read_containers(store, hosts=hosts), applications, reports, time.time())
+    ends = [(one, await ending_hosts(store, one)) for one in stored if one.has_end]
+    ending = {(host, of, one.name) for one, at in ends for host in at for of in (one.project, UNWATCHED)}
+    containers = await read_containers(store, hosts=hosts)
+    watched = [one for one in containers.records if (one.host, one.project, one.application) not in ending]
+    idle = IdleServices(containers._replace(records=watched), applications, reports, time.time())
     problems = [
         _beside_stopped(failure, idle.just_stopped(key))
-        for (_, project, _), failure in reports.failures.items()
-        if (key := ProjectName(project, failure.name)) not in placed
+        for (host, project, _), failure in reports.failures.items()
+        if (key := ProjectName(project, failure.name)) not in placed and (host, *key) not in ending
+    ]
+    problems += [
+        fault_kinds.APPLICATION_ENDING(hosts=", ".join(at)).of(Application.kind, one.name, one.project)
+        for one, at in ends
+        if at
     ]
     problems += idle.notices()
     for project in {application.project for application in applications}:
@@ -115,9 +126,6 @@ class _Deployment:
         return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
 
     def problems(self, just_stopped: Iterable[str]) -> Iterator[Problem]:
-        if self._application.is_ended:
-            yield self.problem(fault_kinds.APPLICATION_ENDING(**self.named))
-            return
         yield from self._of_separate_copies()
         absent = []
         for service in self._services:

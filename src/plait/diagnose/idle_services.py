@@ -46,11 +46,10 @@ class IdleServices:
         """By project and workload. Older agents report these, but no containers."""
 
     def notices(self) -> Iterator[Problem]:
-        ended = {one.name for one in self._placed.values() if one.is_ended}
         for key, services in self._projects.items():
             if key.project != UNWATCHED:
                 yield from self._of_idle(key)
-            elif key.name not in ended:
+            else:
                 yield from _of_unwatched(key.name, services, self._is_current)
 
     def just_stopped(self, key: ProjectName) -> list[str]:
@@ -79,8 +78,6 @@ class IdleServices:
 
     def _of_idle(self, key: ProjectName) -> Iterator[Problem]:
         application = self._placed.get(key)
-        if application and application.is_ended:
-            return
         for service, records in self._idle(key):
             placed = application.service_named(service) if application else None
             is_judged = placed is not None and placed.mode is not Mode.OPTIONAL

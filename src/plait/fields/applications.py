@@ -10,7 +10,7 @@ from plait.intent.cluster.deployed import Deployed, is_stored, read_deployed
 from plait.intent.cluster.host_states import OneOffs
 from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
 from plait.model.compose_projects import ProjectName, is_server, runs
-from plait.model.container_records import ContainerRecord
+from plait.model.container_records import EXITED, ContainerRecord
 from plait.model.entities import Port
 from plait.model.service_data import ServiceData
 from plait.store.api import Reader
@@ -19,8 +19,8 @@ from plait.store.api import Reader
 class PlacementRow(TypedDict):
     """A service with the hosts that it belongs to, runs on and has data on. Containers are NAME@HOST.
 
-    `stopped`: its containers that have ended, are paused, or have never started. `differs`: "image" or
-    "configuration", if its replicas differ in that.
+    `stopped`: its containers that have ended, are paused, or have never started, except a job's that have
+    finished with 0. `differs`: "image" or "configuration", if its replicas differ in that.
     """
 
     service: str
@@ -48,6 +48,19 @@ class ApplicationRow(TypedDict):
     is_placed: bool
 
 
+class EndedPart(TypedDict):
+    """A host with the containers that an end removes there."""
+
+    host: str
+    containers: list[str]
+
+
+class EndedApplicationRow(ApplicationRow):
+    """An application after its end, or after a dry run of that, and the parts that its hosts remove."""
+
+    removes: list[EndedPart]
+
+
 async def application_rows(intent: Intent, applications: Sequence[Application]) -> list[ApplicationRow]:
     return await rows_of(intent.store, applications, await read_deployed(intent.store, intent.project))
 
@@ -66,18 +79,19 @@ async def rows_of(
                 port for port in of_project if port.host not in down and not one_offs.has(port)
             ]
         with_ports, services = running_ports(application, ports[key.project]), deployed.services.get(key, {})
+        is_placed = is_stored(application) and not application.is_ended
         rows.append(
             {
                 "name": application.name,
                 "id": application.id,
                 "project": application.project,
-                "hosts": sorted(application.hosts if is_stored(application) else deployed.hosts.get(key, ())),
+                "hosts": sorted(application.hosts if is_placed else deployed.hosts.get(key, ())),
                 "default_hosts": list(application.default_hosts),
                 "services": [
                     _service_row(application, name, with_ports.get(name, ()), services.get(name, ()), down)
                     for name in sorted({*with_ports, *services})
                 ],
-                "is_placed": is_stored(application),
+                "is_placed": is_placed,
             }
         )
     return rows
@@ -97,6 +111,8 @@ def _service_row(
     is_job = not ports and not any(runs(record) or is_server(record) for record in records)
     unplaced = ApplicationService(name=name, mode=Mode.JOB if is_job else Mode.SERVER)
     service = application.service_named(name) or unplaced
+    if service.mode is Mode.JOB:
+        stopped -= {f"{one.name}@{one.host}" for one in records if one.state == EXITED and not one.exit_code}
     containers = {f"{port.shown_name}@{port.host}" for port in ports}
     return {
         "service": name,

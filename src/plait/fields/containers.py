@@ -4,8 +4,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypedDict
 
-from plait.intent.cluster.containers import Containers
+from plait.intent.cluster.containers import Containers, networks_of
 from plait.intent.cluster.silent_hosts import utc_text
+from plait.model.compose_projects import connected_hosts
 from plait.model.container_records import (
     CREATED,
     RESTARTING,
@@ -85,8 +86,7 @@ def container_row(record: ContainerRecord, containers: Containers, differs: dict
 def variants(records: Iterable[ContainerRecord]) -> dict[tuple[str, str], dict[str, int]]:
     """Return `ContainerRow.differs` by host and id, of the replicas that differ.
 
-    Those that have ended serve nobody, and don't count. Outside of Plait's networks, Compose projects of one
-    name on two hosts are two projects.
+    Those that have ended serve nobody, and don't count. Replicas on two hosts share a network of Plait's.
     """
     services = defaultdict(list)
     for record in records:
@@ -94,7 +94,7 @@ def variants(records: Iterable[ContainerRecord]) -> dict[tuple[str, str], dict[s
             place = record.project, "" if record.project else record.host
             services[*place, record.application, record.service].append(record)
     differs = defaultdict[tuple[str, str], dict[str, int]](dict)
-    for replicas in services.values():
+    for replicas in (group for namesakes in services.values() for group in _connected(namesakes)):
         replicas.sort(key=lambda record: (record.created_at, record.host, record.name))
         for what, value_of in _COMPARED.items():
             values = dict.fromkeys(filter(None, map(value_of, replicas)))
@@ -102,6 +102,13 @@ def variants(records: Iterable[ContainerRecord]) -> dict[tuple[str, str], dict[s
             for record in filter(value_of, replicas if len(numbers) > 1 else ()):
                 differs[record.host, record.id][what] = numbers[value_of(record)]
     return dict(differs)
+
+
+def _connected(records: Sequence[ContainerRecord]) -> list[list[ContainerRecord]]:
+    networks = defaultdict[str, set[str]](set)
+    for record in records:
+        networks[record.host] |= networks_of(record)
+    return [[one for one in records if one.host in hosts] for hosts in map(set, connected_hosts(networks))]
 
 
 async def published_by_port(store: Reader) -> dict[str, list[PortRange]]:

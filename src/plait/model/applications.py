@@ -233,6 +233,7 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     `data_copies` are no field of their services, because an earlier version would drop that.
     `ended_at`: when it was ended, in seconds since 1970. It then stays only until its hosts have removed it.
+    `ended_on`: the hosts on which alone it was ended, each with that time.
     """
 
     kind: ClassVar[str] = "application"
@@ -245,6 +246,7 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     data_copies: tuple[DataCopy, ...] = ()
     volumes: tuple[DataVolume, ...] = ()
     ended_at: float = 0
+    ended_on: tuple[tuple[str, float], ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "application id")
@@ -260,8 +262,19 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_ended(self) -> bool:
-        """A move of an earlier version keeps `ended_at` when it places services again."""
-        return bool(self.ended_at) and not (self.services or self.default_hosts)
+        """Whether the record has only an end. An earlier version's move keeps that beside its services."""
+        return bool(self.ended_at or self.ended_on) and not (self.services or self.default_hosts)
+
+    @property
+    def has_end(self) -> bool:
+        """Whether any host is to remove its part."""
+        return self.is_ended or bool(self.ended_on)
+
+    def ended_at_on(self, host: str) -> float:
+        """Return the time before which a host's containers were ended; 0 if they were not."""
+        if host in self.hosts:
+            return 0
+        return dict(self.ended_on).get(host, self.ended_at if self.is_ended else 0)
 
     @property
     def hosts_with_data(self) -> set[str]:

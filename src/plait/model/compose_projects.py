@@ -1,7 +1,7 @@
 """The hosts' containers as Compose projects, whether those were adopted, moved, or use the driver. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Set
 from typing import NamedTuple
 
 from plait.model import checks
@@ -33,6 +33,31 @@ def compose_projects(
             project = record.project or placing.get((record.application, record.host), UNWATCHED)
             projects[ProjectName(project, record.application)].setdefault(record.service, []).append(record)
     return dict(projects)
+
+
+def is_ending_on(application: Application, host: str, records: Iterable[ContainerRecord]) -> bool:
+    """Whether a host is to remove its part. A container from after the end cancels it on its host."""
+    ended_at = application.ended_at_on(host)
+    own = (record for record in records if (record.host, record.application) == (host, application.name))
+    return bool(ended_at) and all(record.created_at < ended_at for record in own)
+
+
+def connected_hosts(networks: Mapping[str, Set[str]]) -> list[list[str]]:
+    """Return the groups of hosts that share networks. `networks`: those of a Compose project, by host.
+
+    A host whose networks are unknown counts as connected, unless there are several groups.
+    """
+    groups: list[tuple[set[str], set[str]]] = []
+    for host in filter(networks.get, networks):
+        hosts, shared = {host}, {*networks[host]}
+        for group in [group for group in groups if group[1] & shared]:
+            groups.remove(group)
+            hosts, shared = hosts | group[0], shared | group[1]
+        groups.append((hosts, shared))
+    if len(groups) < 2:
+        return [sorted(networks)]
+    unknown = [[host] for host in networks if not networks[host]]
+    return sorted([sorted(hosts) for hosts, _ in groups] + unknown)
 
 
 def is_service(application: str, service: str) -> bool:

@@ -739,8 +739,8 @@ APPLICATION_DOWN = _warning(
 )
 APPLICATION_ENDING = _notice(
     "application-ending",
-    "it was ended, but a host still has its containers or networks",
-    "'plait application end {application}{options}' names that host",
+    "it was ended, but its containers or networks are still on {hosts}",
+    "start the agent there, which removes them, or run 'docker compose down' there",
 )
 SERVICE_STOPPED = FaultKind(
     "application-service-stopped",

@@ -9,11 +9,13 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.diagnose import status
 from plait.intent import Intent
+from plait.intent.lookup import names
 from plait.model import fault_kinds
 from plait.model.accepted_problems import object_of
 from plait.model.applications import DataVolume, VolumeHolder
 from plait.model.codec import encode
 from plait.model.container_records import ContainerRecord, PortRange
+from plait.model.docker import DockerNetwork, NetworkDefinition
 from plait.model.entities import ContainerReport, Health, RunState, ServiceReport
 from plait.operations.project import applications
 from plait.store import keys
@@ -78,7 +80,7 @@ def test_a_project_without_a_placement_is_listed_with_its_stopped_services(plait
     assert [(row["mode"], row["runs_on"], row["stopped"], row["differs"]) for row in shown["services"]] == [
         ("server", ["h1", "h2"], [], ["image"]),
         ("server", [], ["wiki-db-1@h1"], []),
-        ("job", [], ["wiki-init-1@h1"], []),
+        ("job", [], [], []),
     ]
     assert re.findall(r"wiki-(db|init)-1@h1", plait.ok("application", "show", "wiki").out) == ["db"]
     assert (shown["is_placed"], "wiki" in plait.ok("export").out) == (False, False)
@@ -88,9 +90,9 @@ def test_a_project_without_a_placement_is_listed_with_its_stopped_services(plait
     refused("application", "forget", "wiki", "db", says="'wiki' has no placement")
     assert plait.ok("application", "place", "wiki", "db", "h1", "-o", "json").json["is_placed"]
     assert plait.ok("application", "list", "-o", "name").out.split() == ["wiki"]
-    for value, names in (("true", ["default", "wiki"]), ("false", ["blue", "blog"])):
+    for value, expected in (("true", ["default", "wiki"]), ("false", ["blue", "blog"])):
         listed = plait.ok("application", "list", "-A", "-f", f"is_placed={value}", "-o", "name")
-        assert listed.out.split() == names
+        assert listed.out.split() == expected
 
 
 @pytest.mark.parametrize(
@@ -216,3 +218,108 @@ def test_an_end_warns_of_the_outdated_copies_that_nothing_guards_then(plait, is_
     )
     warning = "'wiki_rows' is current on h2, and nothing guards its old copy on h1 now"
     assert (warning in plait("application", "end", "wiki").err) == is_outdated
+
+
+def agent_off(plait, host: str) -> None:
+    plait.put(Delete(keys.health(host)))
+
+
+def finish_end(plait) -> list[str]:
+    return [*in_store(plait, lambda store: Intent(store).applications.finish_end("wiki"))]
+
+
+def test_a_deployment_after_an_end_is_watched_and_does_not_keep_its_record(plait) -> None:
+    old = container("wiki-db-1"), container("wiki-db-1", "h2")
+    plait.put(*stored(*old))
+    agent_off(plait, "h2")
+    plait("application", "end", "wiki")
+    plait.put(*stored(replace(old[0], created_at=int(time.time()) + 2)))
+    failed = fault_kinds.SERVICE_FAILED(service="db", host="h1", container="c", reason="", options="")
+    report(plait, "h1", failed)
+    seen = in_store(plait, status.overview)
+    assert failed.kind.code in {problem.code for problem in seen.verdict}
+    (notice,) = (one.text for one in seen.coded_notices if one.code == fault_kinds.APPLICATION_ENDING.code)
+    assert ("are still on h2:" in notice, "application end" in notice) == (True, False)
+    assert (finish_end(plait), plait.ok("application", "list").out.split()[4]) == (["h2"], "h1,h2")
+    plait.put(Delete(keys.container("h2", old[1].id)))
+    assert notices(plait, fault_kinds.APPLICATION_ENDING.code) == finish_end(plait) == []
+    assert in_store(plait, lambda store: Intent(store).applications.list()) == []
+
+
+def test_an_end_does_not_wait_for_an_agent_that_is_down(plait, monkeypatch) -> None:
+    monkeypatch.setattr(applications, "_END_CHECKS", 10**9)
+    plait.put(*stored(container("wiki-db-1", "h2")))
+    agent_off(plait, "h2")
+    answer = plait("application", "end", "wiki")
+    assert answer.out == "h2 removes wiki-db-1\n"
+    assert answer.err.endswith("the agent of host h2 is down: it removes its part when it returns\n")
+
+
+def adopt(plait, **networks: str) -> None:
+    """Give each host a container of `wiki` with an image of its own, in an adopted network."""
+    bridge = NetworkDefinition(name="wiki_default", labels={"com.docker.compose.project": "wiki"})
+    for host, network in networks.items():
+        docker = DockerNetwork(host=host, id="a" * 64, network=network, bridge=bridge)
+        record = container("wiki-db-1", host, image_id=host, ports=(names.new_id(network),))
+        plait.put(Put(keys.docker(host, docker.id), encode(docker)), *stored(record))
+
+
+def ended_hosts(plait) -> list[str]:
+    ends = in_store(plait, lambda store: Intent(store).applications.list())
+    return [host for one in ends for host in ("h1", "h2") if one.ended_at_on(host)]
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_namesakes_are_replicas_and_end_together_only_if_they_share_a_network(plait, is_shared) -> None:
+    adopt(plait, h1=(first := names.new_id()), h2=first if is_shared else names.new_id())
+    assert ("image" in plait.ok("application", "show", "wiki").out) == is_shared
+    preview = plait("application", "end", "wiki", "--dry-run")
+    assert (preview.out, ended_hosts(plait)) == ("h1 would remove wiki-db-1\nh2 would remove wiki-db-1\n", [])
+    answer = plait("application", "end", "wiki")
+    assert ("on h1 and on h2 share no network" in answer.err) != is_shared
+    assert (answer.code == 0, ended_hosts(plait)) == (is_shared, ["h1", "h2"] * is_shared)
+    assert (plait("application", "end", "wiki", "--all-hosts").code, ended_hosts(plait)) == (0, ["h1", "h2"])
+
+
+@pytest.mark.parametrize("is_placed", [True, False])
+def test_an_end_on_one_host_leaves_the_namesake_and_its_placement(plait, refused, is_placed) -> None:
+    adopt(plait, h1=names.new_id(), h2=names.new_id())
+    if is_placed:
+        plait.ok("application", "place", "wiki", "db", "h1")
+    refused("application", "end", "wiki", "--host", "h3", says="choose from h1, h2")
+    assert plait("application", "end", "wiki", "--host", "h2").out == "h2 removes wiki-db-1\n"
+    assert ended_hosts(plait) == finish_end(plait) == ["h2"]
+    plait.put(
+        Delete(keys.docker("h2", "a" * 64)), Delete(keys.container("h2", container("wiki-db-1", "h2").id))
+    )
+    assert finish_end(plait) == ended_hosts(plait) == []
+    shown = plait.ok("application", "show", "wiki", "-o", "json").json
+    assert (shown["hosts"], shown["is_placed"]) == (["h1"], is_placed)
+
+
+def test_an_end_takes_no_single_host_out_of_a_placement(plait, refused) -> None:
+    plait.put(*stored(stopped()))
+    plait.ok("application", "place", "wiki", "db", "h1", "h2")
+    refused("application", "end", "wiki", "--host", "h2", says="is also placed on h1")
+
+
+@pytest.mark.parametrize(("state", "code"), [("created", 127), ("created", 0), ("exited", 3), ("exited", 0)])
+def test_the_table_and_the_api_leave_out_only_a_finished_job(plait, state, code) -> None:
+    plait.put(*stored(stopped(restart_policy="", state=state, exit_code=code)))
+    for form in ("table", "json"):
+        shown = plait.ok("application", "show", "wiki", "-o", form).out
+        assert ("wiki-db-1@h1" in shown) == ((state, code) != ("exited", 0))
+
+
+def test_only_a_running_replica_excuses_a_stopped_service_also_in_another_project(plait) -> None:
+    plait.put(*stored(stopped(host="h2", project="blue"), container("wiki-db-1", project="blue")))
+    assert notices(plait) == []
+    plait.put(*stored(stopped(project="blue")))
+    assert len(notices(plait)) == 1
+
+
+def test_a_placement_cancels_the_end_on_its_host_for_good(plait) -> None:
+    plait.put(*stored(stopped()))
+    plait("application", "end", "wiki", "--host", "h1")
+    for host in ("h1", "h2"):
+        assert (plait("application", "place", "wiki", "db", host).code, ended_hosts(plait)) == (0, [])

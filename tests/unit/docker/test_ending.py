@@ -37,7 +37,7 @@ def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), joined=(), **
             containers[index] = replace(container, network_settings=settings)
     if not joined:
         del networks["theirs"]
-    found = parts_of(ended, state.moved.get("shop"), state.adoptions, containers, networks)
+    found = parts_of(ended, "h1", state.moved.get("shop"), state.adoptions, containers, networks)
     return found and ([container.name for container in found.containers], found.adopted, found.networks)
 
 
@@ -71,6 +71,11 @@ def test_an_end_removes_nothing_that_another_project_shares_or_that_only_admins_
 
 def test_an_old_record_removes_no_later_deployment():
     assert parts(created="2027-02-01T00:00:00Z") is None
+
+
+def test_an_end_on_other_hosts_removes_nothing():
+    assert parts(replace(ENDED, ended_at=0, ended_on=(("h2", ENDED.ended_at),))) is None
+    assert parts(replace(ENDED, ended_at=0, ended_on=(("h1", ENDED.ended_at),))) == parts()
 
 
 @pytest.mark.ci

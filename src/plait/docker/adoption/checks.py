@@ -191,6 +191,18 @@ def of_merger(server: Server, name: str, shared: ClusterNetwork) -> Iterator[Fin
                 yield f"{both} will both answer to {min(common, key=len)!r} in network {name!r}"
 
 
+def of_namesakes(server: Server, cluster: Cluster, project: str, name: str) -> Iterator[Finding]:
+    """Yield the other hosts that have the Compose project `name` in a `project`, but in separate networks."""
+    networks = [n for n in cluster.networks.values() if n.network.project == project and name in n.projects]
+    hosts = {host for network in networks for host in network.hosts_of(name)} - {server.host}
+    hosts -= {host for network in networks if server.host in network.hosts for host in network.hosts}
+    if hosts:
+        yield Message(
+            f"the Compose projects {name!r} here and on {', '.join(sorted(hosts))} count as one application",
+            "if they are unrelated, use 'plait logs NAME@HOST' and 'plait application end --host HOST'",
+        )
+
+
 def of_return(server: Server, bridge: NetworkDefinition) -> Iterator[Finding]:
     """Yield what a bridge can't do."""
     for name, other in server.networks.items():

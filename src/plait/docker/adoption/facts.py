@@ -158,6 +158,11 @@ class ClusterNetwork:
         creators = {bridge.compose_project for bridge in self.bridges.values()}
         return (creators | {_project_of(port.workload) for port in self.ports}) - {""}
 
+    def hosts_of(self, project: str) -> set[str]:
+        """Return the hosts on which a Compose project has created it, or has containers in it."""
+        creators = {host for host, bridge in self.bridges.items() if bridge.compose_project == project}
+        return creators | {p.host for p in self.ports if p.host and _project_of(p.workload) == project}
+
 
 @dataclass(frozen=True, slots=True)
 class Cluster:

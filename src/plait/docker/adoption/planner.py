@@ -320,6 +320,8 @@ class Planner:
             name = plait_name(f"{name}-{self.server.host}")
         if namesake is not None:
             self.plan.note([self._separation(bridge.name, name, namesake)])
+        if self._moved is None:
+            self.plan.note(checks.of_namesakes(self.server, self._cluster, project, bridge.compose_project))
         return name
 
     def _separation(self, name: str, in_plait: str, namesake: ClusterNetwork) -> str:

@@ -3,7 +3,8 @@
 Rule 1: the host removes a whole Compose project only if it has moved or adopted it into the application's
 project. Otherwise it removes what is in that project's networks and in no other project's, because a member
 may end any name, also that of the operator's proxy.
-Rule 2: a container from after the end cancels it on this host, because the record may be an old backup's.
+Rule 2: a container from after the end cancels it on this host, because the project was deployed again, or
+the record is an old backup's.
 Rule 3: volumes and images stay, and so does a network in which another project's container runs.
 """
 
@@ -42,8 +43,20 @@ class Parts(NamedTuple):
     networks: list[str]
 
 
+def is_cancelled(ended: Application, host: str, containers: Collection[Container]) -> bool:
+    """Apply rule 2."""
+    ended_at = ended.ended_at_on(host)
+    return any(container.created_at_s >= ended_at for container in _containers_of(ended, containers))
+
+
+def _containers_of(ended: Application, containers: Collection[Container]) -> list[Container]:
+    named = [c for c in containers if c.labels.get("com.docker.compose.project") == ended.name]
+    return [container for container in named if container.origin.project or container.is_one_off]
+
+
 def parts_of(
     ended: Application,
+    host: str,
     moved: MovedProject | None,
     adoptions: Mapping[str, Adoption],
     containers: Collection[Container],
@@ -56,10 +69,9 @@ def parts_of(
         if adoption.bridge.compose_project == ended.name
         and options.read(adoption.wanted.options).project == ended.project
     }
-    own = [c for c in containers if c.labels.get("com.docker.compose.project") == ended.name]
-    own = [container for container in own if container.origin.project or container.is_one_off]
-    if any(container.created_at_s > ended.ended_at for container in own):
+    if not ended.ended_at_on(host) or is_cancelled(ended, host, containers):
         return None
+    own = _containers_of(ended, containers)
     projects = {
         name: network.definition.options.get(options.PROJECT, DEFAULT_PROJECT)
         for name, network in networks.items()
@@ -107,7 +119,7 @@ class EndedApplications:
             for id, ended in list(self._ended.items()):
                 if (ended.project, ended.name) == (application.project, application.name):
                     del self._ended[id]
-            if application.is_ended:
+            if application.ended_at_on(self._site.config.host):
                 self._ended[application.id] = application
                 self._queue.add(application.id, self._end)
 
@@ -117,15 +129,17 @@ class EndedApplications:
         if (ended := self._ended.get(id)) is None:
             return True
         moved = self._records.notes(MOVED_NOTES, MovedProject).get(ended.name)
-        if parts := parts_of(ended, moved, self._adoptions.by_name, containers, networks):
+        host = self._site.config.host
+        if parts := parts_of(ended, host, moved, self._adoptions.by_name, containers, networks):
             try:
                 await self._remove(parts)
             except NotNow:
                 return False
             self._guard.put(MovedProject(ended.name, "", (), ""))
             log.info("application ended", application=ended.name, containers=len(parts.containers))
+        if parts or is_cancelled(ended, host, containers):
             await self._site.own.stored()
-            if self._site.config.host not in confined_hosts(self._site.engine.view):
+            if host not in confined_hosts(self._site.engine.view):
                 self._queue.add(f"{ended.project}/{id}", self._finish)
         if self._ended.get(id) is ended:
             del self._ended[id]

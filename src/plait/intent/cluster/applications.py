@@ -4,6 +4,7 @@ A host need not exist: an export applies before its hosts do, and a service stay
 has its data. Commands, the API and manifests get the doubts about a placement from `review`.
 """
 
+import math
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
@@ -36,7 +37,7 @@ from plait.model.applications import (
     hosts_of,
     running_ports,
 )
-from plait.model.compose_projects import ProjectName, compose_projects
+from plait.model.compose_projects import ProjectName, compose_projects, is_ending_on
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port
 from plait.model.membership import Admission, Recovery
@@ -91,6 +92,16 @@ async def hosts_with_parts(store: Reader, application: Application) -> list[str]
     return sorted(hosts.union(hosts_of(own)))
 
 
+async def ending_hosts(store: Reader, application: Application) -> list[str]:
+    """Return the hosts that still have parts which an end concerns."""
+    if not application.has_end:
+        return []
+    records = (await read_containers(store)).records
+    return [
+        one for one in await hosts_with_parts(store, application) if is_ending_on(application, one, records)
+    ]
+
+
 async def read_term(store: Reader) -> int:
     """Return the number of the cluster's recoveries."""
     item = (await store.get([keys.RECOVERY])).items.get(keys.RECOVERY)
@@ -109,6 +120,22 @@ def refuse_running(data: ServiceData, hosts: Iterable[str]) -> None:
 def without_placement(application: Application) -> NotFound:
     remedy = f"'plait application end {application.name}{application.project_option}' removes its containers"
     return NotFound(f"application {application.name!r} has no placement", remedy)
+
+
+def with_end(application: Application, hosts: Collection[str], now: float) -> Application:
+    """Return an application that is ended on some hosts, or on all. Raises InUse."""
+    blank = Application(id=application.id, name=application.name, project=application.project)
+    if not hosts:
+        return replace(blank, ended_at=now)
+    ended_on = tuple(sorted((dict(application.ended_on) | dict.fromkeys(hosts, now)).items()))
+    if application.hosts.isdisjoint(hosts):
+        return replace(application, ended_on=ended_on)
+    if others := ", ".join(sorted(application.hosts - {*hosts})):
+        raise InUse(
+            f"application {application.name!r} is also placed on {others}",
+            "name all its hosts, or take its services off one with 'plait docker move --remove'",
+        )
+    return replace(blank, ended_on=ended_on)
 
 
 class PlacementReview(NamedTuple):
@@ -151,7 +178,9 @@ class Applications(NamedObjects[Application]):
                 before, revision = await self.find(ref)
             except NotFound:
                 return plan_creation(edit(self.blank(ref)))
-            return plan_change(before, edit(replace(before, ended_at=0)), revision)
+            after = edit(replace(before, ended_at=0))
+            ended_on = tuple(end for end in after.ended_on if end[0] not in after.hosts)
+            return plan_change(before, replace(after, ended_on=ended_on), revision)
 
         return await carry_out(self.store, make, f"application {ref!r}")
 
@@ -276,32 +305,33 @@ class Applications(NamedObjects[Application]):
 
         await carry_out(self.store, make, f"application {ref!r}")
 
-    async def end(self, ref: str) -> Application:
-        """Remove its placement, and let its hosts remove its containers and networks. Raises NotFound.
+    async def end(self, ref: str, hosts: Collection[str] = ()) -> Application:
+        """Let some hosts, or all, remove its present containers and networks. Raises NotFound, InUse.
 
-        The record stays until `finish_end` finds that they have.
+        The placement is removed, unless it has only other hosts. The record of the end stays until
+        `finish_end` finds that the hosts have done their part.
         """
 
         async def make(failed: Failed) -> Plan[Application]:
+            now = math.ceil(time.time())  # The records of containers have whole seconds.
             if not is_stored(await self.get_any(ref)):
-                return plan_creation(replace(self.blank(ref), ended_at=time.time()))
+                return plan_creation(with_end(self.blank(ref), hosts, now))
             before, revision = await self.find(ref)
-            ended = replace(self.blank(before.name), id=before.id, ended_at=time.time())
-            return plan_change(before, ended, revision)
+            return plan_change(before, with_end(before, hosts, now), revision)
 
         return await carry_out(self.store, make, f"application {ref!r}")
 
     async def finish_end(self, ref: str) -> Sequence[str]:
-        """Delete an ended application, unless hosts still have parts of it. Return those hosts."""
+        """Delete the record of an end, unless hosts still have parts that it concerns. Return those hosts."""
         hosts: Sequence[str] = ()
 
         async def make(failed: Failed) -> Plan[Application]:
             nonlocal hosts
             before, revision = await self.find(ref)
-            hosts = await hosts_with_parts(self.store, before) if before.is_ended else ()
-            if hosts or not before.is_ended:
-                return plan_change(before, before, revision)
-            return plan_deletion(before, revision)
+            hosts = await ending_hosts(self.store, before) if before.has_end else ()
+            if before.is_ended and not hosts:
+                return plan_deletion(before, revision)
+            return plan_change(before, before if hosts else replace(before, ended_on=()), revision)
 
         with suppress(NotFound):
             await carry_out(self.store, make, f"application {ref!r}")

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, host_states
+from plait.intent.lookup.names import network_of_port
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.model.entities import DEFAULT_PROJECT
 from plait.store import keys, screened
@@ -62,6 +63,11 @@ async def read_containers(
     return Containers(
         [record for record in records if record.host in listing and project in (None, record.project)], known
     )
+
+
+def networks_of(record: ContainerRecord) -> set[str]:
+    """Return the ids of the Plait networks in which a container has ports now."""
+    return set(filter(None, map(network_of_port, record.ports)))
 
 
 def _of_their_authors(items: Items) -> Iterator[ContainerRecord]:

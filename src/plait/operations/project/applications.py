@@ -5,16 +5,25 @@ from collections.abc import Sequence
 
 import click
 
-from plait.fields.applications import ApplicationRow, application_rows, rows_of
+from plait.fields.applications import (
+    ApplicationRow,
+    EndedApplicationRow,
+    EndedPart,
+    application_rows,
+    rows_of,
+)
 from plait.intent import Intent
-from plait.intent.cluster.applications import down_hosts, without_placement
+from plait.intent.cluster.application_parts import ApplicationParts, read_parts
+from plait.intent.cluster.applications import with_end, without_placement
+from plait.intent.cluster.containers import Containers, Scope
 from plait.intent.cluster.deployed import is_stored, read_deployed
+from plait.intent.errors import Ambiguous, NotFound
 from plait.model.applications import Application, Mode
 from plait.model.messages import Message
 from plait.model.volumes import with_holders
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection
-from plait.operations.operation import Context, Operations, names_of
+from plait.operations.operation import Context, Operations, UsageError, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.results import Columns, Result, Row, Table
 
@@ -24,7 +33,9 @@ _SERVICES = Columns(
     spare=("containers",),
     wide=("data_on",),
 )
-_END_CHECKS, _END_PAUSE_S = 90, 0.5
+_END_CHECKS, _END_PAUSE_S = 45, 1.0
+"""An end covers the rest of its second, so the first pause keeps a script's next deployment out of it."""
+_REMOVE_BY_HAND = "run 'docker compose down' there, and 'plait docker adopt --delete' for adopted networks"
 
 
 def _in_short(row: ApplicationRow) -> Row:
@@ -66,9 +77,7 @@ async def list_(listing: Listing) -> Result[list[ApplicationRow]]:
 async def show(context: Context, application: str) -> Result[ApplicationRow]:
     """Show where each service belongs, and where it runs. 'plait ps' has the details of its containers."""
     row = await APPLICATIONS.row(context.intent, await context.intent.applications.get_any(application))
-    # A job that has ended is as it should be.
-    services = [{**one, "stopped": []} if one["mode"] == Mode.JOB else one for one in row["services"]]
-    return Result(row, [Table(services, _SERVICES)])
+    return Result(row, [Table(row["services"], _SERVICES)])
 
 
 @application.operation("create", "plait application create blog")
@@ -111,36 +120,96 @@ async def forget(context: Context, application: str, service: str) -> Result[App
     return await APPLICATIONS.named(context, await context.intent.applications.forget(application, service))
 
 
-@application.operation("end", "plait application end shop")
+@application.operation("end", "plait application end shop --dry-run", "plait application end shop")
 @APPLICATIONS.argument
-async def end(context: Context, application: str) -> Result[ApplicationRow]:
+@click.option(
+    "--host",
+    "hosts",
+    metavar="HOST",
+    multiple=True,
+    shell_complete=names_of("host"),
+    help="End it only on this host; repeatable.",
+)
+@click.option("--all-hosts", is_flag=True, help="End it also on hosts whose projects share no network.")
+@click.option("--dry-run", is_flag=True, help="Only print the hosts and containers.")
+async def end(
+    context: Context, application: str, hosts: tuple[str, ...], all_hosts: bool, dry_run: bool
+) -> Result[EndedApplicationRow]:
     """End an application on all hosts: remove its containers, its networks and its placement.
 
     No volume, image or file is deleted. A network stays while another project's container runs in it. A host
-    that is down removes its part when it returns.
+    whose agent is down removes its part when it returns, unless you have deployed there again.
+
+    Compose projects of one name that share no network may be unrelated, so they need --host or --all-hosts.
     """
-    intent, hosts = context.intent, list[str]()
-    volumes = with_holders(await intent.applications.get_any(application)).volumes
-    ended = await intent.applications.end(application)
-    for volume in volumes:
+    if hosts and all_hosts:
+        raise UsageError("--host and --all-hosts exclude each other", "give only one")
+    before = await context.intent.applications.get_any(application)
+    parts = await read_parts(context.store, before)
+    _check_hosts(before, parts, hosts)
+    if len(parts.groups) > 1 and not (hosts or all_hosts):
+        groups = " and on ".join(", ".join(group) for group in parts.groups)
+        problem = f"the projects {before.name!r} on {groups} share no network, and may be unrelated"
+        remedy = "choose with --host HOST, or add --all-hosts"
+        if not dry_run:
+            raise Ambiguous(problem, remedy)
+        context.warn(Message(problem, remedy))
+    scope = Scope(context.project, context.is_admin, all_projects=context.is_admin)
+    removes = [
+        EndedPart(host=host, containers=[record.name for record in records if scope.has(record)])
+        for host, records in parts.by_host.items()
+        if host in hosts or not hosts
+    ]
+    if with_end(before, hosts, now=1).is_ended:
+        _warn_of_old_copies(context, before)
+    after = before
+    if not dry_run:
+        after = await context.intent.applications.end(application, hosts)
+        await _await_end(context, after, [part["host"] for part in removes], parts.containers)
+    verb = "would remove" if dry_run else "removes"
+    lines = [f"{one['host']} {verb} {', '.join(one['containers']) or 'its part'}" for one in removes]
+    row = EndedApplicationRow(**await APPLICATIONS.row(context.intent, after), removes=removes)
+    return Result(row, lines or [f"no host has containers of {before.name!r}"])
+
+
+def _check_hosts(application: Application, parts: ApplicationParts, hosts: Sequence[str]) -> None:
+    for host in (host for host in hosts if host not in parts.by_host):
+        remedy = f"choose from {', '.join(parts.by_host)}" if parts.by_host else "leave out --host"
+        raise NotFound(f"host {host[:64]!r} has no part of application {application.name!r}", remedy)
+
+
+def _warn_of_old_copies(context: Context, application: Application) -> None:
+    for volume in with_holders(application).volumes:
         if volume.current and (old := ", ".join(h.host for h in volume.holders if h.is_outdated)):
             current = ", ".join(holder.host for holder in volume.current)
             context.warn(
                 f"{volume.name!r} is current on {current}, and nothing guards its old copy on {old} now"
             )
+
+
+async def _await_end(context: Context, ended: Application, hosts: Sequence[str], seen: Containers) -> None:
+    """Wait for those of the `hosts` whose agents can remove their parts now, and warn of the others."""
+
+    def warn_of_rest(host: str) -> None:
+        problem = f"host {host} still has containers or networks of {ended.name!r}"
+        context.warn(Message(problem, _REMOVE_BY_HAND))
+
+    awaited = set()
+    for host in hosts:
+        state = seen.hosts.get(host)
+        if state and (state.agentless or host in seen.unlisted_hosts):
+            warn_of_rest(host)
+        elif state and state.alive and state.health:
+            awaited.add(host)
+        elif state:
+            context.warn(Message(f"the agent of host {host} is down", "it removes its part when it returns"))
     for _ in range(_END_CHECKS):
         await asyncio.sleep(_END_PAUSE_S)
-        hosts = [*await intent.applications.finish_end(ended.id)]
-        if {*hosts} <= (down := await down_hosts(intent.store, also=hosts)):
+        awaited.intersection_update(await context.intent.applications.finish_end(ended.id))
+        if not awaited:
             break
-    for host in hosts:
-        remedy = (
-            "run 'docker compose down' there, 'plait docker adopt --delete' for its networks, and this again"
-        )
-        if host in down:
-            remedy = "it removes them when it returns"
-        context.warn(Message(f"host {host} still has containers or networks of {ended.name!r}", remedy))
-    return await APPLICATIONS.named(context, ended)
+    for host in sorted(awaited):
+        warn_of_rest(host)
 
 
 @application.operation("delete", "plait application delete shop")
@@ -155,4 +224,4 @@ async def delete(context: Context, refs: Sequence[str]) -> Result[list[Applicati
             await applications.delete(one.id)
         else:  # Scripts delete all that the list has.
             context.warn(Message.quoting(without_placement(one)))
-    return APPLICATIONS.deleted([row for row in rows if row["is_placed"]])._replace(value=rows)
+    return APPLICATIONS.deleted([row for row in rows if is_stored(named[row["id"]])])._replace(value=rows)

@@ -279,3 +279,14 @@ async def test_only_the_images_that_a_refusing_agent_lacks_are_read(option):
     members = of_image(), replace(of_image(), image="new"), replace(container(), image="plain")
     expected = {"id": ROUTES, "new": {"read": "new"}} if option == "refuse" else None
     assert await facts._read_images(state, Engine(), members) == expected
+
+
+@pytest.mark.parametrize(("there", "is_warned"), [("crm", True), ("blog", False)])
+def test_an_adoption_warns_that_namesakes_count_as_one_application(there, is_warned):
+    theirs, own = (replace(WEB, labels={"com.docker.compose.project": name}) for name in (there, "crm"))
+    (shared,) = cluster_with_web().networks.values()
+    shared = dataclasses.replace(shared, dockers=[replace(shared.dockers[0], bridge=theirs)])
+    planning = Planner(server(networks=(own,)), Cluster({"n": shared}))
+    planning.adopt(Selection(("web",)))
+    warning = "'crm' here and on h1 count as one application"
+    assert any(warning in each for each in planning.plan.warnings) == is_warned
