@@ -111,7 +111,7 @@ class LogHost:
         position = 0 if query["tail"] == "all" else max(0, len(messages) - int(query["tail"]))
         while True:
             for moment_ns, stream, message in messages[position:]:
-                if moment_ns >= since_ns:
+                if since_ns <= moment_ns <= (Fraction(query["until"]) * 10**9 or moment_ns):
                     writer.write(frame(stream, stamp(moment_ns) * int(query["timestamps"]) + message))
             position = len(messages)
             if query["follow"] == "0" or not container.is_running:

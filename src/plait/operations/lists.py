@@ -113,6 +113,10 @@ class Listing:
         self.columns = of.columns
         self.in_short = of.in_short
         self.own_filters: Sequence[OwnFilter] = ()
+        self.asked: Mapping[str, Sequence[str]] = {}
+        """The values of its options that filter, like `host`."""
+        self.named: Callable[[Row], Row] = lambda row: row
+        """Turns a row into the one for `-o name`."""
         self.is_polled = False
         """Whether the rows change without a change of the store."""
         self.document: Callable[[Rows], Any] = list
@@ -226,12 +230,14 @@ class Listing:
                 if rows != before:
                     both, changed = marked(before, rows, self._of.key)
                     text = [ChangedRows(both, self._columns("change"), changed)]
-                    names = [both[index] for index in changed]
+                    names = [self.named(both[index]) for index in changed]
                     self.context.send(Result(self.document(rows), text, self._name, names, is_streamed=True))
                 before = rows
 
     def _result(self, rows: Rows) -> Result[Any]:
-        return Result(self.document(rows), [Table(rows, self._columns())], self._name, rows)
+        return Result(
+            self.document(rows), [Table(rows, self._columns())], self._name, [*map(self.named, rows)]
+        )
 
     def _columns(self, *first: str) -> Columns:
         project = ("project",) if self.all_projects else ()
@@ -262,7 +268,7 @@ def list_options(of: ListOf) -> Callable[[Work], Work]:
 
                 selection = Selection(tuple(of.row.__annotations__), of.filters, asked)
             listing = Listing(context, of, selection, all_projects=all_projects, watch=watch)
-            listing.own_filters = list(filter(None, own.values()))
+            listing.asked, listing.own_filters = asked, list(filter(None, own.values()))
             return await work(listing, **options)
 
         decorated: Work = call

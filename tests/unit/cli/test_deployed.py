@@ -323,3 +323,19 @@ def test_a_placement_cancels_the_end_on_its_host_for_good(plait) -> None:
     plait("application", "end", "wiki", "--host", "h1")
     for host in ("h1", "h2"):
         assert (plait("application", "place", "wiki", "db", host).code, ended_hosts(plait)) == (0, [])
+
+
+def test_show_and_ps_name_the_project_that_has_the_rest(plait) -> None:
+    plait.put(*stored(container("wiki-db-1", project="blue")))
+    assert "'wiki' has containers in project 'blue'" in plait("application", "show", "wiki").err
+    plait.put(*stored(container("wiki-app-1")))
+    for words in (["application", "show", "wiki"], ["ps"]):
+        answer = plait(*words)
+        assert (answer.code, answer.err.endswith("in project 'blue': add --project blue\n")) == (0, True)
+    plait.ok("ps", "--all-projects")
+
+
+def test_ps_prints_names_for_logs_and_refuses_an_unknown_host(plait, refused) -> None:
+    plait.put(*stored(container("wiki-db-1"), container("wiki-db-1", "h2")))
+    assert plait.ok("ps", "-q", "--host", "h*").out.split() == ["wiki-db-1@h1", "wiki-db-1@h2"]
+    refused("ps", "--host", "h3", says="known hosts are h1, h2")

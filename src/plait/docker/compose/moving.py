@@ -95,7 +95,12 @@ class Mover:
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
         plan = undoing.plan_undo(project, host, stored, networks, request)
         self._carry_out(plan)
-        return self._outcome(plan, host, {})
+        alive = {}
+        if host and stored is not None:
+            with suppress(Invalid, StoreError):
+                cluster = self._read_cluster(host)
+                alive = {name: cluster.live_hosts(name) for name in cluster.runs_on}
+        return self._outcome(plan, host, alive)
 
     def _announce_late_data(self, plan: Plan, request: Request) -> None:
         """Warn of the mounts that were empty until their services stopped."""

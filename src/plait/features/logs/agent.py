@@ -111,6 +111,7 @@ class LogSender:
             follows=request.follows,
             tail=request.tail,
             since_ns=request.since_ns,
+            until_ns=request.until_ns,
             has_timestamps=request.has_timestamps,
         )
         async with aclosing(portions):

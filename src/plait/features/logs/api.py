@@ -37,7 +37,7 @@ class LogHandler(StreamHandler):
     summary = "Read the logs of containers or services, as `plait logs` does."
     fields = {  # noqa: RUF012
         "name": {"type": "array", "items": _TEXT, "minItems": 1},
-        **dict.fromkeys(("project", "tail", "since"), _TEXT),
+        **dict.fromkeys(("project", "tail", "since", "until"), _TEXT),
         **dict.fromkeys(("follow", "timestamps"), _FLAG),
     }
     required = ("name",)
@@ -99,6 +99,7 @@ def _query(fields: QueryParams) -> LogQuery:
         follows=fields.get("follow") == "true",
         tail=tail_of(fields.get("tail", "all")),
         since_ns=since_ns(fields.get("since", "0"), now_ns=time.time_ns()),
+        until_ns=since_ns(fields.get("until", "0"), now_ns=time.time_ns()),
         has_timestamps=fields.get("timestamps") == "true",
     )
 

@@ -20,7 +20,8 @@ def events(query: LogQuery, project: str | None) -> Generator[Event, None, None]
     fields = [("name", name) for name in query.names]
     fields += [("follow", "true")] * query.follows + [("timestamps", "true")] * query.has_timestamps
     fields += [("tail", str(query.tail))] * (query.tail is not None)
-    fields += [("since", "{}.{:09}".format(*divmod(query.since_ns, SECOND_NS)))] * bool(query.since_ns)
+    for name, moment_ns in ("since", query.since_ns), ("until", query.until_ns):
+        fields += [(name, "{}.{:09}".format(*divmod(moment_ns, SECOND_NS)))] * bool(moment_ns)
     fields += [("project", project)] if project else []
     url, headers = client.server_url(), client.authorization()
     with closing(client.connect(url)) as connection:

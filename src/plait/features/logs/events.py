@@ -6,10 +6,15 @@ Stream = Literal["stdout", "stderr"]
 
 
 class Start(TypedDict):
-    """The first event. `is_single`: the request has named one container, and no service."""
+    """The first event. `is_single`: the request has named one container, and no service.
+
+    `containers`: the present ones, as NAME@HOST. `notes`: the containers that a name might also have meant.
+    """
 
     type: Literal["start"]
     is_single: bool
+    containers: list[str]
+    notes: list[str]
 
 
 class Text(TypedDict):

@@ -21,6 +21,8 @@ from plait.operations.operation import UsageError
 from plait.operations.parameters import Written
 from plait.operations.results import Result
 
+_TIME = Written("time", lambda text: since_ns(text, now_ns=time.time_ns()))
+
 
 @local_command(
     "plait logs api --tail 100 --follow",
@@ -38,10 +40,11 @@ from plait.operations.results import Result
 )
 @click.option(
     "--since",
-    type=Written("time", lambda text: since_ns(text, now_ns=time.time_ns())),
+    type=_TIME,
     metavar="TIME",
     help="Only lines since TIME, like 42m, 2027-01-02T13:23 or a Unix time.",
 )
+@click.option("--until", type=_TIME, metavar="TIME", help="Only lines before TIME; not with --follow.")
 @click.option("-t", "--timestamps", is_flag=True, help="Print the time of each line.")
 @click.option("--no-log-prefix", is_flag=True, help="Do not print the container's name before each line.")
 @click.option("--raw", is_flag=True, help="Print control characters, such as colours, as they are.")
@@ -52,6 +55,7 @@ def logs(
     follows: bool,
     tail: int | None,
     since: int | None,
+    until: int | None,
     timestamps: bool,
     no_log_prefix: bool,
     raw: bool,
@@ -68,11 +72,19 @@ def logs(
     """
     if session.form == "name":
         raise UsageError("lines of a log have no names", "choose -o json or yaml, or leave it out")
-    query, code = LogQuery(names, follows, tail, since or 0, timestamps), 0
+    query, code = LogQuery(names, follows, tail, since or 0, timestamps, until or 0), 0
     with closing(_events(session, query)) as events:
         start = next(events)
         assert start["type"] == "start"
-        printer = LogPrinter(_write, is_single=start["is_single"], has_prefix=not no_log_prefix, is_raw=raw)
+        for note in start["notes"]:
+            session.remark(note)
+        printer = LogPrinter(
+            _write,
+            start["containers"],
+            is_single=start["is_single"],
+            has_prefix=not no_log_prefix,
+            is_raw=raw,
+        )
         for event in events:
             if event["type"] == "text" and session.is_for_people:
                 printer.print(event)

@@ -6,7 +6,7 @@ Rule 2: control characters are written out, also into a pipe, because most pipes
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from plait.cli.output import printable
 from plait.features.logs.events import Stream, Text
@@ -42,16 +42,25 @@ def rows_of(event: Text, *, has_timestamps: bool) -> Iterator[Row]:
 
 
 class LogPrinter:
-    """Passes bytes to `write`, each with its stream. `is_raw`: control characters stay as they are."""
+    """Passes bytes to `write`, each with its stream. `is_raw`: control characters stay as they are.
+
+    The prefixes are as wide as the longest of the `containers`, until one with a longer name is created.
+    """
 
     def __init__(
-        self, write: Callable[[Stream, bytes], None], *, is_single: bool, has_prefix: bool, is_raw: bool
+        self,
+        write: Callable[[Stream, bytes], None],
+        containers: Iterable[str] = (),
+        *,
+        is_single: bool,
+        has_prefix: bool,
+        is_raw: bool,
     ) -> None:
         self._write = write
         self._is_single = is_single
         self._has_prefix = has_prefix
         self._is_raw = is_raw
-        self._width = 0
+        self._width = max((len(printable(name)) for name in containers), default=0)
         self._unfinished: tuple[str, Stream] | None = None
         """The container and the stream of the last line, if that has no end yet."""
 

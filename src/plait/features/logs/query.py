@@ -33,13 +33,14 @@ _DATE = re.compile(
 
 
 class LogQuery(NamedTuple):
-    """The logs of the containers `names`. `tail` None: all lines. `since_ns` counts from 1970."""
+    """The logs of the containers `names`. `tail` None: all lines. Times count from 1970; 0: no limit."""
 
     names: tuple[str, ...]
     follows: bool = False
     tail: int | None = None
     since_ns: int = 0
     has_timestamps: bool = False
+    until_ns: int = 0
 
 
 def tail_of(text: str) -> int | None:

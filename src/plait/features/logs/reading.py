@@ -69,6 +69,8 @@ class Reading:
                 f"{len(selection.sources)} containers can't be followed, only {MAX_CONTAINERS}",
                 "name fewer, or one host by NAME@HOST",
             )
+        if query.follows and query.until_ns:
+            raise IntentError("--until and --follow exclude each other", "give only one")
         self.logs: list[ReadLog] = []
         self._store = store
         self._query = query
@@ -81,7 +83,11 @@ class Reading:
 
     async def events(self) -> AsyncGenerator[Event | None, None]:
         """Yield the events, and None after a silence. Closing the generator closes all channels."""
-        yield Start(type="start", is_single=self._selection.is_single)
+        selection = self._selection
+        containers = [f"{source.name}@{source.host}" for source in selection.sources]
+        yield Start(type="start", is_single=selection.is_single, containers=containers, notes=selection.notes)
+        for error in selection.unclear:
+            yield Failure(type="failure", detail=str(error))
         task = asyncio.create_task(self._run())
         try:
             event: Event | Exception | None = None
@@ -209,6 +215,7 @@ class Reading:
             follows=self._query.follows,
             tail=position.tail,
             since_ns=position.since_ns,
+            until_ns=self._query.until_ns,
             has_timestamps=has_stamps,
         )
         async with self._opening:

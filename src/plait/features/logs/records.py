@@ -21,7 +21,7 @@ request_key = KeyPattern[str, str]("logs/{host}/{id}")
 
 
 class LogRequest(CallbackRequest, frozen=True, kw_only=True, gc=False):
-    """A request for the log of `container` (an id). `tail` None: all lines. `since_ns` counts from 1970."""
+    """A request for the log of `container` (an id). `tail` None: all lines. Times count from 1970."""
 
     kind: ClassVar[str] = "log request"
 
@@ -30,6 +30,7 @@ class LogRequest(CallbackRequest, frozen=True, kw_only=True, gc=False):
     tail: int | None = None
     since_ns: int = 0
     has_timestamps: bool = False
+    until_ns: int = 0
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -37,6 +38,7 @@ class LogRequest(CallbackRequest, frozen=True, kw_only=True, gc=False):
             raise checks.Invalid(f"{self.container[:64]!r} is no container's id", "see 'plait ps'")
         checks.in_range(self.tail or 0, 0, LARGEST_NUMBER, "number of lines")
         checks.in_range(self.since_ns, 0, LARGEST_NUMBER, "time")
+        checks.in_range(self.until_ns, 0, LARGEST_NUMBER, "time")
 
 
 class OpenedLog(msgspec.Struct, frozen=True):

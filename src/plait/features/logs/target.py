@@ -7,7 +7,8 @@
     ID                    the container whose id begins like that
 
 NAME@HOST leaves out other hosts. Only the records of the caller's `Scope` count, so neither a result nor an
-error shows another container.
+error shows another container. Containers outside of Plait's networks are left out of an application on a
+host that has nothing else of it, because they are probably those of an unrelated project.
 """
 
 import asyncio
@@ -19,12 +20,13 @@ from typing import NamedTuple
 from plait.features.logs.records import SENDS_LOGS
 from plait.intent.cluster.containers import Scope, read_containers
 from plait.intent.cluster.host_states import read_hosts
-from plait.intent.errors import Ambiguous, NotFound, NotUp, some
+from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, some
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.model.entities import LiveHost
+from plait.model.messages import Message
 from plait.model.typos import misspelt
 from plait.store import keys
 from plait.store.api import Change, Reader, Store, StoreError
@@ -50,12 +52,16 @@ class Source(NamedTuple):
 
 
 class _Wanted(NamedTuple):
-    """The containers with these `ids`, or else those of a service. None: any."""
+    """The containers with these `ids`, or else those of a service. None: any.
+
+    `bridged_on`: the hosts on which containers outside of Plait's networks count.
+    """
 
     ids: frozenset[str] = frozenset()
     host: str | None = None
     application: str | None = None
     service: str | None = None
+    bridged_on: frozenset[str] | None = None
 
     def has(self, record: ContainerRecord) -> bool:
         if self.host not in (None, record.host):
@@ -67,16 +73,34 @@ class _Wanted(NamedTuple):
             and not record.is_one_off
             and self.application in (None, record.application)
             and self.service in (None, record.service)
+            and (bool(record.project) or self.bridged_on is None or record.host in self.bridged_on)
         )
 
 
 class Selection:
-    """The containers that some names mean."""
+    """The containers that some names mean. `unclear`: the errors of other names. `notes`: see `Start`."""
 
     def __init__(self, names: Iterable[str], records: Iterable[ContainerRecord], scope: Scope) -> None:
-        """Raises NotFound, Ambiguous."""
-        self._scope, records = scope, list(filter(scope.has, records))
-        self._wanted = [_meaning(name, records, scope.project) for name in names]
+        """Raises NotFound or Ambiguous if no name is clear."""
+        everywhere = list(records)
+        self._scope, records = scope, list(filter(scope.has, everywhere))
+        self._wanted: list[_Wanted] = []
+        self.unclear: list[IntentError] = []
+        self.notes: list[str] = []
+        for text in names:
+            name, at, host = text.partition("@")
+            named = [one for one in _named(name, everywhere) if not at or one.host == host]
+            hint = scope.hint((one for one in named if one.project), f"{text[:64]!r} has containers")
+            try:
+                wanted = _meaning(text, records, scope.project)
+            except (NotFound, Ambiguous) as error:
+                is_elsewhere = hint and isinstance(error, NotFound)
+                self.unclear.append(NotFound(error.problem, str(hint)) if is_elsewhere else error)
+                continue
+            self._wanted.append(wanted)
+            self.notes += filter(None, (_left_out(name, wanted, filter(scope.has, named)), hint))
+        if self.unclear and not self._wanted:
+            raise self.unclear[0]
         self.sources = self._among(records)
         self.has_service = not all(wanted.ids for wanted in self._wanted)
         self.is_single = len(self.sources) == 1 and not self.has_service
@@ -127,6 +151,33 @@ async def select(store: Reader, names: Iterable[str], scope: Scope) -> Selection
     return Selection(names, (await read_containers(store)).records, scope)
 
 
+def _named(name: str, records: Iterable[ContainerRecord]) -> list[ContainerRecord]:
+    """Return the containers that a name may mean, in any of its meanings but that of an id."""
+    return [
+        record
+        for record in (records if name else ())
+        if name == record.name
+        or (not record.is_one_off and name in (record.service, record.application, _workload(record)))
+    ]
+
+
+def _workload(record: ContainerRecord) -> str:
+    return f"{record.application}/{record.service}"
+
+
+def _left_out(name: str, wanted: _Wanted, named: Iterable[ContainerRecord]) -> Message | None:
+    """Return a note about those of the `named` containers that the name's meaning leaves out."""
+    others = [record for record in named if not wanted.has(record)]
+    if wanted.ids and (services := sorted(_workload(one) for one in others if one.service == name)):
+        return Message(f"{name!r} is read as a container's name", f"write {services[0]} for the service")
+    if hosts := sorted({one.host for one in others if wanted._replace(bridged_on=None).has(one)}):
+        return Message(
+            f"{name!r} on {', '.join(hosts)} is left out, because it is in no network of Plait's",
+            f"write {name}@{hosts[0]} for that one",
+        )
+    return None
+
+
 def _meaning(text: str, records: Sequence[ContainerRecord], project: str) -> _Wanted:
     """Raises NotFound, Ambiguous."""
     name, at, given = text.partition("@")
@@ -146,7 +197,11 @@ def _meaning(text: str, records: Sequence[ContainerRecord], project: str) -> _Wa
                     f"{name!r} is a service of {some('application', applications)}",
                     f"write APPLICATION/{name}",
                 )
-            return wanted._replace(host=host, application=applications[0])
+            wanted = wanted._replace(host=host, application=applications[0])
+            if not any(record.project for record in found):
+                return wanted
+            watched = (one.host for one in records if one.project and one.application == wanted.application)
+            return wanted._replace(bridged_on=frozenset(watched))
     if found := [record for record in records if _ID.fullmatch(name) and record.id.startswith(name)]:
         if len(found) > 1:
             raise Ambiguous(f"the ids of {len(found)} containers begin with {name!r}", "write more digits")

@@ -1,12 +1,14 @@
 """Reads the containers of all hosts, from the records that their agents write."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from plait.intent.cluster.host_states import HostState, host_states
+from plait.intent.errors import some
 from plait.intent.lookup.names import network_of_port
 from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
 from plait.model.entities import DEFAULT_PROJECT
+from plait.model.messages import Message
 from plait.store import keys, screened
 from plait.store.api import Reader
 from plait.store.reads import Items, reported
@@ -27,6 +29,14 @@ class Scope(NamedTuple):
             return self.is_admin or bool(record.project)
         is_own = bool(record.project) and not record.is_shared
         return (record.project or DEFAULT_PROJECT) == self.project and (is_own or self.is_admin)
+
+    def hint(self, records: Iterable[ContainerRecord], subject: str) -> Message | None:
+        """Return the hint that some of the `records` are in other projects. Only an admin gets one."""
+        projects = sorted({record.project or DEFAULT_PROJECT for record in records} - {self.project})
+        if self.all_projects or not (self.is_admin and projects):
+            return None
+        where = some("project", projects) if projects[1:] else f"project {projects[0]!r}"
+        return Message(f"{subject} in {where}", f"add --project {'NAME' if projects[1:] else projects[0]}")
 
 
 class Containers(NamedTuple):

@@ -37,7 +37,14 @@ class DockerLogs:
         return msgspec.json.decode(answer, type=_Inspection).config.tty
 
     async def read(
-        self, id: str, *, follows: bool, tail: int | None, since_ns: int, has_timestamps: bool
+        self,
+        id: str,
+        *,
+        follows: bool,
+        tail: int | None,
+        since_ns: int,
+        has_timestamps: bool,
+        until_ns: int = 0,
     ) -> AsyncGenerator[bytes, None]:
         """Yield both streams of a log in portions: first an empty one, when the answer has begun."""
         query = {
@@ -46,7 +53,8 @@ class DockerLogs:
             "follow": int(follows),
             "timestamps": int(has_timestamps),
             "tail": "all" if tail is None else tail,
-            "since": "{}.{:09}".format(*divmod(since_ns, 10**9)) if since_ns else 0,
+            "since": _unix_time(since_ns),
+            "until": _unix_time(until_ns),
         }
         target = f"/containers/{quote(id)}/logs?{urlencode(query)}"
         async with aclosing(self._socket.listen("GET", target)) as portions:
@@ -55,6 +63,11 @@ class DockerLogs:
         # The death of dockerd ends a download as the end of the log does.
         async with asyncio.timeout(_PING_S):
             await whole(self._socket.listen("GET", "/_ping"), "/_ping")
+
+
+def _unix_time(moment_ns: int) -> str:
+    """Docker takes "0" as no limit."""
+    return "{}.{:09}".format(*divmod(moment_ns, 10**9)) if moment_ns else "0"
 
 
 def refusal_of(error: Exception) -> str:

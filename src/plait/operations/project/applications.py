@@ -15,7 +15,7 @@ from plait.fields.applications import (
 from plait.intent import Intent
 from plait.intent.cluster.application_parts import ApplicationParts, read_parts
 from plait.intent.cluster.applications import with_end, without_placement
-from plait.intent.cluster.containers import Containers, Scope
+from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.cluster.deployed import is_stored, read_deployed
 from plait.intent.errors import Ambiguous, NotFound
 from plait.model.applications import Application, Mode
@@ -76,7 +76,16 @@ async def list_(listing: Listing) -> Result[list[ApplicationRow]]:
 @APPLICATIONS.argument
 async def show(context: Context, application: str) -> Result[ApplicationRow]:
     """Show where each service belongs, and where it runs. 'plait ps' has the details of its containers."""
-    row = await APPLICATIONS.row(context.intent, await context.intent.applications.get_any(application))
+    records = (await read_containers(context.store)).records
+    namesakes = [record for record in records if record.project and record.application == application]
+    hint = Scope(context.project, context.is_admin).hint(namesakes, f"{application!r} has containers")
+    try:
+        found = await context.intent.applications.get_any(application)
+    except NotFound as error:
+        raise NotFound(error.problem, str(hint)) if hint else error from None
+    if hint:
+        context.remark(hint)
+    row = await APPLICATIONS.row(context.intent, found)
     return Result(row, [Table(row["services"], _SERVICES)])
 
 

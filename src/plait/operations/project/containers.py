@@ -13,6 +13,8 @@ from plait.fields.containers import ContainerRow, all_published, container_row, 
 from plait.intent import Intent
 from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.errors import some
+from plait.intent.lookup.known_hosts import known_hosts
+from plait.model import checks
 from plait.model.container_records import STATES, ContainerRecord
 from plait.model.messages import Message
 from plait.operations.lists import Listing, ListOf, list_options
@@ -58,13 +60,16 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
 
     Containers in no network of Plait's belong to no project. Admins see them in the project 'default', and
     with --all-projects. DIFFERS numbers the variants of replicas that differ in image or configuration.
-    AS OF is the age of a row whose host or Docker is silent. 'plait logs NAME@HOST' prints a container's log.
+    AS OF is the age of a row whose host or Docker is silent. 'plait logs NAME@HOST' prints a container's log,
+    and -q prints such names.
 
     --filter also takes Docker's filters: id, name, status, health, exited, ancestor, before, since, volume,
     network, publish, expose, is-task, and the label of a Compose project or service.
     """
     context = listing.context
     scope = Scope(context.project, context.is_admin, listing.all_projects)
+    if hosts := list(filter(checks.is_name, listing.asked["host"])):  # The others are patterns.
+        await known_hosts(context.store, hosts)
 
     async def rows(intent: Intent) -> list[ContainerRow]:
         containers = await read_containers(intent.store)
@@ -76,10 +81,14 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
         differs = variants(records)
         records = sorted(container_filters.selected(records, listing.own_filters), key=_position)
         _warn_of_gaps(context, containers, records)
+        is_whole = listing.is_plain_table and not listing.own_filters
+        if is_whole and (hint := scope.hint(containers.records, "there are more containers")):
+            context.remark(hint)
         return [container_row(one, containers, differs.get((one.host, one.id), {})) for one in records]
 
     # A watch prints the rows that have changed, and an age changes all the time.
     listing.in_short = partial(_in_short, now=None if listing.is_watched else time.time())
+    listing.named = lambda row: {**row, "name": f"{row['name']}@{row['host']}"}
     return await listing.whole(rows)
 
 

@@ -83,3 +83,34 @@ def test_only_an_admin_reads_a_container_that_projects_share():
     for name in ("proxy", "edge-proxy-1", "4444"):
         with pytest.raises(IntentError, match="there is no container"):
             Selection([name], shared, Scope("default", is_admin=False))
+
+
+def selected(name, *more, scope=ADMIN):
+    selection = Selection([name], [*RECORDS, *more], scope)
+    return [f"{source.name}@{source.host}" for source in selection.sources], selection.notes
+
+
+def test_a_namesake_on_another_hosts_bridge_is_left_out_unless_its_host_is_named():
+    namesake = record("5555", "blog-db-1", "h2", project="")
+    for name in ("blog", "blog/db"):
+        containers, (note,) = selected(name, namesake)
+        assert (containers, note.endswith(f"write {name}@h2 for that one")) == (["blog-db-1@h1"], True)
+    assert selected("blog/db@h2", namesake) == (["blog-db-1@h2"], [])
+
+
+def test_a_container_that_hides_a_service_gets_a_note():
+    assert selected("api")[1] == []
+    assert selected("api", record("5555", "api")) == (
+        ["api@h1"],
+        ["'api' is read as a container's name: write shop/api for the service"],
+    )
+
+
+def test_only_an_admin_learns_that_a_name_has_containers_in_another_project():
+    blue, member = record("5555", "blog-web-1", project="blue"), Scope("default", is_admin=False)
+    assert selected("blog", blue)[1] == ["'blog' has containers in project 'blue': add --project blue"]
+    assert selected("blog", blue, scope=member)[1] == []
+    for scope in (ADMIN, member):
+        with pytest.raises(IntentError) as refusal:
+            selected("web", blue, scope=scope)
+        assert ("blue" in str(refusal.value)) == scope.is_admin

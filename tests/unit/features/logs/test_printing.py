@@ -47,6 +47,10 @@ def test_no_line_of_several_containers_lacks_its_name_or_has_another_s_text():
     assert printed(*events, has_prefix=False) == (b"1\n2\nlong\n3\ner\n", b"")
 
 
+def test_the_prefixes_have_one_width_from_the_first_line_on():
+    assert printed(text("db", "1\n"), containers=["db@h1", "cache@h1"])[0] == b"db@h1    | 1\n"
+
+
 def test_programs_get_an_object_for_each_line():
     rows = rows_of(text("a", "goes on\n2027-01-02T12:00:00.000000001Z \x1b b\n"), has_timestamps=True)
     assert [(row["time"], row["text"]) for row in rows] == [

@@ -20,7 +20,7 @@ from plait.features.logs.reading import Reading
 from plait.features.logs.records import SENDS_LOGS, LogRequest, request_key
 from plait.features.logs.target import select, sending_host
 from plait.intent.cluster.containers import Scope
-from plait.intent.errors import NotGranted
+from plait.intent.errors import IntentError, NotGranted
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.entities import LiveHost
@@ -246,3 +246,17 @@ async def test_a_confined_host_can_write_no_request_itself_or_through_a_manager(
     request = LogRequest(caller="h2", container="a" * 64, callback_address="::1", callback_port=1, digest="")
     with pytest.raises(NotGranted):
         await Committer().commit(await store_with(), "h2", [], {key: encode(request)})
+
+
+async def test_an_unknown_name_is_one_failure_beside_the_other_logs(h1, start):
+    (await h1.add("a", **API)).say(b"hello\n")
+    failure, line = await lines(await start("api", "nope"))
+    assert (failure.startswith("there is no container or service 'nope'"), line) == (True, "hello")
+
+
+async def test_until_leaves_out_later_lines(h1, start):
+    container = await h1.add("a", **API)
+    container.messages += [(moment_ns, 1, b"%d\n" % moment_ns) for moment_ns in (10, 30)]
+    assert await lines(await start("api", until_ns=20)) == ["10"]
+    with pytest.raises(IntentError, match="exclude each other"):
+        await start("api", until_ns=20, follows=True)
