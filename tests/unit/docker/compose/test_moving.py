@@ -151,6 +151,8 @@ async def test_a_move_back_reports_the_services_of_other_hosts(read, monkeypatch
     monkeypatch.setattr(reading, "container_ports", container_ports)
     monkeypatch.setattr(reading, "_images", lambda *_: asyncio.sleep(0, {}))
     Path("docker").write_text(DOCKER.replace('{"name": "shop"}', '{"name": "shop", "services": {"db": {}}}'))
+    project, _ = await read()
+    project.files.folder.write(project.files.moved("shop", [], []))
     project, clients = await read()
     clients.caller.run = lambda work: asyncio.run(work(Intent(MemoryStore())))
     outcome = await asyncio.to_thread(Mover(project, clients, print, True).move_back, Request())
