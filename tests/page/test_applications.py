@@ -10,7 +10,7 @@ from tests.support.listed_containers import container, stored, with_agent
 RECORDS = (
     container("wiki-app-1", project="shop", configuration="aa"),
     container("wiki-app-2", "h2", project="shop", configuration="bb"),
-    container(MARKUP, project="shop", application="wiki", service="redis", state="exited"),
+    container(MARKUP, project="shop", application="wiki", service="redis", state="exited", exit_code=1),
     container("other-db-1", project="other"),
     container("bridged-db-1", project=""),
 )
