@@ -339,3 +339,8 @@ def test_ps_prints_names_for_logs_and_refuses_an_unknown_host(plait, refused) ->
     plait.put(*stored(container("wiki-db-1"), container("wiki-db-1", "h2")))
     assert plait.ok("ps", "-q", "--host", "h*").out.split() == ["wiki-db-1@h1", "wiki-db-1@h2"]
     refused("ps", "--host", "h3", says="known hosts are h1, h2")
+
+
+def test_an_end_names_a_host_whose_clock_cancels_it(plait) -> None:
+    plait.put(*stored(container("wiki-db-1", created_at=int(time.time()) + 600)))
+    assert "host h1 removes nothing" in plait("application", "end", "wiki").err

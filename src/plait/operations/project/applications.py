@@ -19,6 +19,7 @@ from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.cluster.deployed import is_stored, read_deployed
 from plait.intent.errors import Ambiguous, NotFound
 from plait.model.applications import Application, Mode
+from plait.model.compose_projects import is_ending_on
 from plait.model.messages import Message
 from plait.model.volumes import with_holders
 from plait.operations.lists import Listing, ListOf, list_options
@@ -206,7 +207,10 @@ async def _await_end(context: Context, ended: Application, hosts: Sequence[str],
     awaited = set()
     for host in hosts:
         state = seen.hosts.get(host)
-        if state and (state.agentless or host in seen.unlisted_hosts):
+        if not is_ending_on(ended, host, seen.records):
+            problem = f"host {host} removes nothing, because its containers seem to be newer than the end"
+            context.warn(Message(problem, "compare its clock with this one, and run this again"))
+        elif state and (state.agentless or host in seen.unlisted_hosts):
             warn_of_rest(host)
         elif state and state.alive and state.health:
             awaited.add(host)
