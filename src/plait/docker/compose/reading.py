@@ -39,8 +39,8 @@ from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 from plait.net.docker.selection import agents_engine, environment_for, users_engine
 from plait.net.unix_http import HttpError
-from plait.store import keys
-from plait.store.reads import read_all, read_below, readable
+from plait.store import keys, screened
+from plait.store.reads import read_below, readable
 
 R = TypeVar("R")
 
@@ -193,7 +193,7 @@ async def read_application(project: Project, intent: Intent) -> Application:
 async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFacts:
     stored = await read_application(project, intent)
     ports = [port for port in await container_ports(intent.store, stored.project) if port.host != host]
-    hosts = readable(LiveHost, await read_all(intent.store, [keys.host(host)]))
+    hosts = readable(LiveHost, await screened.read(intent.store, [keys.host(host)]))
     return ClusterFacts(
         host=host,
         stored=stored,
