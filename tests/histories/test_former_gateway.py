@@ -369,3 +369,27 @@ async def test_an_earlier_container_has_its_egress_after_a_boot_if_an_isolated_n
         False,
         True,
     )
+
+
+@in_virtual_time
+async def test_a_recreated_container_does_not_evade_a_rule_for_the_bridge(host):
+    host.bridge.rules = ["-A INPUT -i docker_gwbridge -j DROP"]
+    await host.docker.stop(await with_bridge(host, "front"), remove=True)
+    await host.docker.create_network("later", "10.3.0.0/24")
+    web = await start(host, "front", "later")
+    assert (await is_closed(host), faults(host)) == (True, ["container-no-egress"])
+    await host.check_quiet()
+    shop = await start(host, "later", name="shop", published=8080)
+    assert ("misses the host uplink" in shop.error, await host.published()) == (True, {})
+    host.bridge.rules = []
+    await restart(host.docker, web)
+    assert (await is_closed(host), "container-no-egress" in faults(host)) == (False, False)
+
+
+@in_virtual_time
+async def test_a_rule_for_the_bridge_holds_nothing_back_on_a_new_host(host):
+    host.bridge.rules = ["-A INPUT -i docker_gwbridge -j DROP"]
+    mark_if_new(memory := SwitchMemory(None))
+    host.agent.engine.change(from_disk(memory.load()))
+    web = await start(host, "front", published=8080)
+    assert (web.error, await is_closed(host), faults(host)) == ("", False, [])

@@ -63,7 +63,7 @@ def config_of(host: AgentlessHost) -> Config:
 def mark_if_new(memory: SwitchMemory) -> None:
     """Note that a switch which no controller has driven yet has nothing from before its host uplink."""
     if not memory.load():
-        memory.save(to_disk([Change(EarlierPublications, "", EarlierPublications())]))
+        memory.save(to_disk([Change(EarlierPublications, "", EarlierPublications(is_new_host=True))]))
 
 
 class DrivenHost:

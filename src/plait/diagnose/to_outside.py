@@ -83,7 +83,8 @@ def leave(
         if sender.lacks_host_uplink:
             reason = (
                 f"port {sender.name!r} is older than the host uplink of its host, or its Docker network has "
-                "plait.gateway=none: create it again, without that option"
+                "plait.gateway=none: create it again, without that option, unless 'plait status' names a "
+                "firewall rule that holds it back"
             )
             return replace(leaving, host=sender.host or "", reason=reason)
         leaving = _by_host_uplink(stored, leaving, sender.host or "", external, target, opens)

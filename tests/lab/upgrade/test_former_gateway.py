@@ -349,11 +349,14 @@ def test_a_restart_does_not_evade_a_rule_for_the_bridge(lab: Lab, engine: Engine
     rule = "DOCKER-USER", "-i", BRIDGE, "-d", FAR_V4, "-j", "DROP"
     lab.host("h1").run("iptables", "-I", *rule)
     engine.docker("restart", "between")
+    start(engine, "web", "recreated")
     assert not has_egress(engine, "between")
+    assert not has_egress(engine, "recreated")
     wait_until(lambda: "misses the host uplink" in status(lab), "the rule is reported", timeout_s=60)
     lab.host("h1").run("iptables", "-D", *rule)
-    engine.docker("restart", "between")
+    engine.docker("restart", "between", "recreated")
     assert has_egress(engine, "between")
+    assert has_egress(engine, "recreated")
 
 
 def test_a_restart_of_docker_ends_the_guard_and_opens_nothing(lab: Lab, engine: Engine) -> None:

@@ -17,6 +17,7 @@ from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.machine import UplinkMachine
 from plait.agent.host_uplink.missed_rules import ContainerSubnet
 from plait.agent.host_uplink.orders import Order, Report
+from plait.controller.docker import gateway_firewall
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
 from plait.controller.docker.gateway_firewall import Firewall, missed_rules
 from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, relays_machine
@@ -206,6 +207,31 @@ async def test_an_old_relay_is_reported_and_keeps_its_connection(tmp_path):
 def test_a_rule_is_missed_if_it_closes_only_the_bridge(rules, prefix, is_missed):
     host = Firewall([iptables("filter", *rules)], ["172.18.0.0/16"], {4: "eth0"})
     assert any(missed_rules(host, [prefix], ())) == is_missed
+
+
+def test_dockers_own_rules_for_the_bridge_are_not_missed():
+    table = iptables(
+        "filter",
+        "FORWARD -j DOCKER-USER",
+        "FORWARD -j DOCKER-ISOLATION-STAGE-1",
+        "FORWARD -o docker_gwbridge -j DOCKER",
+        "FORWARD -i docker_gwbridge ! -o docker_gwbridge -j ACCEPT",
+        "FORWARD -i docker_gwbridge -o docker_gwbridge -j DROP",
+        "DOCKER ! -i docker_gwbridge -o docker_gwbridge -j DROP",
+        "DOCKER-ISOLATION-STAGE-1 -i docker_gwbridge ! -o docker_gwbridge -j DOCKER-ISOLATION-STAGE-2",
+        "DOCKER-ISOLATION-STAGE-2 -o docker0 -j DROP",
+        "DOCKER-USER -j RETURN",
+    )
+    assert not any(missed_rules(Firewall([table], ["172.18.0.0/16"], {4: "eth0"}), ["10.0.0.0/24"], ()))
+
+
+def test_no_rule_is_missed_on_a_host_without_the_bridge(monkeypatch):
+    tables = [iptables("filter", "INPUT -p tcp --dport 8080 -j DROP", tool="ip6tables")]
+    monkeypatch.setattr(listing, "read", lambda: tables)
+    monkeypatch.setattr(gateway_firewall.links, "in_any_table", list)
+    monkeypatch.setattr(gateway_firewall.link, "internet_devices", lambda: {6: "eth0"})
+    ports = [PortBinding(proto=6, port=80, host_port=8080)]
+    assert not any(missed_rules(gateway_firewall.read(), ["fd00::/64"], ports))
 
 
 @pytest.mark.parametrize("devices", [["docker_gwbridge"], ["docker_gwbridge", "plait-host"]])

@@ -25,14 +25,14 @@ class Firewall(NamedTuple):
 
 
 def read() -> Firewall:
-    """Blocks, and raises OSError."""
-    tables = listing.read()
-    for table in (table for table in tables if table.error):
-        raise OSError(table.error)
+    """Blocks, and raises OSError. A host without the bridge has no filters that matter here."""
     routes = (
         ip_network(to.prefix, strict=False) for to in links.in_any_table() if to.device == GATEWAY_BRIDGE
     )
     subnets = {str(subnet) for subnet in routes if subnet.version == 4 and subnet.num_addresses > 1}
+    tables = listing.read() if subnets else []
+    for table in (table for table in tables if table.error):
+        raise OSError(table.error)
     return Firewall(tables, subnets, link.internet_devices())
 
 

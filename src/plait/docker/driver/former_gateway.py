@@ -8,6 +8,7 @@ Rule 2: a running container keeps the bridge. Its link there is down while an `o
 Rule 3: at its next start, it gets the host uplink if it would have got the bridge, and if the host's firewall
 closes no less for the host uplink. It is an ordinary container from then on.
 Rule 4: a start counts as that of an earlier container, unless Docker has shown otherwise.
+Rule 5: the condition on the firewall holds for a later container, too, because it may replace an earlier one.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -22,6 +23,7 @@ from plait.frontends.engines import labels
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import external_of
 from plait.intent import NotFound
+from plait.intent.errors import NotUp
 from plait.intent.cluster.docker import set_earlier_containers
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
@@ -65,6 +67,11 @@ class Membership(NamedTuple):
 def obstacle(memberships: Iterable[Membership], label_names: Collection[str], *, has_net_admin: bool) -> bool:
     """Return whether a container may not have the bridge."""
     return has_net_admin or labels.PUBLISH in label_names or any(member.is_barred for member in memberships)
+
+
+def _no_egress(container: Container, reason: Message) -> Fault:
+    kind = fault_kinds.PORTS_WITHOUT_GATEWAY if container.publishes else fault_kinds.WITHOUT_GATEWAY
+    return kind(container=container.name, reason=reason.problem, remedy=reason.remedy)
 
 
 class FormerGateway:
@@ -153,10 +160,13 @@ class FormerGateway:
     ) -> bool:
         """Whether a joining port with these first `groups` has to lack the host uplink. Raises StoreError."""
         dockers = [other for other in await self._networks.all() if other.earlier_containers != ()]
-        if not starting:
-            return docker in dockers
-        earlier = [each for each in starting if any(other.had_container(each.id) for other in dockers)]
-        if not earlier or not (joining := await self._membership(docker, port)).has_host_uplink:
+        if not starting and docker in dockers:
+            return True
+        earlier = [each for each in starting or () if any(other.had_container(each.id) for other in dockers)]
+        if not earlier:
+            is_held = not docker.has_docker_gateway and await self._missed_rule([port], published)
+            return bool(is_held) and (await self._membership(docker, port)).has_host_uplink
+        if not (joining := await self._membership(docker, port)).has_host_uplink:
             return False
         siblings = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
         if groups or any(isinstance(sibling, Port) and sibling.groups for sibling in siblings):
@@ -167,6 +177,11 @@ class FormerGateway:
             if obstacle(memberships, own, has_net_admin=has_net_admin) or await self._is_published(port, own):
                 return True
         return await self._missed_rule([port], published) is not None
+
+    async def check_publishing(self, port: Port, published: Sequence[PortBinding]) -> None:
+        """Raise NotUp if a rule of the host's firewall keeps a port from the host uplink."""
+        if port.lacks_host_uplink and (missed := await self._missed_rule([port], published)):
+            raise NotUp(f"the container can't publish ports, because {missed.problem}", missed.remedy)
 
     async def _stopped_memberships(self, container: ListedContainer) -> list[Membership]:
         """Return a container's networks, in which it may have no port yet."""
@@ -213,13 +228,17 @@ class FormerGateway:
             return await self._follow_earlier(
                 container, joined, device, has_foreign_egress=has_foreign_egress
             )
-        elif closed:  # Rule 4 has closed a later container.
-            for port in closed:
-                await self._set_closed(port, is_closed=False)
         elif had_it and any([(await self._membership(*each)).has_host_uplink for each in joined]):
             for docker in (docker for docker in had_it if docker.earlier_containers != UNLISTED):
                 others = (id for id in docker.earlier_containers or () if id != container.id)
                 await self._set_earlier(docker, tuple(others))
+        if closed and not had_it:  # Rule 4 or 5 has closed a later container.
+            if missed := await self._missed_rule(closed, ()):
+                self._judged_by[container.id] = set()
+                self._site.engine.faults.set(f"gateway of {container.id}", _no_egress(container, missed))
+                return False
+            for port in closed:
+                await self._set_closed(port, is_closed=False)
         self.forget(container.id)
         return False
 
@@ -259,13 +278,12 @@ class FormerGateway:
             faults.append(fault_kinds.FORMER_GATEWAY(container=name))
         elif is_needed and not has_foreign_egress:
             reason = _EARLIER if is_barred or is_published else await self._missed_rule(ports, ()) or _RESTART
-            kind = fault_kinds.PORTS_WITHOUT_GATEWAY if container.publishes else fault_kinds.WITHOUT_GATEWAY
-            faults.append(kind(container=name, reason=reason.problem, remedy=reason.remedy))
+            faults.append(_no_egress(container, reason))
         self._site.engine.faults.set(f"gateway of {container.id}", *faults)
         return has_gateway
 
     def is_following(self, id: str) -> bool:
-        """Whether a running container is an earlier one, whose egress is reported here."""
+        """Whether a running container is an earlier one or held back, so that its egress is reported here."""
         return id in self._judged_by
 
     def forget(self, id: str) -> None:
@@ -316,6 +334,8 @@ class FormerGateway:
 
     async def _missed_rule(self, ports: Iterable[Port], published: Sequence[PortBinding]) -> Message | None:
         """Return the rule of the host's firewall that closes the bridge, but not the host uplink."""
+        if (noted := self._site.engine.view.get(EarlierPublications, "")) and noted.is_new_host:
+            return None
         prefixes = {
             routed.prefix
             if (routed := self._site.engine.view.get(RoutedSubnet, fixed.subnet))
@@ -327,9 +347,9 @@ class FormerGateway:
             rules = await self.bridge.rules_for_gateway(sorted(prefixes), list(published))
         except OSError as error:
             return Message(
-                f"its host's firewall can't be read ({error})", "upgrade Plait there, or create it again"
+                f"its host's firewall can't be read ({error})", "upgrade Plait there, or see 'plait doctor'"
             )
-        remedy = "give the device plait-host the same rule in a forward chain, or create the container again"
+        remedy = "give the device plait-host the same rule in a forward chain, and start the container again"
         return Message(f"firewall rule '{rules[0][:300]}' misses the host uplink", remedy) if rules else None
 
     async def _is_published(self, port: Port, own: Mapping[str, str]) -> bool:

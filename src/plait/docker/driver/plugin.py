@@ -478,6 +478,8 @@ class DockerPlugin(Part):
                     "create the network again without that option",
                 )
             if port is not None and not docker.has_docker_gateway:
+                if self.gateway and docker.external is None:
+                    await self.gateway.check_publishing(port, request.published)
                 await self._published.publish(docker, port, request.published)
         return NOTHING
 

@@ -255,6 +255,8 @@ class EarlierPublications(msgspec.Struct, frozen=True):
     """
 
     ids: frozenset[str] = frozenset()
+    is_new_host: bool = False
+    """The host has had the host uplink from its beginning."""
 
 
 class PeerPorts(msgspec.Struct, frozen=True):
