@@ -18,7 +18,7 @@ from plait.agent.state_cache import to_disk
 from plait.agent.switch.access import SwitchLink
 from plait.agent.switch.database import SwitchTrouble
 from plait.agent.switch.underlay import REFRESH_S, Vtep
-from plait.controller.docker.host_uplink import RelayedMachine
+from plait.controller.docker.host_uplink import RelayedMachine, end_host_uplink
 from plait.controller.docker.remote_docker import RemoteDocker
 from plait.controller.listener import HostConnections
 from plait.controller.options import ControllerOptions
@@ -129,6 +129,8 @@ class DrivenHost:
         )
         async with listening(config.socket, driver.parts.handlers), asyncio.TaskGroup() as tasks:
             writers = [tasks.create_task(writer.run()) for writer in (memory, self.targets)]
+            if not self._host.docker:
+                writers.append(tasks.create_task(end_host_uplink(self._line)))
             await driver.run()
             for writer in writers:
                 writer.cancel()

@@ -20,7 +20,7 @@ from plait.agent.host_uplink.orders import Order, Report
 from plait.controller.docker import gateway_firewall
 from plait.controller.docker.channel import MAX_FRAME_BYTES, MAX_ORDER_BYTES, Channel
 from plait.controller.docker.gateway_firewall import Firewall, missed_rules
-from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, relays_machine
+from plait.controller.docker.host_uplink import RelayedMachine, RelaysUplink, end_host_uplink, relays_machine
 from plait.controller.listener import HostConnections
 from plait.docker.driver.protocol import PortBinding
 from plait.model import fault_kinds, formats
@@ -125,6 +125,14 @@ async def test_each_report_arrives_with_its_faults(tmp_path):
             machine.report = replace(machine.report, **fields)
             machine.on_report()
             await until(lambda: remote.report == machine.report)
+
+
+async def test_the_last_order_ends_on_a_host_that_has_lost_docker(tmp_path):
+    (file := tmp_path / "order").write_bytes(formats.encode(order(80)))
+    async with connected(file, is_driving=False) as (_, channel, machine):
+        ending = asyncio.create_task(end_host_uplink(HostConnections("h1", "", relay=channel)))
+        await until(lambda: recalled(file) == machine.orders == [Order(desired=None)])
+        ending.cancel()
 
 
 async def test_a_former_controller_gives_no_order(tmp_path):

@@ -4,7 +4,8 @@
                                   <--reports--             +--> a file
 
 Rule 1: the relay keeps its last order in force without a controller, also after a restart or a boot.
-Rule 2: only the controller that has announced itself last gives orders.
+Rule 2: only the controller that has announced itself last gives orders. Any may end the host uplink of a
+host that has lost `--docker`: that gives it a new certificate, which an outdated controller refuses.
 Rule 3: an order reaches nftables and the disk, so the relay takes only addresses and numbers that the kernel
 can have. A saved order that raised an exception would end the relay at each start.
 """
@@ -106,10 +107,11 @@ class RelaysUplink:
 
         async def uplink_order(order: Order) -> None:
             check(order)
-            if is_driving() and order != self._order:
-                self._order = order
-                self._machine.obey(order)
-                self._needs_saving.set()
+            if is_driving():
+                self._obey(order)
+
+        async def uplink_end() -> None:
+            self._obey(Order(desired=None))
 
         async def uplink_report(only_news: bool) -> Report:
             nonlocal sent
@@ -120,8 +122,14 @@ class RelaysUplink:
         async def port_refusal(listeners: list[Listener]) -> Refusal | None:
             return await self._machine.port_refusal(listeners, ())
 
-        calls = uplink_order, uplink_report, port_refusal, self._machine.reached_otherwise
+        calls = uplink_order, uplink_end, uplink_report, port_refusal, self._machine.reached_otherwise
         return {each.__name__: each for each in calls}
+
+    def _obey(self, order: Order) -> None:
+        if order != self._order:
+            self._order = order
+            self._machine.obey(order)
+            self._needs_saving.set()
 
     def recall(self) -> None:
         """Obey the order on the disk, if there is one."""
@@ -222,6 +230,15 @@ class RelayedMachine:
         while True:
             self.report = await _read_report(relay, only_news=True)
             self.on_report()
+
+
+async def end_host_uplink(line: HostConnections) -> None:
+    """Run for ever: revoke the last order of a relay that still runs on a host without `--docker`."""
+    while True:
+        relay = await line.next_relay()
+        with suppress(OSError):  # A relay before version 0.5 has no host uplink.
+            await relay.call("uplink_end")
+        await relay.ended.wait()
 
 
 async def _read_report(relay: Channel, *, only_news: bool) -> Report:
