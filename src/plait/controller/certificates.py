@@ -20,7 +20,7 @@ each host's certificate, which revokes it without a revocation list.
 import ssl
 import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,10 +28,9 @@ from plait.cluster.files import Paths
 from plait.cluster.pki import certificates, inventory, reporting
 from plait.cluster.pki.certificates import Identity
 from plait.controller.docker.channel import PROTOCOL
-from plait.intent.cluster.host_states import read_pool
 from plait.model.checks import Invalid
 from plait.model.entities import Problem
-from plait.model.pool import Controller
+from plait.model.pool import AgentlessHost, Controller
 from plait.store.api import Store
 
 _SWITCH, _CONTROLLER = "switch:", "controller"
@@ -99,8 +98,8 @@ class PoolCA:
             fault.of(reporting.KIND, f"controller {controller}") for fault in inventory.faults([row], now)
         ]
 
-    async def problems_of_hosts(self, store: Store, now: float) -> list[Problem]:
-        """Return the problems of the hosts whose copy of the CA ends soon. Raises StoreError."""
+    def problems_of_hosts(self, hosts: Mapping[str, AgentlessHost], now: float) -> list[Problem]:
+        """Return the problems of the hosts whose copy of the CA ends soon."""
 
         def problems(host: str) -> list[Problem]:
             faults = inventory.faults([inventory.of_pool_host(host, self.identity.certificate)], now)
@@ -108,18 +107,22 @@ class PoolCA:
 
         if not problems(""):
             return []
-        hosts = sorted((await read_pool(store)).hosts.items())
-        return [problem for name, host in hosts if not host.is_lasting for problem in problems(name)]
+        return [problem for name in sorted(hosts) if not hosts[name].is_lasting for problem in problems(name)]
 
-    def reporters(self, store: Store, controller: str) -> list[reporting.Reporter]:
-        """Return the tasks that show both kinds of problems in `plait status`."""
+    def reporters(
+        self, store: Store, controller: str, hosts: Callable[[], Mapping[str, AgentlessHost]]
+    ) -> list[reporting.Reporter]:
+        """Return the tasks that show both kinds of problems in `plait status`. `hosts`: those of the pool."""
 
         async def own() -> list[Problem]:
             return self.own_problems(controller, time.time())
 
+        async def of_hosts() -> list[Problem]:
+            return self.problems_of_hosts(hosts(), time.time())
+
         return [
             reporting.Reporter(store, f"controller/{controller}", own),
-            reporting.Reporter(store, "pool", lambda: self.problems_of_hosts(store, time.time())),
+            reporting.Reporter(store, "pool", of_hosts),
         ]
 
     def server_context(self, address: str, now: float) -> ssl.SSLContext:

@@ -69,6 +69,8 @@ class Membership:
     ) -> None:
         self._wake = asyncio.Event()
         self.listener = HostListener(self._wake.set)
+        self.hosts: Mapping[str, AgentlessHost] = {}
+        """All hosts of the pool, as last read."""
         self.rosters: Mapping[str, Rosters] = {}
         """Those of the claimed hosts, when `on_held` is called."""
         self._store = store
@@ -129,6 +131,7 @@ class Membership:
 
     async def _settle(self, pool: Pool) -> None:
         """Take one step; each write comes back as a change, which causes the next."""
+        self.hosts = pool.hosts
         self.listener.admit(pool.hosts)
         self._held = {
             name: (host, tenure)

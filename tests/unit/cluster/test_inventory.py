@@ -19,6 +19,7 @@ from plait.cluster.pki.reporting import KIND, Reporter
 from plait.controller.certificates import PoolCA
 from plait.diagnose.problems import reported_problems
 from plait.doctor.member import EarlyRenewals
+from plait.intent.cluster.host_states import read_pool
 from plait.intent.cluster.hosts import add_host
 from plait.model import fault_kinds
 from plait.model.pool import AgentlessHost
@@ -131,8 +132,8 @@ async def test_controllers_report_only_the_hosts_of_earlier_versions(tmp_path: P
     for name, is_lasting in (("old", False), ("new", True)):
         host = AgentlessHost(name=name, certificate="", underlay_address="192.0.2.1", is_lasting=is_lasting)
         await add_host(store, host)
-    assert await authority.problems_of_hosts(store, NOW + 3500 * DAY_S) == []
-    (problem,) = await authority.problems_of_hosts(store, NOW + 3570 * DAY_S)
+    assert authority.problems_of_hosts((await read_pool(store)).hosts, NOW + 3500 * DAY_S) == []
+    (problem,) = authority.problems_of_hosts((await read_pool(store)).hosts, NOW + 3570 * DAY_S)
     assert (problem.code, problem.name) == ("tls-expiring", "host old")
 
 

@@ -1,11 +1,17 @@
 """Claims in the store: shared, taken over, and a fence for the controller that has lost one."""
 
+import time
 from contextlib import aclosing
+from unittest.mock import Mock
 
 import pytest
+from tests.support.certificates import ending_authority
 from tests.unit.controller.conftest import Scene, until
 
 from plait.agent.feeds.known_store import KnownStore
+from plait.cluster.files import Paths
+from plait.cluster.pki.certificates import DAY_S
+from plait.controller.certificates import PoolCA
 from plait.controller.targets import Roster, Rosters
 from plait.intent.cluster.controllers import retire
 from plait.intent.cluster.host_states import read_pool
@@ -108,3 +114,12 @@ async def test_a_member_outlasts_its_lease_and_a_retired_one_returns_by_running(
     await moved.membership.part()
     await retire(scene.store, "c2")
     await until(lambda: roster().retired == {first, moved.record.ovsdb_target})
+
+
+async def test_an_ending_ca_is_judged_for_each_host_without_reading_the_pool(scene: Scene) -> None:
+    paths = Paths(scene.folder / "ca.crt", scene.folder / "ca.key")
+    paths.write(ending_authority(time.time() - 3600 * DAY_S))
+    member, store = await scene.controller("c1"), Mock()
+    await scene.add("h1")
+    _, of_hosts = PoolCA.read(scene.folder).reporters(store, "c1", lambda: member.membership.hosts)
+    assert ([problem.name for problem in await of_hosts._examine()], store.mock_calls) == (["host h1"], [])
