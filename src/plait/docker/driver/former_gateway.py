@@ -22,8 +22,7 @@ from plait.docker.driver.protocol import PortBinding
 from plait.frontends.engines import labels
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.publishing import external_of
-from plait.intent import NotFound
-from plait.intent.errors import NotUp
+from plait.intent import NotFound, NotUp
 from plait.intent.cluster.docker import set_earlier_containers
 from plait.intent.lookup.listing import routers_on
 from plait.intent.lookup.physical_networks import find_host_uplink
