@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 import time
+from functools import partial
 
 import structlog
 
@@ -101,6 +102,7 @@ class ControllerProcess:
                     host, tenure = self._held[name]
                     line = self._membership.listener.lines[name]
                     driven = DrivenHost(host, line, tenure, store=self._store, options=self._options)
+                    driven.targets.on_lacking = partial(self._membership.note_lacking, name)
                     self._drivers[name] = driven, tasks.create_task(driven.run())
                 for name in self._held:
                     self._drivers[name][0].targets.follow(self._membership.rosters[name])

@@ -3,6 +3,7 @@
     the pool's records or the callers change --> read the pool --> write the own record
                                                                --> claim the own share (assignment.py)
                                                                --> note the running controllers as members
+                                                               --> end the targets that all hosts have lost
 
 Rule 1: a claim is taken by compare-and-swap, also from a live controller, and ends with the taker's lease.
 Rule 2: a host's live record has no lease, so other hosts keep their flows while controllers come and go. Any
@@ -12,7 +13,7 @@ Rule 3: while the store is unavailable, claims stay as they are, and no grace pe
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from contextlib import aclosing, suppress
 
 import structlog
@@ -22,7 +23,7 @@ from plait.agent.report.presence import HostClaim
 from plait.controller.assignment import assign_hosts
 from plait.controller.listener import HostListener
 from plait.controller.targets import Rosters, rosters
-from plait.intent.cluster.controllers import admit_running
+from plait.intent.cluster.controllers import admit_running, end_obsolete
 from plait.intent.cluster.host_states import Pool, read_pool
 from plait.intent.cluster.silent_hosts import note_silence
 from plait.model.codec import encode
@@ -81,6 +82,7 @@ class Membership:
         self._written: KeyAt | None = None
         self._rival: Controller | None = None
         self._held: dict[str, tuple[AgentlessHost, HostClaim]] = {}
+        self._lacked: dict[str, Set[str]] = {}
         self._dead_at: dict[str, float | None] = {}
         """When each disconnected host counts as dead; None once its record is removed."""
 
@@ -94,6 +96,12 @@ class Membership:
     async def part(self) -> None:
         """Give up all claims after `run` has ended, so that others need not wait for the lease."""
         await self._lease.release(PARTING_TIMEOUT_S)
+
+    def note_lacking(self, host: str, targets: Set[str]) -> None:
+        """Note the retired targets that the switch of a claimed host does not have."""
+        if targets != self._lacked.get(host, set()):
+            self._lacked[host] = targets
+            self._wake.set()
 
     async def _follow(self) -> None:
         async with aclosing(follow(self._store, keys.POOL)) as changes:
@@ -138,6 +146,7 @@ class Membership:
             for name, (host, tenure) in self._held.items()
             if pool.as_read(tenure.claim.key) == tenure.claim and pool.hosts.get(name) == host
         }
+        self._lacked = {host: targets for host, targets in self._lacked.items() if host in self._held}
         self._announce(pool)
         if self._has_rival(pool):
             return
@@ -147,6 +156,7 @@ class Membership:
             own = {host for host, controller in wanted.items() if controller == self._record.name}
             await self._claim(pool, sorted(own - self._held.keys())[:_AT_ONCE], lease)
             await admit_running(self._store, pool)
+            await end_obsolete(self._store, pool, self._lacked)
             await self._remove_dead(pool, pool.hosts.keys() - wanted.keys())
 
     def _has_rival(self, pool: Pool) -> bool:

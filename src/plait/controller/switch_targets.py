@@ -5,7 +5,7 @@ controller also after a boot.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from math import inf
 from typing import NamedTuple
 
@@ -24,6 +24,8 @@ log = structlog.get_logger("plait.controller")
 
 _STANDS_FOR = "plait-stands-for"
 _COLUMNS = "_uuid", "target", "is_connected", "external_ids"
+_CONFIRMED_AFTER_S, _DOUBT_LASTS_S = 15.0, 60.0
+"""A target is a double if it is doubted again in this span. A switch reports connections up to 5 s late."""
 
 
 class _Table(NamedTuple):
@@ -36,9 +38,13 @@ class _Table(NamedTuple):
 
 
 class SwitchTargets:
-    """Keeps the targets of a switch and its `bridge`. A switch connects to a target within `grace_s`."""
+    """Keeps the targets of a switch and its `bridge`. A switch connects to a target within `grace_s`.
+
+    `on_lacking` gets the retired targets that the switch does not have.
+    """
 
     def __init__(self, access: SwitchAccess, bridge: str, *, grace_s: float) -> None:
+        self.on_lacking: Callable[[Set[str]], None] = lambda targets: None
         self._access = access
         self._grace_s = grace_s
         self._tables = (
@@ -48,6 +54,7 @@ class SwitchTargets:
         self._rosters = Rosters()
         self._due_at: dict[str, float] = {}
         """When each running controller that the switch does not connect to is overdue."""
+        self._doubted_at: dict[str, float] = {}
         self._wake = asyncio.Event()
 
     def follow(self, rosters: Rosters) -> None:
@@ -80,11 +87,20 @@ class SwitchTargets:
         """Take one step. Return whether only a change of the pool can need another. Raises SwitchTrouble."""
         now = asyncio.get_running_loop().time()
         overdue = {target for target, due_at in self._due_at.items() if due_at <= now}
-        steps = zip(self._tables, self._rosters, strict=True)
-        return all([await self._keep(table, roster, overdue) for table, roster in steps]) and not self._due_at
+        since = now - _DOUBT_LASTS_S - self._grace_s
+        self._doubted_at = {target: at for target, at in self._doubted_at.items() if at > since}
+        overdue |= {target for target, at in self._doubted_at.items() if at + _CONFIRMED_AFTER_S <= now}
+        lacked: set[str] = set()
+        is_settled = True
+        for table, roster in zip(self._tables, self._rosters, strict=True):
+            left, is_unclear = await self._keep(table, roster, overdue)
+            lacked |= (roster.retired - left) | roster.reused
+            is_settled &= roster.retired.isdisjoint(left) and not is_unclear
+        self.on_lacking(lacked)
+        return is_settled and not self._due_at and not self._doubted_at
 
-    async def _keep(self, table: _Table, roster: Roster, overdue: Set[str]) -> bool:
-        """Return whether the table has no retired target left."""
+    async def _keep(self, table: _Table, roster: Roster, overdue: Set[str]) -> tuple[set[str], bool]:
+        """Return the targets that are left in the table, and `TargetChange.is_unclear`."""
         database = await self._access.database()
         parents, found = await database.transact(
             select(table.parent, table.where, [table.column]), select(table.name, [], _COLUMNS)
@@ -92,6 +108,8 @@ class SwitchTargets:
         ids = {id for parent in parents.rows for id in as_set(parent.get(table.column))}
         rows = {id: _row(row) for row in found.rows if isinstance(id := row.get("_uuid"), Uuid) and id in ids}
         change = change_of(rows.values(), roster, overdue)
+        for target in change.doubted:
+            self._doubted_at.setdefault(target, asyncio.get_running_loop().time())
         if operations := list(_operations(table, rows, change)):
             # A script on the host may replace the rows meanwhile.
             await database.transact(
@@ -100,7 +118,7 @@ class SwitchTargets:
         if change.added or change.removed:
             added, removed = (",".join(sorted(targets)) for targets in (change.added, change.removed))
             log.info("switch's controllers changed", added=added, removed=removed)
-        return roster.retired.isdisjoint({row.target for row in rows.values()} - change.removed)
+        return {row.target for row in rows.values()} - change.removed, change.is_unclear
 
 
 def _row(row: Mapping[str, Value]) -> TargetRow:

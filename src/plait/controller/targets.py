@@ -1,13 +1,15 @@
 """Decide which controllers a switch connects to, by one protocol. Pure.
 
 A target is an address like `ssl:192.0.2.1:6640`. A *given* target is one of a switch that no member has: the
-address of a NAT in front of a controller, or a controller's former address.
+address of a NAT in front of a controller, or a retired or former address that is connected.
 
-Rule 1: a switch learns every member, also one that is down. It loses only the targets of retired ones.
+Rule 1: a switch learns every member that is not outdated, also one that is down. It loses retired targets:
+those of retired members, and the former ones of others.
 Rule 2: a switch keeps a target at all times, because Open vSwitch flushes the flows of a bridge that gets its
 first controller or loses its last.
 Rule 3: a switch gets no second target for one controller, whose connections would replace each other. So a
-switch with given targets learns only running controllers that none of these has reached.
+switch with given targets learns only running controllers that none of these has reached, and it loses the
+target of a controller that they reach later.
 """
 
 from collections.abc import Collection, Iterable, Set
@@ -19,12 +21,17 @@ from plait.intent.cluster.host_states import Pool
 
 @dataclass(frozen=True, slots=True)
 class Roster:
-    """The pool's targets for one host. `running` are among `members`, and it connects to the `called`."""
+    """The pool's targets for one host. It connects to the `called`.
+
+    `running`, `outdated` and `reused` are among `members`. `reused` would be retired, but for a successor.
+    """
 
     members: frozenset[str] = frozenset()
     running: frozenset[str] = frozenset()
     called: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
+    outdated: frozenset[str] = frozenset()
+    reused: frozenset[str] = frozenset()
 
 
 class Rosters(NamedTuple):
@@ -43,21 +50,27 @@ class TargetRow:
 
 @dataclass(frozen=True, slots=True)
 class TargetChange:
-    """The targets to add and to remove, and the new `stands_for` of the `noted` rows."""
+    """The targets to add and to remove, and the new `stands_for` of the `noted` rows.
+
+    `is_unclear`: beside given targets, a target is not connected although its controller is. Such targets are
+    `doubted` if a given one is connected that no other controller explains.
+    """
 
     added: frozenset[str] = frozenset()
     removed: frozenset[str] = frozenset()
     noted: frozenset[str] = frozenset()
     stands_for: frozenset[str] = frozenset()
+    is_unclear: bool = False
+    doubted: frozenset[str] = frozenset()
 
 
 def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
     """Return the rosters of these hosts."""
     members = pool.present_members()
-    running = [members[name].targets for name in pool.controllers]
+    running = [members[name].targets for name in pool.controllers if not members[name].is_outdated]
     active = [member.targets for member in members.values() if not member.is_retired]
-    gone = [member for member in members.values() if member.is_retired]
-    retired = [targets for member in gone for targets in (member.targets, *member.former)]
+    outdated = [member.targets for member in members.values() if member.is_outdated and not member.is_retired]
+    retired = [targets for member in members.values() for targets in member.obsolete]
     called: dict[str, tuple[set[str], set[str]]] = {host: (set(), set()) for host in hosts}
     for controller in pool.controllers.values():
         for host in called.keys() & {*controller.callers, *controller.half_callers}:
@@ -72,6 +85,8 @@ def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
             frozenset(targets[protocol] for targets in running),
             frozenset(called[host][protocol]),
             frozenset(targets[protocol] for targets in retired) - in_use,
+            frozenset(targets[protocol] for targets in outdated if targets not in running),
+            frozenset(targets[protocol] for targets in retired) & in_use,
         )
 
     return {host: Rosters(roster(host, 0), roster(host, 1)) for host in called}
@@ -80,7 +95,8 @@ def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
 def change_of(rows: Collection[TargetRow], roster: Roster, overdue: Set[str]) -> TargetChange:
     """Return the next step for a switch's rows.
 
-    `overdue`: the running members to which the switch has had the time to connect, and has not.
+    `overdue`: the running members to which the switch has had the time to connect, and has not; and
+    the targets that have been `doubted` for that long.
     """
     if not rows:
         return TargetChange()
@@ -88,11 +104,21 @@ def change_of(rows: Collection[TargetRow], roster: Roster, overdue: Set[str]) ->
     # A retired controller does not run, so a connection to its address leads to another one.
     unused = frozenset(row.target for row in rows if row.target in roster.retired and not row.is_connected)
     given = [row for row in rows if row.target not in roster.members | unused]
-    stands_for = (roster.called - present).union(*(row.stands_for for row in given))
-    missing = roster.members - present - stands_for
+    reached = roster.called - present
+    unclear = frozenset(row.target for row in rows if given and not row.is_connected) & roster.called
+    doubted = unclear if sum(row.is_connected for row in given) > len(reached) else frozenset()
+    doubles = doubted & overdue
+    stands_for = reached | doubles
+    if len(stands_for) < len(present - roster.members):  # Otherwise each given target leads to one of these.
+        stands_for = stands_for.union(*(row.stands_for for row in given))
+    missing = roster.members - roster.outdated - present - stands_for
+    # A switch reports a new connection some seconds late, and a former address may be its only path.
+    is_in_use = bool(reached) and not given
     return TargetChange(
         added=missing & overdue if given else missing,
-        removed=unused if present - unused else frozenset(),
+        removed=doubles | (unused if present - unused and not is_in_use else frozenset()),
         noted=frozenset(row.target for row in given if row.stands_for != stands_for),
         stands_for=stands_for,
+        is_unclear=bool(unclear),
+        doubted=doubted,
     )

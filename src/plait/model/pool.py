@@ -1,5 +1,6 @@
 """Records of the controller pool: its controllers, and the agentless hosts that they drive."""
 
+from collections.abc import Iterable
 from typing import ClassVar
 
 from plait.model import checks
@@ -18,6 +19,7 @@ HOST_FOLDER = "/etc/openvswitch/plait"
 WITHOUT_WATCH = "without-watch"
 """Among the abilities of a host that lacks the only reach plane of hosts without an agent."""
 _UNDERLAY_MTUS = range(1280, 65536)
+_WITHOUT_HOST_UPLINK = ("0.1.", "0.2.", "0.3.", "0.4.")
 
 _LACKS = (
     "health checks (its backends count as alive)",
@@ -122,6 +124,8 @@ class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
     """A controller that has run, whether it runs now or not. Switches connect to it until it `is_retired`.
 
     `targets` are those for OVSDB and OpenFlow. `former` has its earlier ones, which switches may still have.
+    `awaited`: the hosts that may still have its `obsolete` targets; these end with the last such host.
+    `is_outdated`: it has last run in a version before 0.5, whose takeover would open a host's egress.
     """
 
     kind: ClassVar[str] = "member of the controller pool"
@@ -130,13 +134,29 @@ class PoolMember(Entity, frozen=True, kw_only=True, gc=False):
     targets: tuple[str, str]
     former: tuple[tuple[str, str], ...] = ()
     is_retired: bool = False
+    awaited: tuple[str, ...] = ()
+    is_outdated: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.name, "controller")
 
+    @property
+    def obsolete(self) -> tuple[tuple[str, str], ...]:
+        """The targets that switches are to forget."""
+        return (self.targets, *self.former) if self.is_retired else self.former
+
     @classmethod
-    def of(cls, controller: Controller, known: "PoolMember | None") -> "PoolMember":
-        """Return the record of a running controller, which was `known` before."""
+    def of(
+        cls, controller: Controller, known: "PoolMember | None", hosts: Iterable[str] = ()
+    ) -> "PoolMember":
+        """Return the record of a running controller, which was `known` before, in a pool with `hosts`."""
         targets = controller.ovsdb_target, controller.openflow_target
         former = () if known is None else sorted({known.targets, *known.former} - {targets})
-        return cls(name=controller.name, targets=targets, former=tuple(former))
+        awaited = known.awaited if known is not None and known.targets == targets else hosts
+        return cls(
+            name=controller.name,
+            targets=targets,
+            former=tuple(former),
+            awaited=tuple(sorted(awaited)) if former else (),
+            is_outdated=controller.version.startswith(_WITHOUT_HOST_UPLINK),
+        )

@@ -460,7 +460,7 @@ controller = KeyPattern[str]("pool/controller/{name}")
 CONTROLLERS = controller.prefix()
 
 pool_member = KeyPattern[str]("pool/member/{name}")
-"""A controller that switches are to connect to, or that is retired. It outlasts the controller's lease."""
+"""A controller that switches are to connect to, or still have to forget. It has no lease."""
 POOL_MEMBERS = pool_member.prefix()
 
 claim = KeyPattern[str]("pool/claim/{host}")

@@ -38,6 +38,7 @@ def test_a_new_controller_takes_over_and_only_a_command_removes_the_first() -> N
             "c1 is forgotten",
             timeout_s=60,
         )
+        wait_until(lambda: "c1" not in lab.pool.records().members, "its record ends", timeout_s=60)
         at_rest(lab)
 
 

@@ -1,5 +1,6 @@
 """Claims in the store: shared, taken over, and a fence for the controller that has lost one."""
 
+import asyncio
 import time
 from contextlib import aclosing
 from unittest.mock import Mock
@@ -13,12 +14,13 @@ from plait.cluster.files import Paths
 from plait.cluster.pki.certificates import DAY_S
 from plait.controller.certificates import PoolCA
 from plait.controller.targets import Roster, Rosters
-from plait.intent.cluster.controllers import retire
+from plait.intent.cluster.controllers import admit_running, retire
 from plait.intent.cluster.host_states import read_pool
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.store import keys
-from plait.store.api import Put, StoreUnavailable
+from plait.store.api import Delete, Put, StoreUnavailable
+from plait.store.follow import follow
 
 HOSTS = ("h1", "h2", "h3", "h4")
 
@@ -109,7 +111,7 @@ async def test_a_member_outlasts_its_lease_and_a_retired_one_returns_by_running(
 
     moved = await scene.controller("c2")
     await until(lambda: moved.record.ovsdb_target in roster().running)
-    assert roster().retired == frozenset()
+    assert roster().retired == {first}
     await moved.end()
     await moved.membership.part()
     await retire(scene.store, "c2")
@@ -123,3 +125,31 @@ async def test_an_ending_ca_is_judged_for_each_host_without_reading_the_pool(sce
     await scene.add("h1")
     _, of_hosts = PoolCA.read(scene.folder).reporters(store, "c1", lambda: member.membership.hosts)
     assert ([problem.name for problem in await of_hosts._examine()], store.mock_calls) == (["host h1"], [])
+
+
+@pytest.mark.parametrize("is_retired", [True, False])
+async def test_obsolete_targets_end_with_the_last_host_that_may_have_them(
+    scene: Scene, is_retired: bool
+) -> None:
+    async def until_awaited(*hosts: str) -> None:
+        async with asyncio.timeout(30), aclosing(follow(scene.store, keys.POOL)) as changes:
+            async for _ in changes:
+                member = (await read_pool(scene.store)).members.get("c2")
+                if (member.awaited if member else ()) == hosts:
+                    assert bool(member and member.obsolete) == bool(hosts)
+                    return
+
+    one, two = await scene.controller("c1"), await scene.controller("c2")
+    await scene.call(one, await scene.add("h1"))
+    await scene.add("away")
+    await until(lambda: len(one.membership.rosters.get("h1", Rosters()).ovsdb.running) == 2)
+    await two.end()
+    await admit_running(scene.store, await read_pool(scene.store))
+    await two.membership.part()
+    await (retire(scene.store, "c2") if is_retired else scene.controller("c2"))
+    await until_awaited("away", "h1")
+    one.membership.note_lacking("h1", {two.record.ovsdb_target, two.record.openflow_target})
+    await until_awaited("away")
+    await scene.store.commit([], [Delete(keys.agentless("away"))])
+    await until_awaited()
+    assert ("c2" in (await read_pool(scene.store)).members) != is_retired

@@ -1,12 +1,17 @@
 """The controllers that a switch connects to: learned, kept, and retired."""
 
+import asyncio
 import random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from tests.histories.test_stores import rush
 
-from plait.controller.targets import Roster, TargetRow, change_of, rosters
+from plait.controller.switch_targets import SwitchTargets
+from plait.controller.targets import Roster, Rosters, TargetRow, change_of, rosters
 from plait.intent.cluster.host_states import Pool
 from plait.model.pool import Controller, PoolMember
+from plait.wire.ovsdb.values import Uuid
 
 
 def roster(members: str, running: str, called: str, retired: str = "") -> Roster:
@@ -30,6 +35,11 @@ CASES = {
     "a given target may yet reach the new member": (rows("x", "y"), roster("ab", "ab", "a"), "", "", ""),
     "it has not": (rows("x", "y"), roster("ab", "ab", "a"), "b", "b", ""),
     "it did before": (rows("x", "y", stands_for="ab"), roster("ab", "ab", "a"), "b", "", ""),
+    "it leads elsewhere now": (rows("x", stands_for="a"), roster("ab", "ab", "b"), "a", "a", ""),
+    "it reaches a learned member after all": (rows("x", "a"), roster("a", "a", "a"), "a", "", "a"),
+    "the switch may yet report that connection": (rows("x", "a"), roster("a", "a", "a"), "", "", ""),
+    "it reaches only another member": (rows("x", "a"), roster("ab", "ab", "ab"), "a", "", ""),
+    "a former address may be the only path": (rows("", "fb"), roster("ab", "a", "a", "f"), "", "", ""),
 }
 
 
@@ -51,6 +61,50 @@ def test_the_address_of_a_retired_member_stays_for_its_successor() -> None:
     retired = PoolMember(name="old", targets=PoolMember.of(successor, None).targets, is_retired=True)
     ovsdb, openflow = rosters(Pool({}, {"new": successor}, {}, {}, {"old": retired}), ["h1"])["h1"]
     assert (ovsdb.retired, ovsdb.called, openflow.called) == (set(), {successor.ovsdb_target}, set())
+
+
+def test_a_member_that_has_moved_is_followed_like_any_other() -> None:
+    before, moved = (Controller(name="c1", address=f"192.0.2.{last}", authority="") for last in (1, 2))
+    down = PoolMember.of(Controller(name="c2", address="192.0.2.3", authority=""), None)
+    pool = Pool({}, {"c1": moved}, {}, {}, {"c1": PoolMember.of(before, None), "c2": down})
+    present = [TargetRow(before.ovsdb_target), TargetRow(moved.ovsdb_target, is_connected=True)]
+    change = change_of(present, rosters(pool, ["h1"])["h1"].ovsdb, set())
+    assert (change.added, change.removed) == ({down.targets[0]}, {before.ovsdb_target})
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+@pytest.mark.parametrize(("version", "is_learned"), [("0.4.0", False), ("0.5.0", True), ("0.40.0", True)])
+def test_no_switch_learns_an_earlier_version(version: str, is_learned: bool, is_running: bool) -> None:
+    one, two = (
+        Controller(name=f"c{n}", address=f"192.0.2.{n}", authority="", version=version) for n in (1, 2)
+    )
+    running = {"c1": one, "c2": two} if is_running else {"c1": one}
+    pool = rosters(Pool({}, running, {}, {}, {"c2": PoolMember.of(two, None)}), ["h1"])["h1"].ovsdb
+    change = change_of([TargetRow(one.ovsdb_target)], pool, set())
+    assert (bool(change.added), change.removed, change.noted) == (is_learned, set(), set())
+
+
+def test_a_switch_loses_a_double_at_the_second_sight_and_reports_what_it_lacks() -> None:
+    ids = {target: Uuid(f"00000000-0000-0000-0000-00000000000{n}") for n, target in enumerate("xa")}
+    found = [{"_uuid": id, "target": target, "is_connected": target == "x"} for target, id in ids.items()]
+    removals, lacked = [], []
+
+    async def transact(*operations):
+        removals.extend(
+            each for each in operations if "manager_options" in str(each) and "delete" in str(each)
+        )
+        return Mock(rows=[{"manager_options": frozenset(ids.values())}]), Mock(rows=found)
+
+    async def in_virtual_time() -> None:
+        access = Mock(database=AsyncMock(return_value=Mock(transact=transact)))
+        targets = SwitchTargets(access, "br-int", grace_s=15)
+        targets.on_lacking = lacked.append
+        targets.follow(Rosters(roster("a", "a", "a", "r")))
+        for expected in (0, 0, 1):
+            assert (await targets.reconcile(), len(removals), lacked[-1]) == (False, expected, {"r"})
+            await asyncio.sleep(10)
+
+    rush(in_virtual_time())
 
 
 @pytest.mark.parametrize("seed", range(30))

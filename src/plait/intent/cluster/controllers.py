@@ -1,5 +1,7 @@
 """The members of the controller pool: a controller joins by running, and leaves only by a command."""
 
+from collections.abc import Mapping, Set
+
 from msgspec.structs import replace
 
 from plait.intent.cluster.host_states import Pool, read_pool
@@ -9,7 +11,7 @@ from plait.model import checks
 from plait.model.codec import encode
 from plait.model.pool import PoolMember
 from plait.store import keys
-from plait.store.api import Put, Store
+from plait.store.api import Delete, Put, Store
 
 
 async def admit_running(store: Store, pool: Pool) -> None:
@@ -18,6 +20,20 @@ async def admit_running(store: Store, pool: Pool) -> None:
         if member != pool.members.get(name):
             compares = [pool.as_read(key(name)) for key in (keys.pool_member, keys.controller)]
             await store.commit(compares, [Put(keys.pool_member(name), encode(member))])
+
+
+async def end_obsolete(store: Store, pool: Pool, lacked: Mapping[str, Set[str]]) -> None:
+    """Note the targets that hosts have `lacked`, and delete those that no host awaits. Raises StoreError."""
+    for name, member in pool.members.items():
+        if not (obsolete := {target for targets in member.obsolete for target in targets}):
+            continue
+        hosts = (host for host in member.awaited if host in pool.hosts)
+        awaited = tuple(host for host in hosts if not obsolete <= lacked.get(host, set()))
+        if not awaited or awaited != member.awaited:
+            key = keys.pool_member(name)
+            rest = replace(member, awaited=awaited, former=member.former if awaited else ())
+            write = Delete(key) if member.is_retired and not awaited else Put(key, encode(rest))
+            await store.commit([pool.as_read(key)], [write])
 
 
 async def retire(store: Store, name: str) -> PoolMember:
@@ -33,7 +49,7 @@ async def retire(store: Store, name: str) -> PoolMember:
             )
         if name not in pool.members:
             raise NotFound(f"controller {name!r} is not known", "see 'plait controller list'")
-        retired = replace(pool.members[name], is_retired=True)
+        retired = replace(pool.members[name], is_retired=True, awaited=tuple(sorted(pool.hosts)))
         compares = [pool.as_read(key(name)) for key in (keys.pool_member, keys.controller)]
         return Plan(retired, compares, [Put(keys.pool_member(name), encode(retired))])
 

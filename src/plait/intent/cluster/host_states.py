@@ -33,7 +33,7 @@ class Pool(msgspec.Struct, frozen=True):
         running = self.controllers.items()
         return {
             **self.members,
-            **{name: PoolMember.of(each, self.members.get(name)) for name, each in running},
+            **{name: PoolMember.of(each, self.members.get(name), self.hosts) for name, each in running},
         }
 
     def as_read(self, key: str) -> KeyAt:
