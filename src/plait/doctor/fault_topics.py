@@ -164,7 +164,7 @@ REMEDIES = {
     "conntrack-zones-shared": "separate the zones of OVN and Plait, as the message describes",
     "container-no-egress": _RECREATE,
     "container-ports-closed": _RECREATE,
-    "container-will-lose-egress": _RECREATE,
+    "container-will-lose-egress": "give the device plait-host the firewall rule that the message names",
     "container-ports-unshown": "write the ports into the settings of the program that asks Docker for them",
     "docker-lacks-resolver": "run 'plait docker setup'",
     "docker-server-lost": "run 'plait docker setup --undo', and start Plait's containers with '--dns'",
