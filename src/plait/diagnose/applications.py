@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from plait.diagnose.containers import ContainerReports, start_remedy
 from plait.diagnose.idle_services import IdleServices
 from plait.intent.cluster.applications import container_ports, ending_hosts
-from plait.intent.cluster.containers import read_containers
+from plait.intent.cluster.containers import Containers
 from plait.intent.cluster.host_states import HostState
 from plait.model import causes, fault_kinds
 from plait.model.applications import (
@@ -44,7 +44,11 @@ _SERVERS = (Mode.SERVER, Mode.UNSEEN)
 
 
 async def application_problems(
-    store: Store, items: Mapping[str, Item], hosts: Sequence[HostState], held: Set[str]
+    store: Store,
+    items: Mapping[str, Item],
+    hosts: Sequence[HostState],
+    containers: Containers,
+    held: Set[str],
 ) -> list[Problem]:
     """Return the services that fail, are stopped, have no host, or are open in a closed application.
 
@@ -56,7 +60,6 @@ async def application_problems(
     placed = {(application.project, application.name) for application in applications}
     ends = [(one, await ending_hosts(store, one)) for one in stored if one.has_end]
     ending = {(host, of, one.name) for one, at in ends for host in at for of in (one.project, UNWATCHED)}
-    containers = await read_containers(store, hosts=hosts)
     watched = [one for one in containers.records if (one.host, one.project, one.application) not in ending]
     idle = IdleServices(containers._replace(records=watched), applications, reports, time.time())
     problems = [

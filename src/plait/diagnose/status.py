@@ -43,6 +43,7 @@ from plait.diagnose.problems import (
 )
 from plait.diagnose.subnets import subnet_notices
 from plait.intent.cluster.acceptance import held_hosts
+from plait.intent.cluster.containers import containers_among
 from plait.intent.cluster.host_states import HostState, OneOffs, host_states, read_pool
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
@@ -52,7 +53,7 @@ from plait.model.copy_age import newest_host
 from plait.model.entities import KERNEL_FORWARDS, Host, PortState, Problem
 from plait.model.faults import Fault
 from plait.model.membership import Admission
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.follow import reread
 from plait.store.identity import HeldHost
@@ -303,7 +304,7 @@ class Overview(msgspec.Struct, frozen=True):
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
     shared = SharedReads(store)
-    (holding, known, snapshots, of_admission, reported), pool, of_features = await asyncio.gather(
+    of_hosts, pool, filling, of_features = await asyncio.gather(
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
@@ -312,10 +313,13 @@ async def overview(store: Store) -> Overview:
             ),
             admission_problems(shared),
             reported_problems(shared),
+            screened.below(shared, keys.CONTAINER_RECORDS),
         ),
         read_pool(shared),
+        subnet_notices(shared),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
+    holding, known, snapshots, of_admission, reported, records = of_hosts
     floating, published, admitted, applications, accepted = snapshots
     acceptances = next(readable(AcceptedProblems, accepted.items), AcceptedProblems()).in_force(time.time())
     one_offs = OneOffs(known)
@@ -326,10 +330,10 @@ async def overview(store: Store) -> Overview:
     }
     members = list(readable(Admission, admitted.items))
     of_admission += await confinement_problems(store, members, known)
-    ports, filling = await bound_ports(store), await subnet_notices(store)
+    ports, containers = await bound_ports(store), containers_among(records, known)
     of_objects = (
         *await group_problems(store, known),
-        *await application_problems(store, applications.items, known, held.keys()),
+        *await application_problems(store, applications.items, known, containers, held.keys()),
         *await service_problems(store, known, ports, held.keys()),
         *await floating_problems(store, floating.items, known, held.keys()),
         *publication_problems(published.items, known, ports, held.keys()),

@@ -9,7 +9,7 @@ from plait.store.api import Snapshot, Store
 class SharedReads:
     """`store`, with one request for all prefixes that tasks ask for in the same turn of the event loop.
 
-    A failure of that request is raised to all of them.
+    It reads each prefix once. A failure of that request is raised to all of them.
     """
 
     def __init__(self, store: Store) -> None:
@@ -31,4 +31,6 @@ class SharedReads:
 
     async def _read(self) -> list[Snapshot]:
         prefixes, self._prefixes, self._reading = self._prefixes, [], None
-        return await self._store.snapshots(prefixes)
+        distinct = list(dict.fromkeys(prefixes))
+        found = dict(zip(distinct, await self._store.snapshots(distinct), strict=True))
+        return [found[prefix] for prefix in prefixes]

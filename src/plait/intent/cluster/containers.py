@@ -59,17 +59,21 @@ class Containers(NamedTuple):
         return [name for name, state in self.hosts.items() if _is_earlier(state)]
 
 
-async def read_containers(
-    store: Reader, *, project: str | None = None, hosts: Collection[HostState] | None = None
-) -> Containers:
+async def read_containers(store: Reader, *, project: str | None = None) -> Containers:
     """Return the containers of a project; with None those of all projects and of none. Raises StoreError.
 
-    `hosts`: the result of `host_states`, if the caller has it. The records of an unknown host, or of one
-    that runs an earlier version again, are left out, because no agent would ever correct them.
+    The records of an unknown host, or of one that runs an earlier version again, are left out, because no
+    agent would ever correct them.
     """
-    known = {state.host.name: state for state in (await host_states(store) if hosts is None else hosts)}
+    hosts = await host_states(store)
+    return containers_among(await screened.below(store, keys.CONTAINER_RECORDS), hosts, project)
+
+
+def containers_among(items: Items, hosts: Collection[HostState], project: str | None = None) -> Containers:
+    """As `read_containers`, from records that are screened already."""
+    known = {state.host.name: state for state in hosts}
     listing = {name for name, state in known.items() if not _is_earlier(state)}
-    records = _of_their_authors(await screened.below(store, keys.CONTAINER_RECORDS))
+    records = _of_their_authors(items)
     return Containers(
         [record for record in records if record.host in listing and project in (None, record.project)], known
     )
