@@ -5,9 +5,9 @@ import re
 from _socket import AF_INET, AF_INET6, inet_pton  # `socket` would delay each command by 3 ms.
 from collections.abc import Sized
 from contextlib import suppress
+from functools import lru_cache
 
 from plait.model.messages import PlaitError
-from plait.model.recent import memo
 
 IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -203,7 +203,7 @@ def route_target(value: str) -> str:
     return value
 
 
-@memo(4096)
+@lru_cache(maxsize=1024)
 def prefix(value: str) -> IPNetwork:
     """An IPv4 or IPv6 prefix whose host bits are zero. Records repeat the same few."""
     with suppress(ValueError):
