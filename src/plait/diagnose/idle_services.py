@@ -112,10 +112,13 @@ def _of_unwatched(
         if is_current(record) and (runs(record) or is_server(record)):
             by_host.setdefault(record.host, []).append(record)
     for host, records in by_host.items():
-        has_bridge = any({*record.networks} - _WITHOUT_NETWORK for record in records)
+        # A container has no network for a moment while an adoption is undone.
+        networks = {network for record in records for network in record.networks}
+        needs_move = bool(networks) and networks <= _WITHOUT_NETWORK
         fault = fault_kinds.APPLICATION_UNWATCHED(
             services=", ".join(sorted({repr(record.service) for record in records})),
             host=host,
-            command=f"plait docker adopt --project-name {name}" if has_bridge else "plait docker move",
+            command="plait docker move" if needs_move else f"plait docker adopt --project-name {name}",
+            where="in the project's folder there" if needs_move else "there",
         )
         yield fault.of(_COMPOSE_PROJECT, name, seen_by=host)

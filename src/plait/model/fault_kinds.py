@@ -782,7 +782,7 @@ SERVICE_IDLE = _notice(
 APPLICATION_UNWATCHED = _notice(
     "application-unwatched",
     "Plait does not watch {services} on {host}, outside of its networks, so a failure sends no alert",
-    "run '{command}' there, or accept this notice",
+    "run '{command}' {where}, or accept this notice",
     subject="{host}",
 )
 SERVICE_UNPLACED = _warning(

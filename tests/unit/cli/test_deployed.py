@@ -170,6 +170,9 @@ def test_a_project_outside_of_plaits_networks_is_a_notice_until_it_is_watched(pl
     assert notices(plait, UNWATCHED) == ["vpn:h2", "wiki:h1"]
     text = plait.ok("status").out
     assert ("'plait docker adopt --project-name wiki'" in text, "'plait docker move'" in text) == (True, True)
+    assert "'plait docker move' in the project's folder there" in text
+    plait.put(*stored(replace(bridged, networks=())))
+    assert "'plait docker adopt --project-name wiki'" in plait.ok("status").out
     plait.put(*stored(replace(bridged, project="default")))
     in_store(plait, lambda store: Intent(store).applications.place("vpn", "hub", ["h2"]))
     assert notices(plait, UNWATCHED) == []
