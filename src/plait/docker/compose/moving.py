@@ -95,12 +95,7 @@ class Mover:
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
         plan = undoing.plan_undo(project, host, stored, networks, request)
         self._carry_out(plan)
-        alive = {}
-        if host and stored is not None:
-            with suppress(Invalid, StoreError):
-                cluster = self._read_cluster(host)
-                alive = {name: cluster.live_hosts(name) for name in cluster.runs_on}
-        return self._outcome(plan, host, alive)
+        return self._outcome(plan, host, {})
 
     def _announce_late_data(self, plan: Plan, request: Request) -> None:
         """Warn of the mounts that were empty until their services stopped."""

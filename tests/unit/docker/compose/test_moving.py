@@ -17,7 +17,6 @@ from plait.docker.compose.request import Request
 from plait.intent import Intent
 from plait.model.applications import Machine
 from plait.model.checks import Invalid
-from plait.model.entities import Port
 from plait.net.http_server import HttpResponse
 from plait.net.unix_http import serving
 from plait.store.memory import MemoryStore
@@ -142,21 +141,6 @@ async def test_a_dry_run_prints_the_steps_of_a_run_and_takes_none(read):
         await asyncio.to_thread(Mover(project, clients, printed.append, is_dry).move_back, Request())
         assert printed == ["reset compose.plait.yaml", "remove compose.plait.yaml"]
         assert Path("compose.plait.yaml").exists() == is_dry
-
-
-async def test_a_move_back_reports_the_services_of_other_hosts(read, monkeypatch):
-    async def container_ports(store, project):
-        return [Port(id="p", name="p", network="n", mac="02:00:00:00:00:01", host="h2", workload="shop/db")]
-
-    monkeypatch.setattr(reading, "container_ports", container_ports)
-    monkeypatch.setattr(reading, "_images", lambda *_: asyncio.sleep(0, {}))
-    Path("docker").write_text(DOCKER.replace('{"name": "shop"}', '{"name": "shop", "services": {"db": {}}}'))
-    project, _ = await read()
-    project.files.folder.write(project.files.moved("shop", [], []))
-    project, clients = await read()
-    clients.caller.run = lambda work: asyncio.run(work(Intent(MemoryStore())))
-    outcome = await asyncio.to_thread(Mover(project, clients, print, True).move_back, Request())
-    assert [(service.service, service.runs_on) for service in outcome.services] == [("db", ["h2"])]
 
 
 async def test_a_renamed_folder_is_refused_with_the_command_that_keeps_its_project(read):
