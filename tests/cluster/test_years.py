@@ -89,7 +89,7 @@ async def test_a_certificate_outside_its_lifetime_does_not_blame_etcd(cluster: C
         pair.write(valid)
 
 
-@pytest.mark.slow
+@pytest.mark.ci
 async def test_no_copy_of_a_replaced_ca_admits_or_renews(cluster: Cluster, restarted) -> None:
     member = await cluster.member("h2")
     await date_back(cluster, member, days=2500)
