@@ -209,7 +209,7 @@ async def test_leftovers_end_once_the_last_host_of_an_earlier_version_is_upgrade
     await domain_groups.groups_for(h1.intent, [domain_groups.destination("example.com:443")])
     await churn(h1)
     assert await made(h1) == {"left", "own", "other", DOMAINS}
-    # That version's status and agents know only this mark, and may have a stopped container of `left`.
+    # The older status and agents know only this mark, and may have a stopped container of `left`.
     assert [service.name for service in await h1.intent.services.list() if service.is_retired] == ["other"]
     h2.restart_agent()
     assert await made(h1) == {"own"}

@@ -1,4 +1,4 @@
-"""What the two halves of the host uplink send each other: by calls in an agent, or by a relay's channel."""
+"""The messages between the two halves of the host uplink: by calls in an agent, or by a relay's channel."""
 
 from collections.abc import Callable, Collection, Sequence
 from typing import Protocol

@@ -1,6 +1,6 @@
 """Keeps `gateway_rules.py` in force on the relay's host. `docker/driver/former_gateway.py` decides for whom.
 
-That is the containers that a controller before version 0.5 has given Docker's gateway bridge. Relays are
+The guarded containers have Docker's gateway bridge from a controller before version 0.5. Relays are
 upgraded first, so such a controller may still start more of them.
 
 The kernel has all state, as the groups and aliases of links. So it outlives the relay, and ends with them.
