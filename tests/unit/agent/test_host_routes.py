@@ -54,6 +54,11 @@ def obey(uplink):
     uplink._machine.on_report()
 
 
+def test_the_host_is_not_well_before_the_machine_s_first_pass(engine, uplink):
+    uplink._machine.on_report()
+    assert "not set up yet" in engine.faults.state("host uplink")
+
+
 def test_a_port_waits_for_the_kernel_s_route(engine, uplink):
     commit_flows(engine)
     with pytest.raises(NotUp, match="does not route"):

@@ -53,6 +53,7 @@ _RELEVANT_KINDS: frozenset[KeyKind] = frozenset(
     }
 )
 _NOT_READY = "the host uplink of this host is not ready"
+_FIRST_PASS = "its link and its rules are not set up yet"
 _SILENCE = Report(versions=())
 
 
@@ -272,9 +273,9 @@ class HostUplink(DevicePart):
             self._described = fields
             self._on_addresses()
         self._engine.faults.set("firewall", *report.warnings)
-        if self._ordered and report.applied is None and not report.fault:
-            return  # The machine has not finished its first pass.
         state = Message.joined(dict.fromkeys(self._problems(report))) or "ok"
+        if self._ordered and report.applied is None and not report.fault:
+            state = self._state or _FIRST_PASS  # A relay that is silent keeps its last state.
         if state != self._state and (self._ordered or self._state or state != "ok"):
             self._state = state
             self._engine.faults.set_state("host uplink", state)
