@@ -32,6 +32,7 @@ from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
 from plait.features.logs.target import select
 from plait.frontends.engines import labels, serving
+from plait.frontends.engines.label_needs import needs_in
 from plait.intent import Intent, IntentError, PortSpec, audit, egress
 from plait.intent.cluster.containers import Scope
 from plait.intent.commit import spares
@@ -44,6 +45,7 @@ from plait.model.codec import encode
 from plait.model.domains import DOMAIN_RULES
 from plait.model.entities import AddressPair, LiveHost
 from plait.model.grants import CONFINES, Confinement, Grant
+from plait.model.label_needs import LabelReport
 from plait.model.mesh import MeshHost
 from plait.model.policy import Direction
 from plait.model.services import BackendHealth
@@ -59,6 +61,10 @@ API = {"plait.service": "api:80", "plait.http": "api.example.com", "plait.publis
 async def start(intent, name, host, given, **more):
     """Write what an agent writes for a container with these labels."""
     port = await intent.ports.create(PortSpec(name=name, network="web", host=host, **more))
+    if given:  # Without the report, a manager may end a new service before it has its backend.
+        needs = tuple(needs_in(labels.read(given), port.project, port.network))
+        report = encode(LabelReport(host=host, needs=needs))
+        await intent.store.commit([], [Put(keys.label_needs(host), report)])
     await declare(intent, port, given)
     return port
 
