@@ -167,8 +167,8 @@ pings_end() { # $1: host; 100 more answers follow the trial, because the last pi
     on "$1" <<<'systemctl stop pings; systemctl reset-failed; cat pings' | awk -F '[ =]' -v answered="$answered" '
         /bytes from/ { is_answered[$6]; if (++count <= answered + 1 && $6 > last) last = $6 }
         END {
-            for (number = 1; number <= last; number++) lost += !(number in is_answered)
-            print lost " of " last " pings lost"
+            for (number = 1; number <= last; number++) if (!(number in is_answered) && ++lost <= 20) numbers = numbers " " number
+            print lost + 0 " of " last " pings lost" (lost ? ":" numbers : "")
             exit lost > 0
         }'
 }

@@ -25,6 +25,7 @@ from plait.lab.pinger import Pinger
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
 from plait.net import conntrack, namespaces
+from plait.net.vswitch.types import KERNEL
 
 pytestmark = pytest.mark.slow
 
@@ -68,11 +69,13 @@ def upgrade_controller(lab: Lab) -> None:
 
 @pytest.fixture(scope="module")
 def lab(release: Path) -> Iterator[Lab]:
-    with Lab.up(lab_name(), hosts=1, provider=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True) as lab:
         lab.enable_host_uplink()
         netns.ip_batch([f"addr add {LINK_LOCAL}/32 dev lo"], namespace=lab.settings.fabric)
         with as_released(lab, release):
-            lab.pool.start(docker=True)
+            lab.pool.start("h1", docker=True)
+            lab.pool.add(lab.host("h2"))
+            lab.pool.wait_settled("h1", "h2")
         lab.frontend.run(lambda intent: intent.groups.create("closed"))
         yield lab
         assert "Traceback" not in lab.pool.log("c1").read_text()
@@ -80,7 +83,7 @@ def lab(release: Path) -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def engine(lab: Lab) -> Engine:
-    engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+    engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
     create_network("web", engine)
     create_network("inner", "--internal", engine)
     start(engine, "web", "open", "--restart=always", "-p8080:80", command=(*SERVE, "80"))
@@ -203,7 +206,15 @@ def test_the_upgrade_loses_no_ping_and_opens_nothing(lab: Lab, engine: Engine) -
     wait_until(lambda: taking(lab, "shop"), "the service exists", timeout_s=60)
     lab.host("h1").run(plait_command(), "publish", "--service=shop", "7070:80")
     lab.host("h1").run("iptables", "-I", *CLOSES_SHOP)
-    pings = Pinger(str(engine.namespaces()["open"]), [FAR_V4], interval_s=0.05).start()
+    peer = lab.endpoint("peer", network="web", host="h2")
+    wait_until(
+        lambda: says(engine, "exec", "open", "ping", "-c1", "-W1", peer.address),
+        "the tunnel works",
+        timeout_s=60,
+    )
+    # The userspace datapath can lose a tunnelled packet whenever a link changes, and so at each start.
+    targets = [FAR_V4, peer.address] if lab.settings.datapath == KERNEL else [FAR_V4]
+    pings = Pinger(str(engine.namespaces()["open"]), targets, interval_s=0.025).start()
     try:
         upgrade_relay(lab)
         start(engine, "web", "between")
@@ -373,11 +384,13 @@ def test_a_restart_of_docker_ends_the_guard_and_opens_nothing(lab: Lab, engine: 
 
 
 def test_the_other_order_and_a_downgrade_give_containers_their_egress_back(release: Path) -> None:
-    with Lab.up(lab_name(), hosts=1, provider=True) as lab:
+    with Lab.up(lab_name(), hosts=2, provider=True) as lab:
         lab.enable_host_uplink()
         with as_released(lab, release):
-            lab.pool.start(docker=True)
-        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+            lab.pool.start("h1", docker=True)
+            lab.pool.add(lab.host("h2"))
+            lab.pool.wait_settled("h1", "h2")
+        engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
         create_network("web", engine)
         start(engine, "web", "earlier")
         upgrade_controller(lab)
