@@ -1,10 +1,10 @@
 """Decide which controllers a switch connects to, by one protocol. Pure.
 
 A target is an address like `ssl:192.0.2.1:6640`. A *given* target is one of a switch that no member has: the
-address of a NAT in front of a controller, or a retired or former address that is connected.
+address of a NAT in front of a controller, or a retired or former address that the switch may still need.
 
 Rule 1: a switch learns every member that is not outdated, also one that is down. It loses retired targets:
-those of retired members, and the former ones of others.
+those of retired members, and a member's former one once the switch is connected by the present one.
 Rule 2: a switch keeps a target at all times, because Open vSwitch flushes the flows of a bridge that gets its
 first controller or loses its last.
 Rule 3: a switch gets no second target for one controller, whose connections would replace each other. So a
@@ -24,6 +24,7 @@ class Roster:
     """The pool's targets for one host. It connects to the `called`.
 
     `running`, `outdated` and `reused` are among `members`. `reused` would be retired, but for a successor.
+    `moved`: the former targets of `members`, each with the present one.
     """
 
     members: frozenset[str] = frozenset()
@@ -32,6 +33,7 @@ class Roster:
     retired: frozenset[str] = frozenset()
     outdated: frozenset[str] = frozenset()
     reused: frozenset[str] = frozenset()
+    moved: frozenset[tuple[str, str]] = frozenset()
 
 
 class Rosters(NamedTuple):
@@ -71,6 +73,7 @@ def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
     active = [member.targets for member in members.values() if not member.is_retired]
     outdated = [member.targets for member in members.values() if member.is_outdated and not member.is_retired]
     retired = [targets for member in members.values() for targets in member.obsolete]
+    moved = [(old, each.targets) for each in members.values() if not each.is_retired for old in each.former]
     called: dict[str, tuple[set[str], set[str]]] = {host: (set(), set()) for host in hosts}
     for controller in pool.controllers.values():
         for host in called.keys() & {*controller.callers, *controller.half_callers}:
@@ -87,6 +90,7 @@ def rosters(pool: Pool, hosts: Iterable[str]) -> dict[str, Rosters]:
             frozenset(targets[protocol] for targets in retired) - in_use,
             frozenset(targets[protocol] for targets in outdated if targets not in running),
             frozenset(targets[protocol] for targets in retired) & in_use,
+            frozenset((old[protocol], new[protocol]) for old, new in moved),
         )
 
     return {host: Rosters(roster(host, 0), roster(host, 1)) for host in called}
@@ -101,19 +105,24 @@ def change_of(rows: Collection[TargetRow], roster: Roster, overdue: Set[str]) ->
     if not rows:
         return TargetChange()
     present = frozenset(row.target for row in rows)
+    connected = {row.target for row in rows if row.is_connected}
     # A retired controller does not run, so a connection to its address leads to another one.
-    unused = frozenset(row.target for row in rows if row.target in roster.retired and not row.is_connected)
+    idle = (present & roster.retired) - connected
+    # A former address may be the only path to a member that is down, or has just restarted.
+    moving = {old: new for old, new in roster.moved if old in idle and new not in connected}
+    unused = idle.difference(moving)
     given = [row for row in rows if row.target not in roster.members | unused]
     reached = roster.called - present
     unclear = frozenset(row.target for row in rows if given and not row.is_connected) & roster.called
-    doubted = unclear if sum(row.is_connected for row in given) > len(reached) else frozenset()
+    paths = sum(row.is_connected for row in given)
+    doubted = unclear if paths > len(reached) else frozenset()
     doubles = doubted & overdue
     stands_for = reached | doubles
     if len(stands_for) < len(present - roster.members):  # Otherwise each given target leads to one of these.
         stands_for = stands_for.union(*(row.stands_for for row in given))
-    missing = roster.members - roster.outdated - present - stands_for
-    # A switch reports a new connection some seconds late, and a former address may be its only path.
-    is_in_use = bool(reached) and not given
+    missing = roster.members - roster.outdated - present - reached - stands_for.difference(moving.values())
+    # A switch reports a new connection some seconds late, and a retired address may be its only path.
+    is_in_use = len(reached) > paths
     return TargetChange(
         added=missing & overdue if given else missing,
         removed=doubles | (unused if present - unused and not is_in_use else frozenset()),

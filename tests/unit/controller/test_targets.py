@@ -39,7 +39,9 @@ CASES = {
     "it reaches a learned member after all": (rows("x", "a"), roster("a", "a", "a"), "a", "", "a"),
     "the switch may yet report that connection": (rows("x", "a"), roster("a", "a", "a"), "", "", ""),
     "it reaches only another member": (rows("x", "a"), roster("ab", "ab", "ab"), "a", "", ""),
-    "a former address may be the only path": (rows("", "fb"), roster("ab", "a", "a", "f"), "", "", ""),
+    "a retired address may be the only path": (rows("", "fb"), roster("ab", "a", "a", "f"), "", "", ""),
+    "also beside a given one that is down": (rows("", "fx"), roster("ab", "a", "a", "f"), "", "", ""),
+    "but not beside one that explains the call": (rows("x", "f"), roster("a", "a", "a", "f"), "", "", "f"),
 }
 
 
@@ -70,6 +72,20 @@ def test_a_member_that_has_moved_is_followed_like_any_other() -> None:
     present = [TargetRow(before.ovsdb_target), TargetRow(moved.ovsdb_target, is_connected=True)]
     change = change_of(present, rosters(pool, ["h1"])["h1"].ovsdb, set())
     assert (change.added, change.removed) == ({down.targets[0]}, {before.ovsdb_target})
+
+
+@pytest.mark.parametrize("was_connected", [True, False])
+@pytest.mark.parametrize("state", ["down", "restarted", "overdue"])
+def test_a_former_address_stays_until_the_new_one_is_connected(state: str, was_connected: bool) -> None:
+    before, moved = (Controller(name="c1", address=f"192.0.2.{last}", authority="") for last in (1, 2))
+    other = Controller(name="c2", address="192.0.2.3", authority="", callers=("h1",))
+    running = {"c2": other} | ({} if state == "down" else {"c1": moved})
+    pool = Pool({}, running, {}, {}, {"c1": PoolMember.of(moved, PoolMember.of(before, None))})
+    note = frozenset([moved.ovsdb_target] * was_connected)
+    present = [TargetRow(before.ovsdb_target, False, note), TargetRow(other.ovsdb_target, True)]
+    overdue = {moved.ovsdb_target} if state == "overdue" else set()
+    change = change_of(present, rosters(pool, ["h1"])["h1"].ovsdb, overdue)
+    assert (change.added, change.removed) == (overdue, set())
 
 
 @pytest.mark.parametrize("is_running", [True, False])
