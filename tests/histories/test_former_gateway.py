@@ -387,6 +387,14 @@ async def test_a_recreated_container_does_not_evade_a_rule_for_the_bridge(host):
 
 
 @in_virtual_time
+async def test_a_container_that_is_held_back_is_no_problem_if_another_driver_gives_it_egress(host):
+    host.bridge.rules = ["-A INPUT -i docker_gwbridge -j DROP"]
+    web, gateway = await start(host, "front"), host.agent.plugin.gateway
+    await gateway.follow(await gateway._site.docker_engine().container(web.id), has_foreign_egress=True)
+    assert (faults(host), await is_closed(host)) == ([], True)
+
+
+@in_virtual_time
 async def test_a_rule_for_the_bridge_holds_nothing_back_on_a_new_host(host):
     host.bridge.rules = ["-A INPUT -i docker_gwbridge -j DROP"]
     mark_if_new(memory := SwitchMemory(None))

@@ -234,7 +234,8 @@ class FormerGateway:
         if closed and not had_it:  # Rule 4 or 5 has closed a later container.
             if missed := await self._missed_rule(closed, ()):
                 self._judged_by[container.id] = set()
-                self._site.engine.faults.set(f"gateway of {container.id}", _no_egress(container, missed))
+                faults = [] if has_foreign_egress else [_no_egress(container, missed)]
+                self._site.engine.faults.set(f"gateway of {container.id}", *faults)
                 return False
             for port in closed:
                 await self._set_closed(port, is_closed=False)
