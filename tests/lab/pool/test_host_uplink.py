@@ -160,3 +160,11 @@ def test_a_stopped_relay_removes_all_of_it(lab: Lab, engines: Engines) -> None:
     host.run(plait_command(), "docker", "relay", "--remove", f"--state-dir={host.directory / 'state'}")
     assert "plait-host" not in host.run("sh", "-c", "ip link; nft list ruleset; iptables-save")
     wait_until(lambda: not list(lab.journal.relays("h2")), "the ports are free")
+
+
+def test_a_host_that_has_lost_docker_publishes_nothing(lab: Lab, engines: Engines) -> None:
+    host = lab.host("h1")
+    assert answer(lab, host.address, 8080) == "h1"
+    lab.pool.add(host, replaces=True)
+    wait_until(lambda: not list(lab.journal.relays("h1")), "the ports are free", timeout_s=60)
+    wait_until(lambda: "8080" not in host.run("nft", "list", "ruleset"), "no rule has the port")

@@ -50,6 +50,14 @@ async def test_a_subport_is_where_its_parent_is_and_moves_with_it(
     assert (await intent.ports.statuses(moved)) == {}
 
 
+async def test_a_subport_gets_the_host_uplink_when_its_parent_moves(intent: Intent) -> None:
+    await intent.ports.create(subport("c1", 101, lacks_host_uplink=True))
+    await intent.ports.set("vm1", device="tap2")
+    assert (await intent.ports.get("c1")).lacks_host_uplink
+    await intent.ports.set("vm1", host="h2")
+    assert not (await intent.ports.get("c1")).lacks_host_uplink
+
+
 async def test_a_port_becomes_a_subport_and_one_of_its_own_again(intent: Intent) -> None:
     await intent.ports.create(PortSpec(network="db", name="c1", host="h2", device="veth1"))
     after = await intent.ports.set("c1", parent="vm1", vlan=100)
