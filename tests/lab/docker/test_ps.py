@@ -78,9 +78,7 @@ def test_the_list_follows_a_history_of_commands_on_two_hosts(lab, engines, netwo
         engines[host].docker("run", "--detach", "--name=plain", "--network=none", IMAGE, *WAIT)
         engines[host].docker("create", "--name=alone", f"--network={name}", IMAGE, *WAIT)
     engines["h2"].compose(*compose, "run", "--detach", "side", "sh", "-c", ":", env=env)
-    wait_until(
-        lambda: len(by_docker(engines, "--filter=exited=3", "--filter=status=exited")) == 2, "jobs end"
-    )
+    wait_until(lambda: len(by_docker(engines, "--filter=status=exited")) == 3, "the jobs and the one-off end")
     wait_until(lambda: len(by_docker(engines, "--filter=health=healthy")) == 2, "the apps are healthy")
     assert_same(lab, engines)
     for text in FILTERS:
