@@ -64,20 +64,19 @@ async def serve(
         Intent(store).load()
         api = Api(settings, terminals, store, audit, rate)
         servers = {local: _Server(api.app(OWNER), None)}
-        where, work = {"socket": str(unix)}, []
+        where, name, certificate = {"socket": str(unix)}, "unix", None
         if listener is not None:
             port = stack.enter_context(_tcp_socket(listener))
             servers[port] = _Server(api.app(None), listener.tls)
             host = f"[{listener.host}]" if ":" in listener.host else listener.host
             where["url"] = f"{'https' if listener.tls else 'http'}://{host}:{port.getsockname()[1]}"
             where["certificate"] = str(listener.certificate.for_clients if listener.certificate else "none")
-            if listener.certificate:
-                work.append(_report(store, listener.certificate, port.getsockname()[1], unix))
+            name, certificate = str(port.getsockname()[1]), listener.certificate
         serving = asyncio.gather(*(server.serve([bound]) for bound, server in servers.items()))
         log.info("listening", **where)
         Notifier().ready()
         try:
-            await until_one_ends(api.run(), *work)
+            await until_one_ends(api.run(), _report(store, settings.store_url, certificate, name, unix))
         finally:
             api.stopping.set()
             for server in servers.values():
@@ -87,15 +86,16 @@ async def serve(
             await store.close()
 
 
-async def _report(store: Store, certificate: Certificate, port: int, unix: Path) -> None:
-    """Renew the port's certificate and report its faults, for ever."""
+async def _report(store: Store, url: str, certificate: Certificate | None, name: str, unix: Path) -> None:
+    """Renew the port's certificate, and report its faults and those of the store's files, for ever."""
     host = socket.gethostname()
 
     async def examine() -> list[Problem]:
-        faults = inventory.faults(certificate.rows(now := time.time()), now)
-        return [fault.of(reporting.KIND, f"the API on {host}") for fault in faults]
+        now = time.time()
+        rows = [*(certificate.rows(now) if certificate else ()), *inventory.of_store_url(url, now)]
+        return [fault.of(reporting.KIND, f"the API on {host}") for fault in inventory.faults(rows, now)]
 
-    await reporting.Reporter(store, f"api/{host}:{port}", examine, file=reporting.file_beside(unix)).run()
+    await reporting.Reporter(store, f"api/{host}:{name}", examine, file=reporting.file_beside(unix)).run()
 
 
 class _Server(uvicorn.Server):

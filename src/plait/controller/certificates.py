@@ -88,15 +88,14 @@ class PoolCA:
         """Return a new key for a host, with its certificate."""
         return certificates.issue(self.identity, _SWITCH + host, now=now, days=None)
 
-    def own_problems(self, controller: str, now: float) -> list[Problem]:
-        """Return the problems of the files in `folder`, which the controller's next start needs."""
+    def own_problems(self, controller: str, now: float, *, store_url: str = "") -> list[Problem]:
+        """Return the problems of the files in `folder`, which the next start needs, and of the store's."""
         paths = _paths(self.folder)
         row = inventory.Row(
             inventory.POOL_CA, paths.certificate, paths.key, in_force=self.identity.certificate
         )
-        return [
-            fault.of(reporting.KIND, f"controller {controller}") for fault in inventory.faults([row], now)
-        ]
+        faults = inventory.faults([row, *inventory.of_store_url(store_url, now)], now)
+        return [fault.of(reporting.KIND, f"controller {controller}") for fault in faults]
 
     def problems_of_hosts(self, hosts: Mapping[str, AgentlessHost], now: float) -> list[Problem]:
         """Return the problems of the hosts whose copy of the CA ends soon."""
@@ -110,12 +109,17 @@ class PoolCA:
         return [problem for name in sorted(hosts) if not hosts[name].is_lasting for problem in problems(name)]
 
     def reporters(
-        self, store: Store, controller: str, hosts: Callable[[], Mapping[str, AgentlessHost]]
+        self,
+        store: Store,
+        controller: str,
+        hosts: Callable[[], Mapping[str, AgentlessHost]],
+        *,
+        store_url: str = "",
     ) -> list[reporting.Reporter]:
         """Return the tasks that show both kinds of problems in `plait status`. `hosts`: those of the pool."""
 
         async def own() -> list[Problem]:
-            return self.own_problems(controller, time.time())
+            return self.own_problems(controller, time.time(), store_url=store_url)
 
         async def of_hosts() -> list[Problem]:
             return self.problems_of_hosts(hosts(), time.time())

@@ -64,7 +64,7 @@ class ControllerProcess:
                     root.create_task(each) for each in (self._membership.run(), self._drive(), notifier.run())
                 ]
                 reporters = self._authority.reporters(
-                    self._store, options.name, lambda: self._membership.hosts
+                    self._store, options.name, lambda: self._membership.hosts, store_url=options.store
                 )
                 parts += (root.create_task(reporter.run()) for reporter in reporters)
                 log.info("controller listens", name=options.name, at=options.listen)

@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 PASSWORD_VARIABLE = "PLAIT_STORE_PASSWORD"
 """The environment variable that holds the password, for a URL that names a user and no password."""
 
-_TLS_OPTIONS = ("ca", "cert", "key", "verify")
+LIBPQ_NAMES = {"ca": "sslrootcert", "cert": "sslcert", "key": "sslkey"}
+"""The options that name TLS files, with the names that a PostgreSQL URL may use instead."""
+_TLS_OPTIONS = (*LIBPQ_NAMES, "verify")
 
 
 class Address(NamedTuple):
@@ -118,6 +120,12 @@ def parse(url: str, *, port: int, options: Sequence[str] = ()) -> ServerUrl:
         tls=tls,
         options=found,
     )
+
+
+def tls_files(url: str) -> dict[str, str]:
+    """Return the files that a URL names as `ca`, `cert` and `key`, without reading them."""
+    given = dict(parse_qsl(split_url(url).query))
+    return {name: file for name, alias in LIBPQ_NAMES.items() if (file := given.get(name, given.get(alias)))}
 
 
 def is_same_store(one: str, other: str) -> bool:

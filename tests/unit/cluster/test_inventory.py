@@ -60,6 +60,11 @@ def supplied(folder: Path, *, days: int = 365) -> Rows:
     return lambda now: [inventory.supplied(pair.certificate, pair.key)]
 
 
+def supplied_ca(folder: Path) -> Rows:
+    (file := folder / "store-ca.pem").write_bytes(ending_authority(NOW).certificate)
+    return lambda now: inventory.of_store_url(f"etcds://db?ca={file}", now)
+
+
 def pool_host(folder: Path) -> Rows:
     authority = certificates.without_end(ending_authority(NOW))
     return lambda now: [inventory.of_pool_host("h2", authority.certificate)]
@@ -79,6 +84,7 @@ ENDING = {
     "FORMER_API": (former_api, ["api.crt"], 820, "give this file to all clients"),
     "POOL_HOST": (pool_host, ["ca.crt"], 3650, "'plait host add h2' with its options and --replace"),
     "SUPPLIED": (supplied, ["site.crt"], 365, "have a new certificate issued"),
+    "SUPPLIED_CA": (supplied_ca, ["store-ca.pem"], 3650, "the successor of the CA 'CN=plait cluster'"),
 }
 WITHOUT_END = {"API_CA", "POOL_CA"}
 

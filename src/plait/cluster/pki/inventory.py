@@ -11,6 +11,7 @@
     POOL_CA          no end      each controller, in memory                  each controller
     POOL_HOST        no end      a person, once, if it has one               the controllers
     SUPPLIED         any time    its owner                                   the program that uses it
+    SUPPLIED_CA      any time    its owner                                   the program that uses it
 
 The certificates of HTTPS sites are Caddy's or their owners', and each proxy checks those that it serves.
 
@@ -20,16 +21,20 @@ cert-manager renew with a third left.
 
 import ssl
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from plait.cluster.files import Files, Paths
-from plait.cluster.pki import certificates
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from plait.cluster.files import Files, Paths, of_store
+from plait.cluster.pki import ca_bundles, certificates
 from plait.input_file import load_key_pair, read_pem
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.pool import HOST_FOLDER
+from plait.store.url import tls_files
 
 _RENEW = "'plait cluster renew', and check that plait-renew.timer runs"
 _JOIN_AGAIN = "'plait cluster join TOKEN', with a token from 'plait cluster token' on a manager"
@@ -70,6 +75,10 @@ FORMER_API = Kind(
 POOL_CA = Kind(_COPY_POOL, _COPY_POOL)
 POOL_HOST = Kind(_ADD_AGAIN, _ADD_AGAIN, 90)
 SUPPLIED = Kind(_ISSUE, _ISSUE)
+SUPPLIED_CA = Kind(
+    "add the successor of the CA {owner!r} to the file, and replace the certificates that the CA has signed",
+    "name a file with the CA's certificate in PEM",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +125,28 @@ def supplied(certificate: str | Path, key: str | Path) -> Row:
     return Row(SUPPLIED, Path(certificate), Path(key))
 
 
+def supplied_ca(file: str | Path, now: float, *, own: str | Path | None = None) -> Row:
+    """Return the CA of a file whose end matters (`ca_bundles.py`). `own`: the client's certificate."""
+    authority = ca_bundles.decisive(_content(file), _content(own) if own else b"", now)
+    if authority is None:
+        return Row(SUPPLIED_CA, Path(file))
+    name, pem = authority.subject.rfc4514_string(), authority.public_bytes(Encoding.PEM)
+    return Row(SUPPLIED_CA, Path(file), owner=name, in_force=pem)
+
+
+def of_client(
+    now: float, *, ca: str | Path | None = None, cert: str | Path | None = None, key: str | Path | None = None
+) -> list[Row]:
+    """Return the files that an operator has supplied for connections to a server."""
+    pair = [supplied(cert, key)] if cert and key else []
+    return [*pair, supplied_ca(ca, now, own=cert)] if ca else pair
+
+
+def of_store_url(url: str, now: float) -> list[Row]:
+    """Return the supplied files of a store's URL. A member's URL has none, see `of_member`."""
+    return [] if of_store(url) else of_client(now, **tls_files(url))
+
+
 def faults(rows: Iterable[Row], now: float) -> Iterator[Fault]:
     """Yield the faults of certificates and their keys."""
     for row in rows:
@@ -126,6 +157,13 @@ def invalid_now(rows: Iterable[Row], now: float) -> list[Fault]:
     """Return the faults of certificates that have expired or are not valid yet. It needs no right to keys."""
     outside = fault_kinds.TLS_EXPIRED, fault_kinds.TLS_NOT_YET_VALID
     return [fault for fault in faults((replace(row, key=None) for row in rows), now) if fault.kind in outside]
+
+
+def _content(file: str | Path) -> bytes:
+    """Return nothing for an unreadable file, which `faults` reports."""
+    with suppress(OSError):
+        return read_pem(file)
+    return b""
 
 
 def _signed(files: Files, kind: Kind, pair: Paths, name: str) -> Row:

@@ -6,7 +6,6 @@ import stat
 import time
 from asyncio import to_thread
 from functools import partial
-from urllib.parse import parse_qsl
 
 from plait import agentless
 from plait.agent.api.calls import call
@@ -40,14 +39,17 @@ _FAULTS_SHOWN = 5
 async def certificates(facts: Facts) -> Results:
     """Certificates are valid and fit their keys, and other users can't read these."""
     files = member_files(facts.config)
-    rows = _certificates_of(facts.config, files)
+    own = inventory.of_member(files, facts.config.host) if files else []
+    others = (row for row in _supplied(facts.config) if all(row.file != one.file for one in own))
+    rows = list(dict.fromkeys([*own, *others]))
     yield f"{', '.join(row.file.name for row in rows)} read" if rows else "none in use"
     for fault in inventory.faults(rows, time.time()):
         yield Finding(fault)
-    for key in (row.key for row in rows if row.key and os.path.exists(row.key)):
+    for key in dict.fromkeys(row.key for row in rows if row.key and os.path.exists(row.key)):
         if (mode := stat.S_IMODE(key.stat().st_mode)) & stat.S_IROTH:
             # Other programs may read a key that is not the cluster's.
-            close = partial(to_thread, key.chmod, mode & ~stat.S_IRWXO) if files else None
+            is_own = any(row.key == key for row in own)
+            close = partial(to_thread, key.chmod, mode & ~stat.S_IRWXO) if is_own else None
             yield Finding(faults.TLS_KEY_READABLE(key=key), close)
     verdict = () if isinstance(facts.cluster, Exception) else facts.cluster.overview.verdict
     for problem in (*reporting.denied_problems(), *verdict):
@@ -62,12 +64,11 @@ def member_files(config: Config) -> Files | None:
     return of_store(config.store)
 
 
-def _certificates_of(config: Config, files: Files | None) -> list[inventory.Row]:
-    if files is not None:
-        return inventory.of_member(files, config.host)
-    named = dict(parse_qsl(split_url(config.store).query))
-    pairs = ((named.get("cert"), named.get("key")), (config.tls_cert, config.tls_key))
-    return [inventory.supplied(certificate, key) for certificate, key in pairs if certificate and key]
+def _supplied(config: Config) -> list[inventory.Row]:
+    """Return the operator's files for the store and for the switch."""
+    now = time.time()
+    of_switch = inventory.of_client(now, ca=config.tls_ca, cert=config.tls_cert, key=config.tls_key)
+    return [*inventory.of_store_url(config.store, now), *of_switch]
 
 
 async def membership(facts: Facts) -> Results:

@@ -35,7 +35,7 @@ from plait.store.remote.arguments import flat_compare, flat_write
 from plait.store.remote.connection import ANSWER_TIMEOUT_S, HISTORY_BYTES, Connection, reason_of
 from plait.store.remote.servers import WRONG_LOGIN, Servers
 from plait.store.remote.store import RemoteStore
-from plait.store.url import Address, ServerUrl, parse
+from plait.store.url import LIBPQ_NAMES, Address, ServerUrl, parse
 
 PORT = 5432
 SCHEMA_VERSION = 1
@@ -104,7 +104,7 @@ def open_store(text: str) -> Driver:
 
 def _from_libpq(text: str) -> str:
     """Translate libpq's options for TLS. Unlike there, `require` verifies the server."""
-    for theirs, ours in (("sslrootcert", "ca"), ("sslcert", "cert"), ("sslkey", "key")):
+    for ours, theirs in LIBPQ_NAMES.items():
         text = re.sub(f"(?<=[?&]){theirs}=", f"{ours}=", text)
     mode = "(?<=[?&])sslmode=(?:require|verify-(ca|full))"
     text, is_tls = re.subn(mode, lambda found: f"verify={found[1] or 'full'}", text)

@@ -8,6 +8,7 @@ import re
 import stat
 from base64 import b64decode
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import lru_cache
 
 from cryptography import x509
@@ -16,6 +17,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
+from plait.cluster.pki import inventory
 from plait.features.https.faults import OWN_UNUSABLE
 from plait.features.https.proxy.caddy_config import OwnCertificate
 from plait.input_file import read_pem
@@ -27,6 +29,7 @@ _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----([^-]*(?:-[^-]+)*)(-----END \
 _CURVES = "secp256r1", "secp384r1", "secp521r1"
 """Those with which Go's crypto/tls signs."""
 _MIN_RSA_BITS = 2048
+_SET_UP = "run 'plait proxy setup --ca-file FILE' with the present certificate of the CA"
 _DAMAGE = (
     *(ValueError, TypeError, KeyError, UnsupportedAlgorithm, InternalError),
     *(x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType),
@@ -36,6 +39,12 @@ _PEM = serialization.Encoding.PEM
 
 class UnusableCertificate(Exception):
     """Its text is the reason."""
+
+
+def ca_file_faults(file: str | None, now: float) -> list[Fault]:
+    """Return the faults of the copy of `--ca-file`, without which Caddy renews no certificate."""
+    rows = [replace(inventory.supplied_ca(file, now), kind=inventory.Kind(_SET_UP, _SET_UP))] if file else []
+    return list(inventory.faults(rows, now))
 
 
 def read_certificates(pairs: Iterable[tuple[str, str]]) -> tuple[list[OwnCertificate], list[Fault]]:

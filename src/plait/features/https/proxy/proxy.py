@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime
 from functools import partial
-from time import monotonic
+from time import monotonic, time
 
 import structlog
 
@@ -25,7 +25,7 @@ from plait.features.https.model import HttpRoute, ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
 from plait.features.https.proxy.caddy_config import Configuration, OwnCertificate, host_names
-from plait.features.https.proxy.certificates import read_certificates
+from plait.features.https.proxy.certificates import ca_file_faults, read_certificates
 from plait.features.https.proxy.checks import BackendChecks, ReportWriter
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Wiring
 from plait.features.https.proxy.ports import ProxyPorts, interface_in
@@ -292,7 +292,8 @@ class Proxy:
             )
             for name in lacking
         }
-        self._report_sites(plan, of_names | self._refused(), [*unusable, *self._own_faults()])
+        of_files = [*unusable, *self._own_faults(), *ca_file_faults(settings.ca_file, time())]
+        self._report_sites(plan, of_names | self._refused(), of_files)
         return ""
 
     def _refused(self) -> dict[str, Fault]:
