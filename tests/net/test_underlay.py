@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from plait.agent.engine import Engine
-from plait.agent.switch.underlay import UnderlayNeighbours
+from plait.agent.switch.underlay import UnderlayNeighbours, resolve_next_hops
 from plait.model.entities import LiveHost, Transport
 from plait.model.view.records import Change, Tunnels
 from plait.net import namespaces
@@ -53,3 +53,30 @@ def test_a_host_that_was_known_before_there_were_tunnels_is_found_by_them(switch
         switch.ip("link", "set", "br-ex", "up")
         switch.ip("ntable", "change", "name", "arp_cache", "dev", "br-ex", "retrans", "10")
         namespaces.inside(switch.netns, lambda: asyncio.run(first_the_host_then_a_tunnel()))
+
+
+@pytest.mark.parametrize(
+    ("here", "there"), [(HERE, THERE), ("2001:db8::1", "2001:db8::2")], ids=["IPv4", "IPv6"]
+)
+def test_tunnels_learn_a_neighbour_that_the_kernel_knows_already(switch: Any, here: str, there: str) -> None:
+    """So it is after the switch's entry has expired, or if the first answer came before the tunnel."""
+    for bridge in ("br-ex", "br-int"):
+        switch.vsctl("add-br", bridge, "--", "set", "bridge", bridge, "datapath_type=netdev")
+    options = ("type=vxlan", f"options:remote_ip={there}")
+    switch.vsctl("add-port", "br-int", "tunnel", "--", "set", "interface", "tunnel", *options)
+    length = "64" if ":" in here else "24"
+
+    def is_found() -> bool:
+        namespaces.inside(switch.netns, lambda: asyncio.run(resolve_next_hops(here, "br-ex", [there])))
+        return there in switch.appctl("tnl/neigh/show")
+
+    with switch.endpoint("underlay", f"{there}/{length}"):
+        switch.vsctl("add-port", "br-ex", "underlay")
+        switch.vsctl("--timeout=15", "wait-until", "interface", "underlay", "ofport>0")
+        switch.ip("address", "add", f"{here}/{length}", "dev", "br-ex")
+        switch.ip("link", "set", "br-ex", "up")
+        wait_for(is_found, "tunnels know the other host")
+        wait_for(lambda: "REACHABLE" in switch.ip("neigh", "show", there), "the kernel knows it")
+        switch.appctl("revalidator/purge")  # The switch would learn again from a cached answer.
+        switch.appctl("tnl/neigh/flush")
+        wait_for(is_found, "tunnels know the other host again")

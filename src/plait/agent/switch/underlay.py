@@ -19,13 +19,14 @@ from plait.agent.part import Part, UnderlayPart
 from plait.model.entities import LiveHost
 from plait.model.view.needs import collectors
 from plait.model.view.records import Key, RemotePrefix
-from plait.net import programs, source_address
+from plait.net import links, programs, source_address
 from plait.net.netlink import device_with_address
 from plait.net.source_address import ANY_HOST, source_towards
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import Underlay
 from plait.store.open import split_url
 from plait.tasks import wait_at_most
+from plait.wire.resolution import Sender, encode_question
 
 log = structlog.get_logger("plait.underlay")
 
@@ -144,7 +145,10 @@ class UnderlayNeighbours(UnderlayPart):
 async def resolve_next_hops(address: str, device: str, vteps: Iterable[str]) -> None:
     """Make the kernel ask for the next hops of VTEPs, from a local address at a device."""
     _resolve(address, vteps)
-    await _probe(device)
+    neighbours = await _learned_neighbours(device)
+    await _probe(device, neighbours)
+    if ":" in address:
+        _solicit(address, device, neighbours)
 
 
 def _resolve(address: str, vteps: Iterable[str]) -> None:
@@ -158,10 +162,7 @@ def _resolve(address: str, vteps: Iterable[str]) -> None:
                 sender.sendto(b"", (vtep, DISCARD_PORT))
 
 
-async def _probe(device: str) -> None:
-    """A kernel that knows a neighbour already does not ask: have it probe all of them
-    (ip-neighbour(8)).
-    """
+async def _learned_neighbours(device: str) -> list[_Neighbour]:
     listed = await _run_ip("-j", "neigh", "show", "dev", device)
     try:
         neighbours = msgspec.json.decode(listed or "[]", type=list[_Neighbour])
@@ -169,14 +170,33 @@ async def _probe(device: str) -> None:
         log.warning(
             "output of 'ip neigh' can't be parsed, so underlay neighbours are not probed", reason=str(error)
         )
-        return
+        return []
+    return [neighbour for neighbour in neighbours if neighbour.is_learned]
+
+
+async def _probe(device: str, neighbours: Iterable[_Neighbour]) -> None:
+    """A kernel that knows a neighbour already does not ask: have it probe all of them (ip-neighbour(8))."""
     lines = [
         f"neigh replace {neighbour.dst} lladdr {neighbour.lladdr} dev {device} nud probe"
         for neighbour in neighbours
-        if neighbour.is_learned
     ]
     if lines:
         await _run_ip("-force", "-batch", "-", stdin="\n".join(lines))
+
+
+def _solicit(address: str, device: str, neighbours: Iterable[_Neighbour]) -> None:
+    """Ask the IPv6 neighbours for an answer with their MAC, without which the switch learns nothing.
+
+    The answer to the kernel's probe may lack it, but not the answer to a multicast solicitation (RFC 4861,
+    7.2.4). The frame goes to the neighbour's own MAC (RFC 6085), so that the link does not flood it.
+    """
+    kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
+    with suppress(OSError), socket.socket(socket.AF_PACKET, kind) as wire:
+        sender = Sender(links.mac(device), address.partition("%")[0])
+        for neighbour in neighbours:
+            if ":" in neighbour.dst and neighbour.lladdr is not None:
+                to = bytes.fromhex(neighbour.lladdr.replace(":", ""))
+                wire.sendto(to + encode_question(sender, neighbour.dst)[len(to) :], (device, 0))
 
 
 async def _run_ip(*arguments: str, stdin: str = "") -> str:
