@@ -285,6 +285,8 @@ def test_the_port_of_a_host_itself_is_refused(site: Site) -> None:
     lab.host("h2").kill_agent(signal.SIGTERM)
     lab.start_agents(host_networks="joined")
     wait_until(lambda: "10.9.0." in lab.host("h2").run("ip", "address"), "the host is in the network")
+    assert "port 'host-h2-joined' is host 'h2' itself" in site.refusal("host-h2-joined:22")
+    # Not earlier: when the subnet reaches its view, the agent checks its port and replaces an edited one.
     lab.frontend.run(lambda intent: intent.ports.set("host-h2-joined", name="harmless", groups=()))
     assert "port 'harmless' is host 'h2' itself" in site.refusal("harmless:22")
 
