@@ -70,7 +70,12 @@ def test_networks_that_the_last_release_has_adopted_change_end_and_are_undone(h1
         prune(h1)
         wait_until(lambda: "idle" in h1.drivers(), "that release restores every network", timeout_s=60)
         h1.engine.host.ask("adopted")
+    # The agent notices only edits after its first reading, which shows by the end of this fault.
+    hidden = (tmp_path / "blog").rename(tmp_path / "hidden")
     restart_agent()
+    h1.expect("would go unnoticed")
+    hidden.rename(tmp_path / "blog")
+    wait_until(lambda: "would go unnoticed" not in h1.status(), "the agent has read the files", timeout_s=60)
     close_and_remove(h1, tmp_path / "blog")
     h1.adopt("--undo", "--all")
     assert h1.bridges() == bridges
