@@ -66,6 +66,17 @@ async def test_a_start_that_never_ends_is_stored_and_delays_no_later_one(intent,
 
 
 @in_cluster()
+async def test_a_burst_is_finished_with_its_last_stalled_start_or_after_a_bounded_time(intent, h1, h2):
+    port = await begin(h1, 1)
+    await asyncio.wait_for(h1.own.burst.finished(), LONGEST_S + AT_ONCE_S)
+    finished = asyncio.create_task(h1.own.burst.finished())
+    await asyncio.sleep(2 * NEXT_CALL_S)
+    assert not finished.done()
+    await h1.own.intent("default").ports.set(port.id, aliases=("c1",))
+    await asyncio.wait_for(finished, AT_ONCE_S)
+
+
+@in_cluster()
 @pytest.mark.ci
 async def test_starts_that_never_pause_are_stored(intent, h1, h2):
     starts = asyncio.gather(*(start(h1, number, 0.5 * number) for number in range(40)))

@@ -245,6 +245,7 @@ class Driver:
             announces_backends=self.own.has_gossip,
         )
         self.own.on_stored = self.reporting.repeat
+        self.presence.burst_over = self.own.burst.finished
         self.reporting.statuses.can_wait = self.own.is_unstored
         self.parts.add(
             BarrierReport(engine, self.parts, self.switch, self.rundir, on_confirmed=self.presence.confirm),

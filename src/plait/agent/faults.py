@@ -33,6 +33,7 @@ class Faults:
 
     def __init__(self, host: str) -> None:
         self.on_change: Callable[[tuple[Problem, ...]], None] = lambda problems: None
+        self.on_containers: Callable[[], None] = lambda: None
         self.reported: tuple[Problem, ...] = ()
         self.containers = NO_CONTAINERS
         self._host = host
@@ -63,7 +64,7 @@ class Faults:
     def set_containers(self, report: ContainerReport) -> None:
         if report != self.containers:
             self.containers = report
-            self.on_change(self.reported)
+            self.on_containers()
 
     # -- components
 

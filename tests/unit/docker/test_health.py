@@ -115,7 +115,7 @@ async def test_a_new_container_counts_as_being_deployed_until_its_time_is_over(m
     monkeypatch.setattr("time.time", lambda: DEPLOY_S - 0.001)
     host.sees(inspected("created", started=0))
     assert faults.health().deploying == ("shop/db",)
-    faults.on_change = lambda problems: changed.set()
+    faults.on_containers = changed.set
     monkeypatch.setattr("time.time", lambda: DEPLOY_S)
     await asyncio.wait_for(changed.wait(), 30)
     assert faults.health().deploying == ()

@@ -7,6 +7,7 @@ and waits for no timer. The times only bound the wait for a start that never end
 
 import asyncio
 from collections.abc import Collection
+from contextlib import suppress
 
 from plait.agent.replica.records import ReplicaRecords
 from plait.intent.commit import spares
@@ -31,6 +32,8 @@ class Burst:
         self._unfinished: set[str] = set()
         """The keys of the last burst's ports that Docker is still building, even if they have stalled."""
         self._is_shorter = asyncio.Event()
+        self._are_built = asyncio.Event()
+        self._are_built.set()
 
     def note(self, changed: Collection[str]) -> None:
         """Take the keys that have changed in the records."""
@@ -60,6 +63,7 @@ class Burst:
         timeout_s = _timeout_s(self._records.find(Port, key))
         self._deadlines[key] = now + timeout_s
         (self._unfinished.add if timeout_s == NEXT_CALL_S else self._unfinished.discard)(key)
+        (self._are_built.clear if self._unfinished else self._are_built.set)()
 
     async def over(self) -> None:
         """Return once no start is under way, or after `LONGEST_S`."""
@@ -68,6 +72,13 @@ class Burst:
         while (left_s := min(latest, self._ends_at) - clock()) > 0 and not self._owes_address():
             self._is_shorter.clear()
             await wait_at_most(self._is_shorter, left_s)
+
+    async def finished(self) -> None:
+        """As `over`, but also wait for starts that have stalled, as they do on a busy host."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LONGEST_S):
+                await self._are_built.wait()
+                await self.over()
 
     def _owes_address(self) -> bool:
         """Whether a command or another host waits for one of this host's spare addresses."""

@@ -8,6 +8,9 @@ down leaves at once.
 A lease that has outlasted an outage is kept, and so are its records: every host reads each host's record, so
 writing them all again would cost the store a message for each pair of hosts.
 
+The report of the host's containers changes with each start, so it waits for the end of a burst of starts.
+Any other change, such as a fault, is written at once, with the report as it is then.
+
 A name belongs to one agent. The store shows that it is taken: by a live record with another underlay address,
 and a health record, which only a running agent has. A second agent with the name logs this, waits, and writes
 nothing.
@@ -18,7 +21,7 @@ host's record under a lease of `stopped_ttl_s`.
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -48,7 +51,7 @@ from plait.store.api import (
 )
 from plait.store.lease import LeaseKeeper
 from plait.store.reads import read_item
-from plait.tasks import wait_at_most
+from plait.tasks import until_one_ends, wait_at_most
 
 log = structlog.get_logger("plait.presence")
 
@@ -112,6 +115,9 @@ class Presence(Part):
         self._is_check_due = False
         self.faults.on_component(lambda name: self._wake.set())
         self.faults.on_change = lambda problems: self._wake.set()
+        self._containers_changed = asyncio.Event()
+        self.faults.on_containers = self._containers_changed.set
+        self.burst_over: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
 
     def appear(self, live: LiveHost) -> None:
         """Set the host's record, which other hosts need to reach it."""
@@ -140,6 +146,15 @@ class Presence(Part):
 
     async def run(self) -> None:
         """Run for ever."""
+        await until_one_ends(self._stay_registered(), self._wake_after_bursts())
+
+    async def _wake_after_bursts(self) -> None:
+        while await self._containers_changed.wait():
+            await self.burst_over()
+            self._containers_changed.clear()
+            self._wake.set()
+
+    async def _stay_registered(self) -> None:
         clock = asyncio.get_running_loop().time
         async for retry in Retry():
             entered_at = clock()

@@ -12,7 +12,7 @@ from tests.unit.agent.scene import running
 from plait.agent.report.presence import NAME, Presence
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.model import codec
-from plait.model.entities import Health, Host, LiveHost
+from plait.model.entities import ContainerReport, Health, Host, LiveHost
 from plait.store import keys
 from plait.store.api import Committed, Compare, Conflict, Delete, LeaseId, Put, Store, Write
 from plait.store.memory import MemoryStore
@@ -278,3 +278,20 @@ async def test_a_stopped_agent_leaves_the_time_until_it_runs_again() -> None:
         since = (await silent_among(store, ["h1"]))["h1"]
         assert since is not None
         assert began <= since <= time.time()
+
+
+async def test_the_report_of_containers_waits_for_the_end_of_a_burst_but_a_fault_does_not() -> None:
+    store, is_over = MemoryStore(), asyncio.Event()
+    present = presence(store)
+    present.burst_over = is_over.wait
+    async with running(present.run()):
+        await until_stands(store, keys.health("h1"), HEALTH)
+        for name in "abc":
+            present.faults.set_containers(ContainerReport(one_offs=(name,)))
+            for _ in range(50):
+                assert await found(store, keys.health("h1")) == HEALTH
+        present.faults.set_state("disk", "full")
+        await until_stands(store, keys.health("h1"), codec.encode(present.faults.health()))
+        present.faults.set_containers(ContainerReport(one_offs=("d",)))
+        is_over.set()
+        await until_stands(store, keys.health("h1"), codec.encode(present.faults.health()))
