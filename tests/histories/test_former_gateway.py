@@ -386,6 +386,21 @@ async def test_a_recreated_container_does_not_evade_a_rule_for_the_bridge(host):
     assert (await is_closed(host), "container-no-egress" in faults(host)) == (False, False)
 
 
+@pytest.mark.parametrize("is_readable", [True, False])
+@in_virtual_time
+async def test_a_new_container_is_held_back_by_a_rule_for_its_port_or_an_unread_firewall(host, is_readable):
+    async def rules_for_gateway(prefixes, ports):
+        if not is_readable:
+            raise OSError("no nft")
+        return [f"-A INPUT --dport {port.host_port} -j DROP" for port in ports]
+
+    host.bridge.rules_for_gateway = rules_for_gateway
+    await start(host, "front")
+    assert await is_closed(host) != is_readable
+    shop = await start(host, "front", name="shop", published=8080)
+    assert ("firewall" in shop.error, await host.published()) == (True, {})
+
+
 @in_virtual_time
 async def test_a_container_that_is_held_back_is_no_problem_if_another_driver_gives_it_egress(host):
     host.bridge.rules = ["-A INPUT -i docker_gwbridge -j DROP"]

@@ -17,6 +17,7 @@ from plait.model.codec import encode
 from plait.model.container_records import ContainerRecord, PortRange
 from plait.model.docker import DockerNetwork, NetworkDefinition
 from plait.model.entities import ContainerReport, Health, RunState, ServiceReport
+from plait.operations.operation import Context
 from plait.operations.project import applications
 from plait.store import keys
 from plait.store.api import Delete, Put
@@ -298,6 +299,16 @@ def test_an_end_on_one_host_leaves_the_namesake_and_its_placement(plait, refused
     assert finish_end(plait) == ended_hosts(plait) == []
     shown = plait.ok("application", "show", "wiki", "-o", "json").json
     assert (shown["hosts"], shown["is_placed"]) == (["h1"], is_placed)
+
+
+@pytest.mark.parametrize("is_admin", [True, False])
+def test_a_member_s_preview_of_an_end_shows_only_its_project(plait, monkeypatch, is_admin) -> None:
+    others = container("wiki-blue-1", project="blue"), container("wiki-bridged-1", project="")
+    plait.put(*stored(container("wiki-db-1"), container("wiki-proxy-1", is_shared=True), *others))
+    plait.ok("application", "place", "wiki", "db", "h1")
+    monkeypatch.setattr(Context, "is_admin", is_admin)
+    shown = re.findall(r"wiki-(\w+)", plait("application", "end", "wiki", "--dry-run").out)
+    assert shown == (["blue", "bridged", "db", "proxy"] if is_admin else ["db"])
 
 
 def test_an_end_takes_no_single_host_out_of_a_placement(plait, refused) -> None:

@@ -233,6 +233,14 @@ def test_dockers_own_rules_for_the_bridge_are_not_missed():
     assert not any(missed_rules(Firewall([table], ["172.18.0.0/16"], {4: "eth0"}), ["10.0.0.0/24"], ()))
 
 
+def test_an_unread_firewall_is_an_error_on_a_host_with_the_bridge(monkeypatch):
+    route = gateway_firewall.links.Reached("172.18.0.0/16", "docker_gwbridge", True, False)
+    monkeypatch.setattr(listing, "read", lambda: [dataclasses.replace(iptables("filter"), error="no nft")])
+    monkeypatch.setattr(gateway_firewall.links, "in_any_table", lambda: [route])
+    with pytest.raises(OSError, match="no nft"):
+        gateway_firewall.read()
+
+
 def test_no_rule_is_missed_on_a_host_without_the_bridge(monkeypatch):
     tables = [iptables("filter", "INPUT -p tcp --dport 8080 -j DROP", tool="ip6tables")]
     monkeypatch.setattr(listing, "read", lambda: tables)

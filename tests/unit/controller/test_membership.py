@@ -14,10 +14,11 @@ from plait.cluster.files import Paths
 from plait.cluster.pki.certificates import DAY_S
 from plait.controller.certificates import PoolCA
 from plait.controller.targets import Roster, Rosters
-from plait.intent.cluster.controllers import admit_running, retire
+from plait.intent.cluster.controllers import admit_running, end_obsolete, retire
 from plait.intent.cluster.host_states import read_pool
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
+from plait.model.pool import PoolMember
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreUnavailable
 from plait.store.follow import follow
@@ -153,3 +154,13 @@ async def test_obsolete_targets_end_with_the_last_host_that_may_have_them(
     await scene.store.commit([], [Delete(keys.agentless("away"))])
     await until_awaited()
     assert ("c2" in (await read_pool(scene.store)).members) != is_retired
+
+
+async def test_a_retired_member_that_has_run_again_is_not_ended_by_an_outdated_reading(scene: Scene) -> None:
+    key, member = keys.pool_member("c1"), PoolMember(name="c1", targets=("ssl:a:1", "ssl:a:2"))
+    await scene.store.commit([], [Put(key, encode(member))])
+    await retire(scene.store, "c1")
+    outdated = await read_pool(scene.store)
+    await scene.store.commit([], [Put(key, encode(member))])
+    await end_obsolete(scene.store, outdated, {})
+    assert (await read_pool(scene.store)).members == {"c1": member}

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -153,3 +154,13 @@ def test_a_switch_has_one_target_for_each_running_controller_in_any_history(seed
             members, retired = members - {name}, retired | {name}
         else:
             running, members, retired = running | {name}, members | {name}, retired - {name}
+
+
+async def test_a_switch_lacks_a_reused_target_but_no_retired_one_that_it_has_to_keep() -> None:
+    id, lacked = Uuid("00000000-0000-0000-0000-000000000000"), []
+    found = Mock(rows=[{"_uuid": id, "target": "r", "is_connected": True}])
+    transact = AsyncMock(return_value=(Mock(rows=[{"manager_options": id}]), found))
+    targets = SwitchTargets(Mock(database=AsyncMock(return_value=Mock(transact=transact))), "b", grace_s=15)
+    targets.on_lacking = lacked.append
+    targets.follow(Rosters(replace(roster("a", "a", "a", "rs"), reused=frozenset("a"))))
+    assert (await targets.reconcile(), lacked) == (False, [{"a", "s"}])

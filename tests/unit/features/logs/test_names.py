@@ -114,3 +114,9 @@ def test_only_an_admin_learns_that_a_name_has_containers_in_another_project():
         with pytest.raises(IntentError) as refusal:
             selected("web", blue, scope=scope)
         assert ("blue" in str(refusal.value)) == scope.is_admin
+
+
+def test_a_member_gets_no_note_about_a_namesake_outside_of_its_project():
+    records = record("1111", "shop-api-1"), record("2222", "shop-api-1", host="h9", project="")
+    for is_admin in (True, False):
+        assert bool(Selection(["api"], records, Scope("default", is_admin)).notes) == is_admin
