@@ -11,7 +11,7 @@ from plait.agent.api.calls import listening
 from plait.agent.driver import Driver, Extension
 from plait.agent.engine import Engine
 from plait.agent.faults import STARTING
-from plait.agent.free_memory import FreeMemory
+from plait.agent.free_memory import FreeMemory, share_one_arena
 from plait.agent.health.checks import HealthChecks
 from plait.agent.health.published import PublishedListeners
 from plait.agent.host_uplink.health_ports import HealthPorts
@@ -91,6 +91,7 @@ async def run(
 
     Raises StoreError, or OSError for the state directory. The message includes the remedy.
     """
+    share_one_arena()
     async with closed_after(open_store(config.store)) as opened:
         store = around_store(config.store, opened)
         vtep = await choose_vtep(config, store, Vtep(underlay_address))

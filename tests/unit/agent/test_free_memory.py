@@ -2,6 +2,8 @@
 
 import asyncio
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -22,6 +24,31 @@ def test_free_pages_between_used_ones_are_returned() -> None:
     before_kb = resident_kb()
     free_memory.trim()
     assert before_kb - resident_kb() > 10_000
+
+
+READERS = """
+import re, threading
+from plait.agent import free_memory
+
+def resident_kb():
+    free_memory.trim()
+    return int(re.findall(r"RssAnon:\\s+(\\d+)", open("/proc/self/status").read())[0])
+
+def read():
+    len(b"x" * size)
+    all_alive.wait()
+
+free_memory.share_one_arena()
+size, all_alive = 1 << 20, threading.Barrier(8)
+len(b"x" * 2 * size)  # From now on, glibc maps no buffer of that size on its own.
+before_kb, threads = resident_kb(), [threading.Thread(target=read) for _ in range(8)]
+[thread.start() for thread in threads], [thread.join() for thread in threads]
+print(resident_kb() - before_kb)
+"""
+
+
+def test_threads_keep_no_buffer_that_they_have_freed() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", READERS])) < 1000
 
 
 def test_a_burst_is_followed_by_one_trim(monkeypatch: pytest.MonkeyPatch) -> None:
