@@ -44,8 +44,8 @@ from plait.model.policy import GROUPS_CONTAINERS, Group
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, screened
 from plait.store.api import Item, Store
-from plait.store.reads import read_all, readable
-from plait.store.relations import ports_of_backends
+from plait.store.reads import portions, read_all, readable
+from plait.store.relations import PUBLICATION, ports_of_backends
 
 PUBLISHED = "published"
 """The kind of the problems of published ports."""
@@ -260,8 +260,25 @@ async def service_problems(
     resting = await _without_containers(store, states, without_reports(living.values()))
     judged = (state for state in states if state.service.id not in resting)
     problems = [problem for state in judged if (problem := _service_problem(state, reports))]
+    retired = (state.service for state in states if state.service.id in resting and state.service.is_retired)
+    problems += await _still_published(store, list(retired))
     by_address = [state for state in states if any(member.backend.port is None for member in state.backends)]
     return problems + (await _unrouted_backend_problems(store, by_address) if by_address else [])
+
+
+async def _still_published(store: Store, retired: Sequence[Service]) -> list[Problem]:
+    """Return a notice for each of these services that an operator's published port keeps."""
+    notices = []
+    for portion in portions(retired):
+        uses = await store.snapshots([keys.used.prefix(service.id, PUBLICATION) for service in portion])
+        for service in (service for service, own in zip(portion, uses, strict=True) if own.items):
+            project = "" if service.project == DEFAULT_PROJECT else f" --project {service.project}"
+            fault = fault_kinds.SERVICE_EMPTY(service=service.name, options=project).with_remedy(
+                "its published port stays: start a container with its label, or run "
+                f"'plait service delete {service.name} --force{project}'"
+            )
+            notices.append(replace(fault.of(Service.kind, service.name, service.project), is_notice=True))
+    return notices
 
 
 async def _without_containers(store: Store, states: Sequence[ServiceState], older: set[str]) -> set[str]:

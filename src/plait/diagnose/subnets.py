@@ -22,18 +22,22 @@ async def subnet_notices(store: Store) -> list[Problem]:
     for key, item in claims.items.items():
         if holder(item.value) is None:
             used.setdefault(key.removeprefix(keys.ADDRESSES).partition("/")[0], {})[key] = item
+    subnets = list(readable(Subnet, {k: item for k, item in networks.items.items() if keys.is_subnet(k)}))
+
+    def is_filling(*together: Subnet) -> bool:
+        enough = NEARLY_FULL * sum(addresses.space(subnet).size for subnet in together)
+        if sum(len(used.get(subnet.id, {})) for subnet in together) < enough:
+            return False
+        return sum(len(in_pool(subnet, used.get(subnet.id, {}))) for subnet in together) >= enough
+
     notices, census = [], None
-    for subnet in readable(
-        Subnet, {key: item for key, item in networks.items.items() if keys.is_subnet(key)}
-    ):
-        size, own = addresses.space(subnet).size, used.get(subnet.id, {})
-        if (
-            size <= TINY
-            or len(own) < NEARLY_FULL * size
-            or len(owners := in_pool(subnet, own)) < NEARLY_FULL * size
-        ):
+    for subnet in filter(is_filling, subnets):
+        if (size := addresses.space(subnet).size) <= TINY:
             continue
-        holders = await address_holders(store, subnet, owners)
+        holders = await address_holders(store, subnet, owners := in_pool(subnet, used[subnet.id]))
+        siblings = (s for s in subnets if (s.network, s.version) == (subnet.network, subnet.version))
+        if not holders.is_docker_pool and not is_filling(*siblings):
+            continue  # New ports get the addresses of another subnet.
         network = next(readable(Network, below(networks.items, keys.network(subnet.network))), None)
         remedy = holders.remedy(network.name if network else subnet.network)
         if holders.has_idle_services:

@@ -22,7 +22,7 @@ from plait.intent.label_objects import end_unused
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_port
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS
-from plait.model.docker import DockerNetwork
+from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import LiveHost
 from plait.model.grants import Grant
 from plait.model.label_needs import LabelNeed, LabelReport
@@ -121,6 +121,16 @@ async def test_only_an_object_that_an_operator_has_built_on_stays(case):
     assert await left(intent) == staying
     for service in await intent.services.list():
         assert service.is_retired == (case not in ("backend", "swarm", "command"))
+
+
+@pytest.mark.parametrize(("case", "count"), [("published port", 1), ("alias", 0)])
+async def test_a_published_port_that_has_outlasted_its_containers_is_a_notice(case, count):
+    intent = await project()
+    await declare(intent, "shop")
+    await BUILT_ON[case][0](intent)
+    await end_unused(intent)
+    found = [problem for problem in (await overview(intent.store)).others if problem.kind == "service"]
+    assert [p.is_notice and "service delete shop --force" in p.remedy for p in found] == [True] * count
 
 
 async def test_a_label_keeps_its_network_s_service_or_else_one_that_a_router_may_join():
@@ -299,6 +309,18 @@ async def test_the_notice_and_the_refusal_name_the_holders_of_a_subnet_s_address
     assert str(refusal.value) == f"{problem}: {remedy}"
     await dock(intent, "h1")
     assert "without the report of 1 host (h1)" in (await subnet_notices(intent.store))[0].remedy
+
+
+async def test_a_further_subnet_is_no_remedy_for_a_docker_network():
+    intent = await project("10.0.0.0/28")
+    for _ in range(13):
+        port = await intent.ports.create(PortSpec(network="web"))
+    await intent.subnets.create("web", "10.0.1.0/28")
+    assert await subnet_notices(intent.store) == []
+    pools = (DockerPool("pool", port.addresses[0].subnet, "10.0.0.0/28"),)
+    await write_docker(intent.store, DockerNetwork(host="h1", id="0" * 64, network=port.network, pools=pools))
+    (notice,) = await subnet_notices(intent.store)
+    assert notice.remedy.startswith("remove containers, or remove the Docker network on each host")
 
 
 async def test_a_tiny_subnet_that_is_full_is_no_notice():

@@ -17,17 +17,21 @@ from plait.store.reads import Items, portions, read_all, readable
 class AddressHolders(NamedTuple):
     """`text` is like "9 services without backends (pr-1, pr-2, pr-3, ...), 3 ports and 1 router".
 
-    `has_idle_services`: some of them are services without backends.
+    `has_idle_services`: some of them are services without backends. `is_docker_pool`: a Docker network takes
+    its addresses from this subnet, and can't be given a further one.
     """
 
     text: str
     has_idle_services: bool
+    is_docker_pool: bool
 
     def remedy(self, network: str) -> str:
         """`network`: the name of the subnet's network."""
-        unused = (
-            "remove stopped containers, delete unused services" if self.has_idle_services else "delete ports"
-        )
+        unused = "remove containers" if self.is_docker_pool else "delete ports"
+        if self.has_idle_services:
+            unused = "remove stopped containers, delete unused services"
+        if self.is_docker_pool:
+            return f"{unused}, or remove the Docker network on each host, and create it with a larger subnet"
         return f"{unused}, or 'plait subnet create PREFIX --network {network}'"
 
 
@@ -60,7 +64,9 @@ async def address_holders(store: Reader, subnet: Subnet, owners: Collection[byte
     parts = [counted(count, kind) for kind, count in counts.most_common() if count]
     if idle:
         parts.insert(0, some("service", idle).replace(" (", " without backends (", 1))
-    return AddressHolders(" and ".join(filter(None, (", ".join(parts[:-1]), *parts[-1:]))), bool(idle))
+    text = " and ".join(filter(None, (", ".join(parts[:-1]), *parts[-1:])))
+    docked = (await store.snapshot(keys.docked.prefix(subnet.network))).items.values()
+    return AddressHolders(text, bool(idle), any(subnet.id.encode() in item.value.split() for item in docked))
 
 
 async def _without_backends(store: Reader, services: list[Service]) -> list[str]:
