@@ -105,8 +105,9 @@ async def answer(
         view = replace(view, reason=REMOVED)
     if view is None:
         raise error
+    cause = Message.quoting(error).problem
+    view = view.after_failure(cause)
     if not is_question:
-        cause = Message.quoting(error).problem
         raise StoreUnavailable(
             f"'plait {operation.path}' needs the store, but {cause}; {view.outage}", view.remedy
         )
@@ -114,7 +115,7 @@ async def answer(
     session.agent_view, session.intent = view, Intent(store, project=session.project)
     if operation.path == "status":
         return await operation.work(session, **values)
-    for line in (f"{view.outage}: {view.remedy}", *view.caveats()):
+    for line in (view.warning, *view.caveats()):
         session.remark(f"plait: warning: {line}")
     try:
         result = await operation.work(session, **values)

@@ -13,6 +13,7 @@ from plait.model.codec import encode
 from plait.model.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Compare, Put, Revision, Snapshot, StoreError, Write
+from plait.store.certificate_errors import certificate_remedy
 from plait.store.memory import MemoryStore
 
 CALL = "without_store"
@@ -47,6 +48,8 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
     def remedy(self) -> str:
         if self.reason == REMOVED:
             return REJOIN
+        if remedy := certificate_remedy(self.reason):
+            return remedy
         if self.newest_copy:
             return f"{CLUSTER_RECOVERY}; {self.newest_copy} has the newest copy"
         return CLUSTER_RECOVERY if self.is_cluster else RECOVERY
@@ -59,6 +62,20 @@ class AgentView(msgspec.Struct, frozen=True, kw_only=True):
             hosts[_HOSTS_SHOWN:] = [f"and {more} more"]
         cause = REMOVED if self.reason == REMOVED else f"the store is unreachable{self.since_text}"
         return ", ".join([cause, *hosts])
+
+    @property
+    def warning(self) -> str:
+        """The outage and its remedy, with the reason if the store runs."""
+        reason = f"; {self.reason}" if certificate_remedy(self.reason) else ""
+        return f"{self.outage}{reason}: {self.remedy}"
+
+    def after_failure(self, cause: str) -> "AgentView":
+        """Return the view for a command that has just failed with `cause`.
+
+        The agent's reason is as old as the outage, and the store may have started or stopped since.
+        """
+        is_alike = certificate_remedy(cause) == certificate_remedy(self.reason)
+        return self if is_alike or self.reason == REMOVED else msgspec.structs.replace(self, reason=cause)
 
     @property
     def since_text(self) -> str:

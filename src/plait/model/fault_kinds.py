@@ -153,11 +153,13 @@ MORE_FAULTS = _warning(
 REFUSED_RECORD = FaultKind(
     "record-refused",
     "the record of {name} is refused ({reason})",
-    "upgrade this host, or repair the record ('plait audit')",
+    "upgrade the reporting host, or repair the record ('plait audit')",
     subject="{name}",
 )
 REFUSED_ANNOUNCEMENT = FaultKind(
-    "announcement-refused", "{refusal}", "upgrade this host, or correct the host or router that announces it"
+    "announcement-refused",
+    "{refusal}",
+    "upgrade the reporting host, or correct the host or router that announces it",
 )
 _IF_UNGRANTED = "grant it by 'plait host confine {host}', or else check that host for an intruder"
 UNGRANTED_ANNOUNCEMENT = FaultKind(
@@ -242,7 +244,7 @@ CONTAINERS_TOO_MANY = FaultKind(
 )
 CHANGE_REFUSED = FaultKind(
     "container-change-refused",
-    "the store refuses a change of this host's containers",
+    "the store refuses a change of its containers",
     "restart the container",
 )
 SERVICE_UNSETTLED = FaultKind(
@@ -856,13 +858,13 @@ TLS_UNREADABLE = FaultKind(
 TLS_EXPIRED = FaultKind(
     "tls-expired",
     "{file} expired at {time}",
-    "if this host's clock is right, {renew_it}",
+    "on the file's host, check the clock; if it is right, {renew_it}",
     check="certificates",
 )
 TLS_NOT_YET_VALID = FaultKind(
     "tls-not-yet-valid",
     "{file} is not valid before {time}",
-    "set this host's clock, or else {renew_it}",
+    "on the file's host, set the clock, or else {renew_it}",
     check="certificates",
 )
 TLS_EXPIRING = FaultKind(

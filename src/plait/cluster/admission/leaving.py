@@ -18,7 +18,7 @@ from plait.cluster.steps import Step
 from plait.intent.cluster.docker import docker_networks
 from plait.intent.errors import counted
 from plait.store import keys
-from plait.store.api import Store, StoreDenied, StoreError
+from plait.store.api import Store, StoreDenied, StoreError, StoreUntrusted
 from plait.store.open import open_store
 
 
@@ -132,8 +132,9 @@ class Leaver:
                 raise
         except (StoreError, admission.NotPermitted) as error:
             if not self.is_forced:
+                recovery = "if the managers are lost, run 'plait cluster recover', "
                 raise MachineError(
-                    f"{error}; if the managers are lost, run 'plait cluster recover', or use '--force' to "
+                    f"{error}; {'' if isinstance(error, StoreUntrusted) else recovery}or use '--force' to "
                     "leave without notifying them"
                 ) from None
 

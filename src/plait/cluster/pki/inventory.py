@@ -61,7 +61,9 @@ class Kind:
 HOST = Kind(_RENEW, _JOIN_AGAIN)
 OF_MANAGER = Kind(_RENEW, _RENEW)
 CA = Kind(
-    "'plait cluster renew' on a manager and then here, and check that plait-renew.timer runs", _NEW_CA, 90
+    "'plait cluster renew' on a manager and then on the file's host, and check that plait-renew.timer runs",
+    _NEW_CA,
+    90,
 )
 COPY_OF_CA = replace(CA, replace=_JOIN_AGAIN)
 API = Kind(_WRITABLE, _WRITABLE, 60)

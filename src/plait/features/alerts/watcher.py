@@ -38,6 +38,7 @@ from plait.model.entities import Problem
 from plait.model.messages import Message
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, Put, Revision, Store, StoreDenied, StoreError
+from plait.store.certificate_errors import certificate_remedy
 from plait.store.follow import Changes, Full, follow
 from plait.store.reads import Items, as_read, below, read_item, readable, reported
 from plait.tasks import closed_after, until_one_ends, wait_at_most
@@ -210,7 +211,8 @@ class Watcher:
         message = Message.quoting(error)
         details = f" ({message.problem or 'it gives no answer'})"
         remedy = message.remedy or RECOVERY
-        if silent := sorted(self._host.silent_hosts()):
+        silent = sorted(self._host.silent_hosts())
+        if silent and not certificate_remedy(message.problem):
             details = f", and has lost contact with {some('host', silent)}"
             remedy = CLUSTER_RECOVERY if self._host.is_cluster else RECOVERY
         for problem in self._host.faults.reported:

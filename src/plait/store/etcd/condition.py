@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from plait.model.messages import Message
-from plait.store.api import StoreError, StoreUnavailable
+from plait.store.api import StoreError, StoreUnavailable, StoreUntrusted
 from plait.store.etcd.client import ALARM, MEMBERS, STATUS, EtcdClient
 from plait.store.etcd.errors import FULL, ON_MANAGERS
 from plait.store.etcd.pb import etcd_pb2 as pb
@@ -87,9 +87,16 @@ class EtcdCondition:
     async def _problem_of_manager(self, member: pb.Member) -> str | None:
         addresses = [urlsplit(url).netloc for url in member.clientURLs]
         addresses = [address for address in addresses if address in self._client.addresses] or addresses
+        refusal = None
         for address in addresses:
-            with suppress(StoreUnavailable):
+            try:
                 return await self._problem(address)
+            except StoreUntrusted as error:
+                refusal = refusal or error
+            except StoreUnavailable:
+                continue
+        if refusal is not None:
+            return Message.quoting(refusal, after=f"the manager {member.name} runs, but ")
         # The URL is right, because others answer. A member that has lost entries of its log panics for ever.
         return Message(
             f"etcd can't be reached ({addresses[0]}, the manager {member.name})",
@@ -102,7 +109,7 @@ class EtcdCondition:
         try:
             return await self._problem(address)
         except StoreUnavailable as error:
-            return str(error)
+            return Message.quoting(error)
 
     def _never_started(self, members: Sequence[pb.Member]) -> list[str]:
         """Return a problem for each member that was announced, and has no name because it has not started."""

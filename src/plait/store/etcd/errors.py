@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from plait.store import certificate_errors
 from plait.store.api import StoreDenied, StoreError, StoreUnavailable, StoreUntrusted
 from plait.store.etcd.quiet_grpc import grpc
 
@@ -19,27 +20,13 @@ _NOT_DONE = (
     # Its users changed while the request was in flight; with certificates there is no login to renew.
     "etcdserver: revision of auth store is old",
 )
-_EXPIRED = "its certificate or the CA has expired"
-_NOT_YET_VALID = "its certificate or the CA is not valid yet"
-_UNKNOWN_CA = "its certificate is not signed by the given CA"
-_OTHER_NAME = "its certificate is for another name"
-_REFUSES_OURS = "it refuses our certificate, or wants one"
-_DOCTOR = "'plait doctor certificates' here and on etcd's host names the file and its remedy"
-_OF_CERTIFICATES = {
-    _EXPIRED: f"check this host's clock; {_DOCTOR}",
-    _NOT_YET_VALID: f"check both clocks; {_DOCTOR}",
-    _UNKNOWN_CA: "name its CA in the store URL; a member of a cluster has to join again",
-    _OTHER_NAME: "use a name or an address that its certificate has",
-    _REFUSES_OURS: f"check cert and key in the store URL; {_DOCTOR}",
-}
-"""The remedies for an etcd that runs."""
 _REASONS = (
     (r"timed out|tcp handshaker shutdown|Handshake read failed \(Endpoint closing", "no answer"),
-    (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", _EXPIRED),
-    (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", _NOT_YET_VALID),
-    (r"CERTIFICATE_VERIFY_FAILED", _UNKNOWN_CA),
-    (r"Hostname Verification", _OTHER_NAME),
-    (r"Unwrap failed|DATA_CORRUPTED|alert", _REFUSES_OURS),
+    (r"CERTIFICATE_VERIFY_FAILED.*certificate has expired", certificate_errors.EXPIRED),
+    (r"CERTIFICATE_VERIFY_FAILED.*not yet valid", certificate_errors.NOT_YET_VALID),
+    (r"CERTIFICATE_VERIFY_FAILED", certificate_errors.UNKNOWN_CA),
+    (r"Hostname Verification", certificate_errors.OTHER_NAME),
+    (r"Unwrap failed|DATA_CORRUPTED|alert", certificate_errors.REFUSES_OURS),
     (r"Handshake read failed|WRONG_VERSION", "it does not use TLS: use etcd:// instead of etcds://"),
     (r"(?i)handshake|ssl|tls", "the TLS handshake failed: check ca, cert and key"),
     (r"Connection refused", "connection refused"),
@@ -70,8 +57,8 @@ def short(details: str | None) -> str:
 
 def unavailable(problem: str) -> StoreUnavailable:
     """Return the error for a problem that quotes reasons of `short`, with the remedy that fits them."""
-    remedy = next((remedy for reason, remedy in _OF_CERTIFICATES.items() if reason in problem), None)
-    return StoreUnavailable(problem, WAY_OUT) if remedy is None else StoreUntrusted(problem, remedy)
+    remedy = certificate_errors.certificate_remedy(problem)
+    return StoreUntrusted(problem, remedy) if remedy else StoreUnavailable(problem, WAY_OUT)
 
 
 def wants_new_login(details: str | None) -> bool:

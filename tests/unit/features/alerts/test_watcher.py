@@ -21,7 +21,7 @@ from plait.model.codec import decode, encode
 from plait.model.copy_age import CopyAge
 from plait.model.entities import Health, Host, LiveHost
 from plait.store import keys
-from plait.store.api import Delete, Put, StoreDenied, StoreError
+from plait.store.api import Delete, Put, StoreDenied, StoreError, StoreUntrusted
 from plait.store.identity import HeldHost
 from plait.store.memory import MemoryStore
 
@@ -165,6 +165,18 @@ async def test_an_outage_has_one_start_and_one_end_although_its_reporter_restart
     cluster.store.find()
     assert await cluster.within() == [{"-store-unreachable store"}]
     assert await cluster.history(outages_key("h1")) == [("store-unreachable", True)]
+
+
+@scenario()
+async def test_a_store_with_an_invalid_certificate_is_not_called_lost(cluster: Cluster) -> None:
+    async def refuse(*keys):
+        raise StoreUntrusted("its certificate or the CA is not valid yet", "check both clocks")
+
+    cluster.store.get = cluster.store.snapshot = cluster.store.snapshots = refuse
+    await cluster.stop("h2")
+    assert await cluster.within(200) == [{"+store-unreachable store"}]
+    assert "check both clocks" in cluster.last
+    assert "recover" not in cluster.last
 
 
 @scenario()
