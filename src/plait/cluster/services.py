@@ -85,6 +85,17 @@ def restart_running(*units: str) -> None:
     _systemctl("try-restart", *units)
 
 
+def log_restart(reason: str, *units: str) -> None:
+    """Print the reason for a restart that nobody has asked for. A timer's output goes to the journal."""
+    print(f"restarting {', '.join(units)}, because {reason}", flush=True)
+
+
+def restart_because(reason: str, *units: str) -> None:
+    """As `restart_running`, and log the reason."""
+    log_restart(reason, *units)
+    restart_running(*units)
+
+
 def is_active(unit: str) -> bool:
     return programs.run("systemctl", "is-active", "--quiet", unit).returncode == 0
 

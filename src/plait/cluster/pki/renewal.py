@@ -3,7 +3,8 @@
 A manager signs its own certificates before it asks anyone, because an expired one opens no connection.
 All servers read renewed files while they run. They restart only when a CA is added or removed, which ends the
 sessions that it has admitted, and loses no packet. etcd reads the CAs only when it starts, so its members
-restart one at a time, also for a renewed CA.
+restart one at a time, also for a renewed CA. The agent and the API also restart when the managers' addresses
+change, because they read the store's URL only once. Each restart is logged with its reason.
 
 Each manager renews its own copy of a CA that has an end, which needs no store. Members take any such copy.
 """
@@ -35,6 +36,7 @@ from plait.store import keys
 from plait.store.api import ABSENT, Conflict, KeyAt, Put, StoreError
 
 _RESTARTS_WITHIN_S = 60.0
+_NEW_CAS = "a CA was added or removed"
 
 
 async def renew(files: Files, now: float) -> None:
@@ -65,7 +67,8 @@ async def renew(files: Files, now: float) -> None:
         files.host.write(Identity(admitted.certificate.encode(), key))
     managers = await following.of_term(files, response.by_manager, response.recovery)
     if await reaching.follow(files, managers) or is_new:
-        services.restart_running(services.AGENT, services.API)
+        reason = _NEW_CAS if is_new else f"the managers are now at {', '.join(files.read().managers)}"
+        services.restart_because(reason, services.AGENT, services.API)
     await _follow_encryption(files, response.encryption)
 
 
@@ -84,6 +87,7 @@ def sign_own(files: Files, now: float) -> None:
     # This etcd admits no client, so it can't wait for its turn.
     if _has_expired(files.etcd_authorities, now) and not _has_expired(files.authorities, now):
         etcd.give_keys(files)
+        services.log_restart("its CA has expired", etcd.service(files))
         services.restart(etcd.service(files))
 
 
@@ -165,7 +169,7 @@ async def _follow_encryption(files: Files, wanted: str) -> None:
     if step in ((starting.OFF, starting.MIGRATE), (starting.MIGRATE, starting.WIREGUARD)):
         await carry_out([starting.install_wireguard()], print, is_dry=False)
         options.change(files, {"encryption": wanted})
-        services.restart_running(services.AGENT)
+        services.restart_because(f"option encryption is now {wanted}", services.AGENT)
 
 
 async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bool) -> None:
@@ -181,11 +185,14 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
             certificates.addresses(server.certificate)[0]
         )
         starting.issue_for_manager(files, files.read().host, own_addresses, server_key=kept)
-    trusts_others = files.etcd_authorities.read_text() != files.authorities.read_text()
-    if trusts_others or etcd.admits_any_peer(files) or await _is_upgraded(files):
-        await _restart_etcd(files)
+    if files.etcd_authorities.read_text() != files.authorities.read_text():
+        await _restart_etcd(files, "a CA was renewed, added or removed")
+    elif etcd.admits_any_peer(files):
+        await _restart_etcd(files, "it has to admit only managers as peers")
+    elif await _is_upgraded(files):
+        await _restart_etcd(files, "another version is installed")
     if is_new:
-        services.restart_running(services.MANAGER)
+        services.restart_because(_NEW_CAS, services.MANAGER)
 
 
 async def _is_upgraded(files: Files) -> bool:
@@ -216,7 +223,7 @@ async def _fetch_key(files: Files, signing: bytes) -> None:
             return
 
 
-async def _restart_etcd(files: Files) -> None:
+async def _restart_etcd(files: Files, reason: str) -> None:
     """Restart this manager's etcd to reload its files. If another is restarting, the next run does it."""
     async with etcd.store(files) as store, etcd.administration(files, etcd.endpoint(files)) as admin:
         lease = await store.grant(_RESTARTS_WITHIN_S)
@@ -225,6 +232,7 @@ async def _restart_etcd(files: Files) -> None:
             return
         etcd.give_keys(files)
         etcd.limit_peers(files)
+        services.log_restart(reason, etcd.service(files))
         services.restart(etcd.service(files))
         await etcd.until_ready(files, admin)
         await store.revoke(lease)

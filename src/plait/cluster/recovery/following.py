@@ -94,4 +94,5 @@ async def _has_quorum(files: Files, managers: Iterable[str]) -> bool:
 def _use_managers(files: Files, addresses: Iterable[str]) -> None:
     url = options.store_url(files, sorted(etcd.endpoint(files, address) for address in addresses))
     if options.change(files, {"store": url}):
-        services.restart_running(services.AGENT, services.API, services.MANAGER)
+        reason = f"the managers are now at {', '.join(files.read().managers)}"
+        services.restart_because(reason, services.AGENT, services.API, services.MANAGER)
