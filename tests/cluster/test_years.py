@@ -2,23 +2,31 @@
 
 import asyncio
 import time
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 from tests.cluster.conftest import Cluster
 from tests.cluster.test_doctor import examined
 from tests.support.certificates import ending_authority
+from tests.support.ports import free_port
 
-from plait.cluster import services
+from plait.cluster import options, services
 from plait.cluster.admission import admission, joining
 from plait.cluster.admission.join_protocol import Admitted, AskToRenew, NotAdmitted
+from plait.cluster.admission.leaving import Leaver
 from plait.cluster.etcd import etcd
 from plait.cluster.files import Files, write
 from plait.cluster.pki import ca_rotation, certificates, inventory, renewal
 from plait.cluster.pki.certificates import DAY_S, Identity
+from plait.cluster.steps import carry_out
+from plait.doctor.checks import paths
+from plait.doctor.examination import examine
 from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import Put, StoreUntrusted
+from plait.store.etcd.client import Tls
+from plait.store.etcd.driver import EtcdStore
 
 
 async def date_back(cluster: Cluster, *members: Files, days: int) -> bytes:
@@ -87,6 +95,60 @@ async def test_a_certificate_outside_its_lifetime_does_not_blame_etcd(cluster: C
         with pytest.raises(StoreUntrusted, match="plait doctor certificates"):
             await cluster.opened(files).snapshot(keys.ADMITTED)
         pair.write(valid)
+
+
+def date_etcd_ahead(cluster: Cluster) -> None:
+    """Give etcd the certificate that a manager signs whose clock is a year ahead."""
+    files, then = cluster.files, time.time() + 365 * DAY_S
+    key = files.server.read().key
+    files.server.write(
+        certificates.issue(files.signer(), "manager:m1", now=then, addresses=["127.0.0.1"], key=key)
+    )
+
+
+async def test_the_doctor_asks_the_manager_for_the_time_when_the_store_is_untrusted(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member = await cluster.member("h2")
+    date_etcd_ahead(cluster)
+    checks = ("certificates", "tunnels", "clocks")
+    monkeypatch.setattr(paths, "JOIN_PORT", cluster.port)
+    monkeypatch.setattr(paths, "time", SimpleNamespace(time=lambda: time.time() - 365 * DAY_S))
+    report = await examined(member, lambda config, _: examine(config, checks))
+    assert [check["state"] for check in report["checks"]] == ["skipped", "skipped", "found"]
+    assert report["findings"][0]["problem"] == "the clock of 127.0.0.1 is 365 days ahead of this host's"
+
+
+async def test_a_manager_with_an_invalid_certificate_is_not_called_lost(cluster: Cluster) -> None:
+    # A URL with two addresses makes the store ask each manager.
+    own = cluster.files.administrator
+    tls = Tls(cluster.files.authorities, own.certificate, own.key)
+    cluster.stores.append(store := EtcdStore([cluster.server.endpoint, f"127.0.0.1:{free_port()}"], tls=tls))
+    assert await store.problems() == ()
+    date_etcd_ahead(cluster)
+    (problem,) = await store.problems()
+    assert "is not valid yet): check both clocks" in problem
+    assert "demote" not in problem
+
+
+async def test_a_leave_does_not_advise_a_recovery_when_the_store_is_untrusted(cluster: Cluster) -> None:
+    member = await cluster.member("h2")
+    date_etcd_ahead(cluster)
+    leaver = Leaver(member, "h2", is_forced=False, leave_mesh=lambda: None, warn=print)
+    with pytest.raises(services.MachineError, match="check both clocks") as refusal:
+        await carry_out(leaver.steps()[:1], print, is_dry=False)
+    assert "recover" not in str(refusal.value)
+
+
+async def test_a_renewal_logs_why_it_restarts_services(cluster: Cluster, restarted, capsys) -> None:
+    member = await cluster.member("h2")
+    await renewal.renew(member, time.time())
+    assert restarted == []
+    assert "restarting" not in capsys.readouterr().out
+    options.change(member, {"store": options.store_url(member, [cluster.server.endpoint, "127.0.0.2:1"])})
+    await renewal.renew(member, time.time())
+    assert restarted == [services.AGENT, services.API]
+    assert capsys.readouterr().out.endswith(", because the managers are now at 127.0.0.1\n")
 
 
 @pytest.mark.ci

@@ -107,8 +107,9 @@ new_connections_work() {
 a_wrong_clock_is_set_right() {
     say "the manager renews its certificates while its clock is a year ahead"
     local said
-    on h1 <<<"python3 set_clock.py $((day + 365)); systemctl reset-failed plait-renew; systemctl start plait-renew
-        systemctl mask --runtime --quiet --now plait-renew; python3 set_clock.py $day"
+    on h1 <<<"python3 set_clock.py $((day + 365)); systemctl reset-failed plait-renew; systemctl start plait-renew"
+    eventually h1 'plait status | grep "the clock of h1 is 365 days ahead"'
+    on h1 <<<"systemctl mask --runtime --quiet --now plait-renew; python3 set_clock.py $day"
     said=$(on h1 <<<'plait network create never' 2>&1) && fail "the certificates are valid"
     echo "$said"
     [[ $said == *'plait cluster renew'* && $said != *'etcd runs'* ]] || fail "the remedy does not fit"

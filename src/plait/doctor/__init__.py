@@ -1,6 +1,7 @@
 """`plait doctor`: checks of this host and of the cluster, each finding with its remedy.
 
 examination.py   the list of checks; `examine` and `repair` run them
+clock_probes.py  a member's comparison of its clock with another host's, for `plait status`
 self_checks.py   the checks that an agent repeats, for `plait status`
 facts.py         the answers of store, agent, switch and tools, any of which may be missing; findings
 probes.py        real packets through the tunnels to other hosts

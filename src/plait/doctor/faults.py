@@ -228,7 +228,7 @@ UNDERLAY_MTUS_DIFFER = _warning(
 )
 MTU_BELOW_IPV6 = FaultKind("mtu-below-ipv6", "a network's MTU is too small for IPv6", "raise it to 1280")
 _CLOCK = (
-    "the clock of {hosts} is {seconds:,.0f} s {side} this host's",
+    "the clock of {hosts} is {time} {side} {other}",
     "have {host} follow a time server (timedatectl set-ntp true)",
 )
 CLOCK_WRONG = FaultKind("clock-wrong", *_CLOCK)
@@ -309,7 +309,7 @@ STORE_SILENT = FaultKind(
 STORE_UNTRUSTED = FaultKind(
     "store-untrusted",
     "this host and the store don't accept each other's certificates",
-    "check both clocks, and run 'plait doctor certificates' on both hosts",
+    "check both clocks ('plait doctor clocks'), and run 'plait doctor certificates' on both hosts",
 )
 HOST_REMOVED = FaultKind("host-removed", REMOVED, REJOIN)
 ETCD_SILENT = FaultKind(

@@ -23,6 +23,7 @@ from plait.cluster.pki import inventory
 from plait.cluster.recovery import evidence, rivals, standby, terms
 from plait.cluster.recovery.standby import Copies
 from plait.cluster.recovery.standby_keeper import Keeper
+from plait.doctor.clock_probes import ClockProbes
 from plait.intent.errors import some
 from plait.model import copy_age, fault_kinds
 from plait.model.codec import encode
@@ -50,6 +51,8 @@ def parts(driver: Driver) -> Iterator[Part]:
     if (files := of_store(driver.config.store)) is not None:
         driver.parts.get(ReachPlanes).is_leaving = lambda: membership.read(files.folder).unfinished == "leave"
         yield StandbyCopies(driver, files)
+        if driver.config.self_checks:
+            yield ClockProbes(driver.engine, driver.switch)
         if files.folder == FOLDER:
             yield EarlyRenewals(driver, files)
             yield OtherManagers(driver)

@@ -56,6 +56,11 @@ class ProbedPath:
     ahead_s: float = 0.0
 
 
+def clock_ahead_s(far: float, sent_at: float, now: float) -> float:
+    """Return how far a clock is ahead at least, if it showed `far` at some moment since `sent_at`."""
+    return max(far - now, 0) + min(far - sent_at, 0)
+
+
 class _Silent(Exception):
     """A host answers no probe."""
 
@@ -177,6 +182,5 @@ class Prober:
                 with suppress(MalformedMessage):
                     probe = decode_probe(event.data)
                     if probe.is_answer and probe.number in self._waiting:
-                        (sent_at, answer), far = self._waiting.pop(probe.number), probe.clock_us / 1e6
-                        # The far clock was read at some moment between sending and now.
-                        answer.set_result(max(far - time.time(), 0) + min(far - sent_at, 0))
+                        sent_at, answer = self._waiting.pop(probe.number)
+                        answer.set_result(clock_ahead_s(probe.clock_us / 1e6, sent_at, time.time()))

@@ -300,6 +300,14 @@ def time_text(time_s: float) -> str:
     return duration_text(time_ms) if time_ms else f"{time_s:g} s"
 
 
+def rounded_time_text(time_s: float) -> str:
+    """Return a measured time for a message, like "3 hours" or "3,680 days"."""
+    units = ("day", 86400), ("hour", 3600), ("minute", 60)
+    unit, unit_s = next((unit for unit in units if round(time_s) >= unit[1]), ("second", 1))
+    count = round(time_s / unit_s)
+    return f"{count:,} {unit}{'' if count == 1 else 's'}"
+
+
 def duration_text(time_ms: int) -> str:
     """Return a time in the largest unit that gives a whole number."""
     unit = next(unit for unit in ("d", "h", "m", "s", "ms") if time_ms % _MILLISECONDS[unit] == 0)

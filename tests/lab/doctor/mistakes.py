@@ -434,7 +434,7 @@ def the_mtu_changed_under_the_agent(lab: Lab) -> None:
     sh(lab, "ovs-vsctl set interface br-ex mtu_request=1400")
 
 
-@mistake("clocks", "s behind this host's", "timedatectl set-ntp true")
+@mistake("clocks", "10 minutes behind this host's", "timedatectl set-ntp true")
 def a_clock_is_ten_minutes_behind(lab: Lab) -> None:
     library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
     with patch.dict(os.environ, LD_PRELOAD=str(library), FAKETIME="-600", FAKETIME_DONT_FAKE_MONOTONIC="1"):

@@ -23,6 +23,7 @@ from plait.input_file import load_key_pair
 from plait.model import checks
 from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text
+from plait.model.spelling import rounded_time_text
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, WrittenSince
 
 JOIN_PORT = 7950
@@ -241,8 +242,9 @@ async def authority(token: Token) -> str:
         )
     ahead_s = time.time() - response.now
     if abs(ahead_s) > CLOCKS_AGREE_S:
+        side = "ahead of" if ahead_s > 0 else "behind"
         raise NotAdmitted(
-            f"this host's clock is {_duration_text(abs(ahead_s))} {'ahead of' if ahead_s > 0 else 'behind'} "
+            f"this host's clock is {rounded_time_text(abs(ahead_s))} {side} "
             "the manager's: set it, for example with 'timedatectl set-ntp true'"
         )
     return told_of[token.authority]
@@ -312,12 +314,3 @@ def _decode_response(line: bytes, kind: type[A], at: str) -> A:
         return msgspec.json.decode(line, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise NotAdmitted(f"the server at {at} is not a Plait manager") from None
-
-
-def _duration_text(seconds: float) -> str:
-    """Format a duration, such as "3 hours" or "2 days"."""
-    for unit, length in (("day", 86400.0), ("hour", 3600.0), ("minute", 60.0)):
-        if seconds >= length:
-            count = round(seconds / length)
-            return f"{count} {unit}{'s' if count > 1 else ''}"
-    return f"{seconds:.0f} seconds"

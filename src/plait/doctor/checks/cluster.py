@@ -43,7 +43,8 @@ async def certificates(facts: Facts) -> Results:
     others = (row for row in _supplied(facts.config) if all(row.file != one.file for one in own))
     rows = list(dict.fromkeys([*own, *others]))
     yield f"{', '.join(row.file.name for row in rows)} read" if rows else "none in use"
-    for fault in inventory.faults(rows, time.time()):
+    invalid = list(inventory.faults(rows, time.time()))
+    for fault in invalid:
         yield Finding(fault)
     for key in dict.fromkeys(row.key for row in rows if row.key and os.path.exists(row.key)):
         if (mode := stat.S_IMODE(key.stat().st_mode)) & stat.S_IROTH:
@@ -57,6 +58,11 @@ async def certificates(facts: Facts) -> Results:
             yield agents.as_finding(problem)
     if files is not None and len(files.read().managers) == 2:
         yield Finding(faults.TWO_MANAGERS(), is_advice=True)
+    if isinstance(facts.cluster, StoreUntrusted) and not invalid:
+        raise Skipped(
+            "this host's files are valid by its own clock, but the TLS handshake with the store fails: "
+            "run 'plait doctor clocks store'"
+        )
 
 
 def member_files(config: Config) -> Files | None:
@@ -92,6 +98,8 @@ async def gossip(facts: Facts) -> Results:
         return
     port = facts.config.gossip_port
     hosts = {each.name: each.vtep for each in facts.others if each.public_key}
+    if not hosts:
+        facts.need_cluster()  # Only the store knows that there are none.
     yield f"with {counted(len(hosts), 'other host')}"
     if not isinstance(facts.agent, Exception):
         members = (await call(facts.config.socket, "gossip"))["members"]

@@ -1,12 +1,17 @@
 """The paths to other hosts, as probes find them: tunnels in both directions, the MTU, and the clocks."""
 
+import asyncio
+import time
 from collections.abc import Iterator
+from contextlib import suppress
 
+from plait.cluster.admission.join_protocol import JOIN_PORT, NotAdmitted, ask_unverified
+from plait.cluster.files import of_store
 from plait.cluster.pki.certificates import TOLERANCE_S
 from plait.doctor import faults, firewall
 from plait.doctor.facts import Facts, Finding, Results, Skipped, ip
 from plait.doctor.firewall import of_tunnel
-from plait.doctor.probes import Direction, ProbedPath, Prober
+from plait.doctor.probes import Direction, ProbedPath, Prober, clock_ahead_s
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
 from plait.model.entities import LiveHost, Network, Transport
@@ -14,11 +19,13 @@ from plait.model.faults import Fault
 from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
+from plait.model.spelling import rounded_time_text
 from plait.model.tunnels import ANSWERS_PROBES, Tunnel
 from plait.net.netlink import device_with_address
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.tunnels import tunnel_ofports
+from plait.store.api import StoreUntrusted
 from plait.tasks import closed_after
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import MAC
@@ -68,17 +75,45 @@ async def mtu(facts: Facts) -> Results:
 
 async def clocks(facts: Facts) -> Results:
     """The other hosts have this host's time."""
+    # A wrong clock may cut this host off from the store, and then from all hosts.
+    ahead_s = await _clocks_of_managers(facts) if isinstance(facts.cluster, StoreUntrusted) else {}
+    ahead_s = ahead_s or await _clocks_of_hosts(facts)
+    yield f"compared with {counted(len(ahead_s), 'other host')}"
+    for sign, side in ((1, "ahead of"), (-1, "behind")):
+        if off := {name: sign * by_s for name, by_s in ahead_s.items() if sign * by_s > _CLOCKS_DIFFER_S}:
+            kind = faults.CLOCK_WRONG if max(off.values()) > TOLERANCE_S else faults.CLOCK_DRIFT
+            hosts, most = _named(list(off)), rounded_time_text(max(off.values()))
+            wrong = "this host" if len(off) > max(1, len(ahead_s) / 2) else hosts
+            if len(ahead_s) == 1:  # Either of two clocks may be the wrong one.
+                wrong = "both hosts"
+            yield Finding(kind(hosts=hosts, time=most, side=side, other="this host's", host=wrong))
+
+
+async def _clocks_of_hosts(facts: Facts) -> dict[str, float]:
+    """Return by name how far the clocks of the probed hosts are ahead. Raises Skipped."""
     known = () if isinstance(facts.cluster, Exception) else facts.cluster.overview.hosts
     # A controller answers for these, with its own clock.
     agentless = {each.state.host.name for each in known if each.state.agentless is not None}
     paths = [each for each in await _answered(facts) if each.host.name not in agentless]
-    yield f"compared with {counted(len(paths), 'other host')}"
-    for sign, side in ((1, "ahead of"), (-1, "behind")):
-        offsets = {each.host.name: sign * each.ahead_s for each in paths}
-        if off := {name: offset_s for name, offset_s in offsets.items() if offset_s > _CLOCKS_DIFFER_S}:
-            kind = faults.CLOCK_WRONG if max(off.values()) > TOLERANCE_S else faults.CLOCK_DRIFT
-            wrong = "this host" if len(off) > max(1, len(paths) / 2) else _named(list(off))
-            yield Finding(kind(hosts=_named(list(off)), seconds=max(off.values()), side=side, host=wrong))
+    others = set(facts.asked or (each.state.host.name for each in known)) - agentless - {facts.config.host}
+    if others and not paths:
+        raise Skipped(f"{_named(sorted(others))} can't be probed")
+    return {each.host.name: each.ahead_s for each in paths}
+
+
+async def _clocks_of_managers(facts: Facts) -> dict[str, float]:
+    """Return by address how far the clocks of the other managers are ahead. They need no certificate."""
+    ahead_s: dict[str, float] = {}
+
+    async def ask(address: str) -> None:
+        with suppress(NotAdmitted):
+            sent_at, answer = time.time(), await ask_unverified(address, JOIN_PORT)
+            ahead_s[address] = clock_ahead_s(answer.now, sent_at, time.time())
+
+    if (files := of_store(facts.config.store)) is not None:
+        others = (at for at in files.read().managers if not (files.is_manager and device_with_address(at)))
+        await asyncio.gather(*map(ask, others))
+    return ahead_s
 
 
 async def _paths(facts: Facts) -> list[ProbedPath]:
@@ -103,6 +138,8 @@ async def _probe(facts: Facts) -> list[ProbedPath]:
         raise Skipped(_NOT_ALIVE)
     if facts.config.encryption is Encryption.MIGRATE:
         raise Skipped("this host migrates into the mesh")
+    if not facts.others:
+        facts.need_cluster()  # Only the store knows that there are none.
     hosts = [each for each in facts.others if _answers(each, here)]
     if unable := set(facts.asked) - {each.name for each in hosts}:
         raise Skipped(f"{_named(sorted(unable))} can't be probed: name other hosts whose agents run")
