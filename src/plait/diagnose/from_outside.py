@@ -83,6 +83,11 @@ class Entering(msgspec.Struct):
     next_hop: str = ""
     reason: str = ""
 
+    @property
+    def listener(self) -> Listener:
+        """The address and port that the client connects to."""
+        return Listener(self.protocol, self.address, self.number)
+
 
 def outside_ends(client: str, address: str) -> tuple[str, str]:
     """Return the canonical addresses of a client outside and of its target. Raises Invalid."""
@@ -214,7 +219,7 @@ class _IngressCheck:
         entering.owner_text = f"the address of host {host!r}"
         if entering.protocol is Protocol.ICMP:
             return ""
-        asked = Listener(entering.protocol, entering.address, entering.number)
+        asked = entering.listener
         here = (published for published in stored.publications.values() if published.host in (None, host))
         ordered = sorted(here, key=lambda published: not published.routed_from)
         listening = (published for published in ordered if any(map(asked.overlaps, published.listeners)))

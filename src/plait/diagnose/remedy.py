@@ -1,5 +1,6 @@
 """Remedies: the command that lets a refused packet pass, and the faults that agents report. Pure."""
 
+import re
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
@@ -8,8 +9,17 @@ from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
 from plait.model.entities import Health, Port
-from plait.model.fault_kinds import GATEWAY_SILENT, NO_DEFAULT_ROUTE, NO_REMOTE_NAMES, TAP_MAC, TAP_OFFLOADS
+from plait.model.fault_kinds import (
+    FIREWALL_DROPS_EGRESS,
+    FIREWALL_DROPS_PORT,
+    GATEWAY_SILENT,
+    NO_DEFAULT_ROUTE,
+    NO_REMOTE_NAMES,
+    TAP_MAC,
+    TAP_OFFLOADS,
+)
 from plait.model.faults import FaultKind
+from plait.model.host_uplink import EVERY_ADDRESS, Listener
 from plait.model.openings import opening
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Group
 from plait.model.topology import span
@@ -22,6 +32,8 @@ _WITHOUT_CODES = {
     GATEWAY_SILENT: "gateway {gateway} of network {network!r} does not answer",
 }
 """How the releases that had no codes begin these reports. Their agents still run during an upgrade."""
+_CLOSED_PORTS = re.compile(r"published port ([0-9]{1,5})(?:-([0-9]{1,5}))?/(\w+)")
+"""The subject of `FIREWALL_DROPS_PORT`."""
 
 
 def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attempt) -> str:
@@ -191,6 +203,30 @@ class Reports:
         """The gateway of an external network, by its name, does not answer a host."""
         report = self._find_report(host, GATEWAY_SILENT, gateway=address, network=network)
         return report and f"on host {host!r}, {report}"
+
+    def of_listener(self, host: str, asked: Listener) -> str:
+        """A host can't take a published port, for example because one of its programs has it."""
+        listeners = asked, asked._replace(address=EVERY_ADDRESS[4])
+        beginnings = tuple(f"port {listener} of this host can't be published" for listener in listeners)
+        states = self._healths[host].components if host in self._healths else ()
+        for report in (part for _, state in states for part in state.split("; ")):
+            # Of two published ports with one number, the host refuses one and serves the other.
+            if report.startswith(beginnings) and "a container uses it" not in report:
+                return f"on host {host!r}, {report}"
+        return ""
+
+    def of_closed_port(self, host: str, asked: Listener) -> str:
+        """A host's firewall closes a published port."""
+        for problem in self._healths[host].problems if host in self._healths else ():
+            if problem.code == FIREWALL_DROPS_PORT.code and (ports := _CLOSED_PORTS.match(problem.subject)):
+                first, last, protocol = ports.groups()
+                if protocol == asked.protocol and int(first) <= asked.number <= int(last or first):
+                    return problem.text
+        return ""
+
+    def of_egress(self, host: str) -> str:
+        """A host's firewall blocks egress by the host uplink."""
+        return self._find_report(host, FIREWALL_DROPS_EGRESS)
 
     def _find_report(self, host: str, kind: FaultKind, **subject: str) -> str:
         health = self._healths.get(host)

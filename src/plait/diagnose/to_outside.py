@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from plait.flows.reasons import GUARDED
 from plait.intent.lookup.stored_view import Stored
 from plait.model.docker import GATEWAY_BRIDGE
+from plait.model.domains import is_public
 from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.external import FloatingAddress, RouterGateway, is_unique_local, ours
 from plait.model.host_address import METADATA_V4
@@ -45,6 +46,7 @@ class Leaving(msgspec.Struct, frozen=True, kw_only=True):
 
     `reason`: why it does not leave; the rest is what is known by then. `note`: what is not sure.
     `condition`: what the outside must do for an answer to come back, which Plait can't see.
+    `is_forwarded`: it passes its host's forward chains, behind the host uplink.
     """
 
     router: str
@@ -57,6 +59,7 @@ class Leaving(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     note: str = ""
     condition: str = ""
+    is_forwarded: bool = False
 
 
 def leave(
@@ -91,9 +94,10 @@ def leave(
         if target == METADATA_V4 or router_to_host(stored, sender, target) is None:
             return leaving
         note = f"{target} is host {sender.host!r} itself, whose firewall decides from there on"
+        leaving = replace(leaving, note=note, is_forwarded=False)
         if target.startswith("169.254."):
-            return replace(leaving, note=note)
-        return replace(leaving, source=source, whose="its own address", note=note)
+            return leaving
+        return replace(leaving, source=source, whose="its own address")
     floating = _floating_ip_of(stored, sender, source, external)
     if floating is not None:
         host = relay_of(stored, floating, sender) or sender.host or ""
@@ -369,6 +373,12 @@ def _by_host_uplink(
     note = f"the routes and the firewall of host {host!r} decide from there on"
     if source is None:
         note = f"host {host!r} has no default route for IPv{version}: only its other routes apply"
+    is_known = target == METADATA_V4 or any(target in live.addresses for live in stored.hosts.values())
+    if not is_known and not is_public(target):
+        note += (
+            f"; Plait blocks it if {target} is a container on one of Docker's bridges there, "
+            "whose subnets the store does not know"
+        )
     return replace(
         leaving,
         host=host,
@@ -376,6 +386,7 @@ def _by_host_uplink(
         whose=f"the address of host {host!r}",
         reason=no_uplink(stored, external, host) or guarded,
         note=note,
+        is_forwarded=target not in addresses,
     )
 
 

@@ -60,6 +60,7 @@ class WhyVerdict(msgspec.Struct):
     `down`: the names of ports that were judged as if they were up; `is_only_down`: it passes once they are.
     `refused_by`: the security group that keeps the sender from resolving the target's name.
     `denial`: the verdict of security groups that stops it. `is_final`: no rule can change the reason.
+    `firewalls`: the conditions that follow from hosts' reports about their own firewalls.
     """
 
     stored: Stored
@@ -77,6 +78,7 @@ class WhyVerdict(msgspec.Struct):
     refused_by: Group | None = None
     denial: tuple[Judgement, Attempt] | None = None
     is_final: bool = False
+    firewalls: tuple[str, ...] = ()
 
     @property
     def passes(self) -> bool:
@@ -84,7 +86,7 @@ class WhyVerdict(msgspec.Struct):
 
     @property
     def conditions(self) -> tuple[str, ...]:
-        """Return the demands on routers outside, which Plait can't check."""
+        """Return the demands on routers outside and on hosts' firewalls, which Plait can't check."""
         if not self.passes and not self.is_only_down:
             return ()
         leaving, entering = None if self.there is None else self.there.leaving, self.entering
@@ -95,12 +97,13 @@ class WhyVerdict(msgspec.Struct):
             if leaving.router and _stays_in_switch(leaving, entering):
                 # Only a sender's own host takes answers to its IPv6 address back in.
                 is_local = ":" in leaving.source and self.source and self.source.host == leaving.host
-                return (leaving.condition,) if leaving.condition and not is_local else ()
+                own = (leaving.condition,) if leaving.condition and not is_local else ()
+                return *self.firewalls, *own
             if leaving.network != entering.network and entering.on_link is None:
                 demands.append(
                     f"routers outside join the networks {leaving.network!r} and {entering.network!r}"
                 )
-        return tuple(dict.fromkeys(filter(None, demands)))
+        return tuple(dict.fromkeys(filter(None, (*self.firewalls, *demands))))
 
     @property
     def remedy(self) -> str:
@@ -295,7 +298,9 @@ async def _judge_with_reports(
     if refusal := await _feature_refusal(records.store, answer):
         return replace(answer, reason=refusal)
     if not answer.reason:
-        answer.reason = await _reported_fault(records, answer, is_by_name=is_by_name)
+        reports = Reports(await records.healths(_hosts_on_path(answer)))
+        answer.reason = _reported_fault(reports, answer, is_by_name=is_by_name)
+        answer = answer if answer.reason else _with_firewalls(reports, answer)
         hosts = answer.stored.hosts.values()
         answer.notes += tuple(note for feature in FEATURE_DIAGNOSIS for note in feature.caveats(hosts))
         return _with_endpoint_notes(answer)
@@ -358,14 +363,39 @@ def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str])
     return judged
 
 
-async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by_name: bool) -> str:
+def _hosts_on_path(answer: WhyVerdict) -> list[str]:
+    leaving = None if answer.there is None else answer.there.leaving
+    entered = (port for port, _ in _ingress_ports(answer.entering))
+    parts = answer.source, answer.target, *entered, leaving, answer.entering
+    return [part.host for part in parts if part is not None and part.host]
+
+
+def _with_firewalls(reports: Reports, answer: WhyVerdict) -> WhyVerdict:
+    """Add the reports about the firewalls behind the host uplink.
+
+    They are conditions, not reasons: a host judges its rules for one typical packet, not for this one.
+    """
+    entering, leaving = answer.entering, None if answer.there is None else answer.there.leaving
+    blocking, notes = [], answer.notes
+    if leaving is not None and leaving.is_forwarded and entering is None:
+        blocking.append((leaving.host, reports.of_egress(leaving.host)))
+    if entering is not None and entering.on_link is not None:
+        blocking.append((entering.host, reports.of_closed_port(entering.host, entering.listener)))
+        notes += (f"the firewall of host {entering.host!r}, such as its chain DOCKER-USER, decides first",)
+    firewalls = tuple(
+        f"the firewall of host {host!r} has an exception for it, because that host reports: {report}"
+        for host, report in blocking
+        if report
+    )
+    return replace(answer, firewalls=firewalls, notes=notes)
+
+
+def _reported_fault(reports: Reports, answer: WhyVerdict, *, is_by_name: bool) -> str:
     """Return a fault on the path that only a host's agent sees; "" if there is none."""
     sender, entering = answer.source, answer.entering
     leaving = None if answer.there is None else answer.there.leaving
     entered = [port for port, _ in _ingress_ports(entering)]
     ends = [port for port in (sender, answer.target, *entered) if port is not None]
-    hosts = [part.host for part in (*ends, leaving, entering) if part is not None and part.host]
-    reports = Reports(await records.healths(hosts))
     faults = [reports.of_container(port, NO_DEFAULT_ROUTE) for port in entered]
     faults += map(reports.of_machine, ends)
     if sender is not None and is_by_name and (answer.target is None or answer.target.host != sender.host):
@@ -377,6 +407,8 @@ async def _reported_fault(records: QuestionRecords, answer: WhyVerdict, *, is_by
         faults.append(reports.of_gateway(leaving.host, leaving.network, leaving.next_hop))
     if entering is not None:
         faults.append(reports.of_gateway(entering.host, entering.network, entering.last_hop))
+    if entering is not None and entering.on_link is not None:
+        faults.append(reports.of_listener(entering.host, entering.listener))
     return next(filter(None, faults), "")
 
 

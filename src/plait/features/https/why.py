@@ -79,6 +79,7 @@ async def _onwards(intent: Intent, route: HttpRoute, proxy: Port, first: WhyVerd
     second = await why(intent.store, intent.project, port.id, service.id, question)
     login = ", asks for a password," if route.options.users else ""
     second.notes = (f"{at} takes the connection to {route.name}{login} and opens this one", *second.notes)
+    second.firewalls += first.firewalls
     for report in await read_reports(intent.store):
         code = report.faults.get(route.name)
         if report.host == proxy.host and code and second.passes:

@@ -91,8 +91,8 @@ async def why(
     The answer comes from the store: security groups and their rules, routers, services, NAT and published
     ports. If an agent runs here, it includes endpoints in racks and, if FROM is on this host, the gateway
     host. 'plait trace' follows the flows themselves. Ports that are down are judged as if they were up, and
-    named. So is a service of Compose that does not run. "May pass" depends on external routers, which Plait
-    can't see. Exit code 0: it passes, and so does its reply. 1: it does not.
+    named. So is a service of Compose that does not run. "May pass" depends on external routers, or on a
+    host's firewall that likely blocks it. Exit code 0: it passes, and so does its reply. 1: it does not.
     """
     if client is None and target is None:
         raise click.UsageError("Missing argument 'TO'.")
