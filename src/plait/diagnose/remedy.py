@@ -81,6 +81,12 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     return f"'{' && '.join(dict.fromkeys(commands))}' allows it{''.join(notes)}"
 
 
+def allow_everybody(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
+    """Return the command that admits an attempt from every address of its IP version."""
+    command = _add_rule(stored, denial, attempt, f"--cidr {EVERY_ADDRESS[attempt.family]}/0")
+    return _instead_of_rule(stored, denial) or f"'{command}' allows it for every client, also those inside"
+
+
 def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
     """Return a group that names only the service of a port, or else one that sets it apart from `other`."""
     groups = [stored.groups[id] for id in port.groups if id in stored.groups]

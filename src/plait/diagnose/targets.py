@@ -226,11 +226,15 @@ def _resolution_note(name: str, addresses: Sequence[str]) -> str:
 
 
 class Entrance(NamedTuple):
-    """The destination of a client outside; `number` is 0 for a protocol without ports."""
+    """The destination of a client outside; `number` is 0 for a protocol without ports.
+
+    `closed`: why the client can't use a published port, so that `address` is the port's own.
+    """
 
     address: str
     protocol: Protocol
     number: int
+    closed: str = ""
 
 
 async def entrance_of(store: Store, project: str, name: str, *, version: int, asked: Entrance) -> Entrance:
@@ -261,15 +265,24 @@ async def entrance_of(store: Store, project: str, name: str, *, version: int, as
             )
         for address in (address for address in addresses if version_of(address) == version):
             return Entrance(address, publication.protocol, publication.public_number)
+    closed = _only_on_loopback(_matching_publications(published, asked))
     if isinstance(target, Port) and (
         direct := [*floating_ips, *(a for a in target.ips if version_of(a) == version)]
     ):
-        return asked._replace(address=direct[0])
+        return asked._replace(address=direct[0], closed=closed)
     at = f" at {asked.number}/{asked.protocol}" if asked.number else ""
     raise IntentError(
         f"{target.kind} {name!r} is not published{at} on an IPv{version} address of a living host",
-        "'plait published list' shows the published ports, and 'plait publish' adds one",
+        closed or "'plait published list' shows the published ports, and 'plait publish' adds one",
     )
+
+
+def _only_on_loopback(published: Sequence[Publication]) -> str:
+    """Return the reason why no client outside reaches these ports; "" if one has another address."""
+    listeners = [listener for publication in published for listener in publication.listeners]
+    if not listeners or not all(ip_address(listener.address).is_loopback for listener in listeners):
+        return ""
+    return f"port {listeners[0]} is published only on loopback, so only its host reaches it"
 
 
 async def _service_or_ports(store: Store, project: str, name: str) -> Sequence[Port | Service]:

@@ -61,6 +61,7 @@ class WhyVerdict(msgspec.Struct):
     `refused_by`: the security group that keeps the sender from resolving the target's name.
     `denial`: the verdict of security groups that stops it. `is_final`: no rule can change the reason.
     `firewalls`: the conditions that follow from hosts' reports about their own firewalls.
+    `stand_in`: the client's address, if it only stands in for any client on the internet.
     """
 
     stored: Stored
@@ -79,6 +80,7 @@ class WhyVerdict(msgspec.Struct):
     denial: tuple[Judgement, Attempt] | None = None
     is_final: bool = False
     firewalls: tuple[str, ...] = ()
+    stand_in: str = ""
 
     @property
     def passes(self) -> bool:
@@ -114,7 +116,12 @@ class WhyVerdict(msgspec.Struct):
                 replace(outward, rule=None, group=self.refused_by) if outward.is_allowed else outward
             )
             return remedy.allow(self.stored, denial_of_name, self.attempt)
-        return "" if self.denial is None or self.is_final else remedy.allow(self.stored, *self.denial)
+        if self.denial is None or self.is_final:
+            return ""
+        judgement, attempt = self.denial
+        if attempt.source == self.stand_in:
+            return remedy.allow_everybody(self.stored, judgement, attempt)
+        return remedy.allow(self.stored, judgement, attempt)
 
     def denials(self) -> Iterator[tuple[Judgement, Attempt]]:
         """Yield the verdicts of security groups that stop the connection, each with the packet there."""
@@ -269,15 +276,19 @@ async def why_from_outside(
 
     Raises Invalid, IntentError, StoreError.
     """
+    closed = ""
     if ":" not in address and not address.replace(".", "").isdecimal():
         wanted, version = Entrance("", question.protocol, question.number), spelling.address(client).version
-        address, protocol, number = await entrance_of(store, project, address, version=version, asked=wanted)
+        entrance = await entrance_of(store, project, address, version=version, asked=wanted)
+        address, protocol, number, closed = entrance
         question = replace(question, protocol=protocol, number=number)
     asked = Entering(*outside_ends(client, address), question.protocol, question.number)
     records = QuestionRecords(store)
 
     async def judge() -> WhyVerdict:
         entering = await enter(records, asked)
+        if closed and not entering.network:
+            entering.reason = closed
         return WhyVerdict(
             records.stored,
             target=entering.port,

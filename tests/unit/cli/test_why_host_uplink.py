@@ -1,6 +1,7 @@
 """`plait why` by the host uplink: the host's reports, its firewall, and its loopback."""
 
 import errno
+import shlex
 from pathlib import Path
 
 import pytest
@@ -23,7 +24,7 @@ from plait.store.kinds import records_of
 
 from .living import say_up
 from .made_once import made_once
-from .test_why_services_and_outside import CLIENT, may_pass, passes
+from .test_why_services_and_outside import CLIENT, fails, may_pass, passes
 
 HOST = "192.0.2.12"
 
@@ -102,3 +103,21 @@ def test_egress_may_pass_while_the_hosts_firewall_drops_it(server) -> None:
 @pytest.mark.parametrize(("target", "is_noted"), [("172.18.0.2", True), ("9.9.9.9", False), (HOST, False)])
 def test_a_private_target_gets_a_note_on_dockers_bridges(server, target, is_noted) -> None:
     assert ("one of Docker's bridges" in passes(server, "web", f"{target}:80")[1]) == is_noted
+
+
+def test_a_port_that_is_published_only_on_loopback_is_named(server) -> None:
+    answer, _ = fails(server, "internet", "web:8081")
+    assert answer["reason"].startswith("port 8081/tcp at 127.0.0.1 is published only on loopback")
+    passes(server, "internet", "web:80")
+    assert "loopback" not in fails(server, "internet", "web:8082")[1]
+
+
+def test_the_remedy_for_the_internet_admits_every_client(server) -> None:
+    server.ok("group", "create", "office", "--isolated")
+    server("group", "member", "add", "office", "web")
+    assert f"--cidr {CLIENT}'" in fails(server, "--from-outside", CLIENT, "web:8080")[0]["way_out"]
+    assert f"--cidr {CLIENT}'" in fails(server, "internet", "web:8080", "--from-address", CLIENT)[1]
+    command = fails(server, "internet", "web:8080")[0]["way_out"].split("'")[1]
+    assert command.endswith("--cidr 0.0.0.0/0")
+    server(*shlex.split(command)[1:])
+    passes(server, "--from-outside", CLIENT, "web:8080")

@@ -107,11 +107,14 @@ async def why(
             raise UsageError(f"{to} has a port already", f"leave out --port {number}")
         to, number = parts[0], _number(parts[1])
     question = _question(number, **asked)
+    stand_in = ""
     if client is None and source == "internet" and not await _has_port(context, source):
         from plait.model.domains import SOME_PUBLIC_ADDRESS
 
-        client = asked["from_address"] or SOME_PUBLIC_ADDRESS[6 if ":" in to else 4]
+        stand_in = "" if asked["from_address"] else SOME_PUBLIC_ADDRESS[6 if ":" in to else 4]
+        client = asked["from_address"] or stand_in
     answer = await _verdict(context, to, question, source=source, client=client)
+    answer.stand_in = stand_in
     return Result(_as_json(answer), _lines(answer), code=PASSES if answer.passes else DOES_NOT_PASS)
 
 
