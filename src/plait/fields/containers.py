@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypedDict
 
+from msgspec.structs import replace
+
 from plait.intent.cluster.containers import Containers, networks_of
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.model.compose_projects import connected_hosts
@@ -14,10 +16,11 @@ from plait.model.container_records import (
     PortRange,
     joined_ranges,
 )
+from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.store import keys
 from plait.store.api import Reader
-from plait.store.reads import readable
+from plait.store.reads import read_all, readable
 
 _COMPARED: Mapping[str, Callable[[ContainerRecord], object]] = {
     "image": lambda record: record.image_id or record.image,
@@ -111,7 +114,22 @@ def _connected(records: Sequence[ContainerRecord]) -> list[list[ContainerRecord]
     return [[one for one in records if one.host in hosts] for hosts in map(set, connected_hosts(networks))]
 
 
-async def published_by_port(store: Reader) -> dict[str, list[PortRange]]:
+async def with_published(store: Reader, records: Sequence[ContainerRecord]) -> list[ContainerRecord]:
+    """Return the records with the published ports that are in force. Raises StoreError.
+
+    Docker itself publishes nothing for a container whose networks are all Plait's.
+    """
+    by_port = await _published_by_port(store)
+    doubtful = [one for one in records if one.published and by_port.keys().isdisjoint(one.ports)]
+    copies = await read_all(store, [keys.bound(one.host, port) for one in doubtful for port in one.ports])
+    closed = {port.id for port in readable(Port, copies) if not port.foreign_networks}
+    return [
+        replace(one, published=() if one.ports and closed >= {*one.ports} else _all_published(one, by_port))
+        for one in records
+    ]
+
+
+async def _published_by_port(store: Reader) -> dict[str, list[PortRange]]:
     """Return the ports that Plait publishes at hosts, by the ids of their targets. Raises StoreError."""
     published = defaultdict(list)
     for one in readable(Publication, (await store.snapshot(keys.PUBLICATIONS)).items):
@@ -123,7 +141,7 @@ async def published_by_port(store: Reader) -> dict[str, list[PortRange]]:
     return dict(published)
 
 
-def all_published(
+def _all_published(
     record: ContainerRecord, by_port: Mapping[str, Sequence[PortRange]]
 ) -> tuple[PortRange, ...]:
     """Return a container's published ports. Docker knows neither those of labels, nor those Plait chose."""

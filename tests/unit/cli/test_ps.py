@@ -11,6 +11,7 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.model.codec import encode
 from plait.model.container_records import PortRange, joined_ranges
+from plait.model.entities import Port
 from plait.model.external import Publication
 from plait.model.grants import Confinement, NetworkGrant
 from plait.model.policy import Protocol
@@ -231,6 +232,14 @@ def test_ports_that_plait_has_chosen_or_a_label_publishes_are_shown(plait):
     assert plait.ok("ps", "-o", "json").json[0]["ports"] == [
         *("32768->80/tcp", "127.0.0.1:8443->443/tcp", "[::1]:5353-5354->53-54/udp")
     ]
+
+
+@pytest.mark.parametrize(("foreign", "shown"), [((), []), (("docker_gwbridge",), ["8093->80/tcp"])])
+def test_a_port_that_neither_plait_nor_docker_publishes_is_left_out(plait, foreign, shown):
+    port = Port(id="own", name="a", network="n", mac="02:00:00:00:00:01", host="h1", foreign_networks=foreign)
+    record = container("a", published=(PortRange("tcp", 80, 1, 8093),), ports=(port.id,))
+    plait.put(*with_agent("h1"), *stored(record), Put(keys.bound("h1", port.id), encode(port)))
+    assert plait.ok("ps", "-o", "json").json[0]["ports"] == shown
 
 
 def test_a_range_of_ports_is_one_entry():

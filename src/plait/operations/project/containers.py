@@ -7,9 +7,8 @@ from datetime import datetime
 from functools import partial
 
 import click
-from msgspec.structs import replace
 
-from plait.fields.containers import ContainerRow, all_published, container_row, published_by_port, variants
+from plait.fields.containers import ContainerRow, container_row, variants, with_published
 from plait.intent import Intent
 from plait.intent.cluster.containers import Containers, Scope, read_containers
 from plait.intent.errors import some
@@ -73,11 +72,7 @@ async def ps(listing: Listing) -> Result[list[ContainerRow]]:
 
     async def rows(intent: Intent) -> list[ContainerRow]:
         containers = await read_containers(intent.store)
-        by_port = await published_by_port(intent.store)
-        records = [
-            replace(record, published=all_published(record, by_port)) if by_port else record
-            for record in filter(scope.has, containers.records)
-        ]
+        records = await with_published(intent.store, list(filter(scope.has, containers.records)))
         differs = variants(records)
         records = sorted(container_filters.selected(records, listing.own_filters), key=_position)
         _warn_of_gaps(context, containers, records)
