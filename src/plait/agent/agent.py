@@ -115,7 +115,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     yield SwitchSockets(config.ovs_rundir, driver.appear_again)
     yield KernelPackets(engine)
     yield FreeMemory(engine)
-    yield HostUplink(engine, machine_of(config), on_addresses=driver.appear_again)
+    yield HostUplink(engine, machine_of(config), replica=driver.own.replica, on_addresses=driver.appear_again)
     yield HealthPorts(engine)
     yield SmallMtus(
         engine, checks_routes=config.encryption is Encryption.OFF and config.ovsdb.startswith("unix:")

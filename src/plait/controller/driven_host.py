@@ -142,7 +142,8 @@ class DrivenHost:
     def _host_uplink(self, driver: Driver) -> list[Part]:
         if not self._host.docker:  # Only Docker's relay reaches the host's kernel.
             return []
-        return [HostUplink(driver.engine, self._machine, on_addresses=driver.appear_again)]
+        replica = driver.own.replica
+        return [HostUplink(driver.engine, self._machine, replica=replica, on_addresses=driver.appear_again)]
 
     def _frontends(self, driver: Driver) -> list[Part]:
         return [RemoteDocker(driver.site, self._line, self._machine)] if self._host.docker else []

@@ -13,6 +13,7 @@ import asyncio
 import random
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -22,16 +23,22 @@ from plait.agent.host_uplink.machine import CHECK_S, VERDICT_AFTER_S
 from plait.agent.host_uplink.missed_rules import container_subnets
 from plait.agent.host_uplink.orders import Machine, Order, Report
 from plait.agent.part import DevicePart, Turn
+from plait.agent.replica.replica import Replica
 from plait.intent.errors import NotUp, Taken
-from plait.model.entities import LiveHost
+from plait.model.docker import DockerNetwork
+from plait.model.entities import LiveHost, Network
 from plait.model.external import Publication
 from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
 from plait.model.messages import Message
-from plait.model.view.records import Change, Key, KeyKind, RoutedSubnet, Uplinks
-from plait.model.view.routed_subnets import candidates, choose
+from plait.model.view.records import Change, Key, KeyKind, RouteClaim, RoutedSubnet, Uplinks
+from plait.model.view.routed_subnets import candidates, choose, claim_of, lasting_claims
+from plait.model.view.view import View
 from plait.net.host_uplink.link import TO_SWITCH
 from plait.net.vswitch.connection import Vswitch
+from plait.store import keys
 from plait.tasks import until_one_ends, until_tick_s, wait_at_most
+
+R = TypeVar("R", RoutedSubnet, RouteClaim)
 
 IN_FORCE_WITHIN_S = 15.0
 
@@ -62,8 +69,12 @@ class HostUplink(DevicePart):
 
     turn = Turn.DATAPATH
 
-    def __init__(self, engine: Engine, machine: Machine, *, on_addresses: Callable[[], None]) -> None:
+    def __init__(
+        self, engine: Engine, machine: Machine, *, replica: Replica, on_addresses: Callable[[], None]
+    ) -> None:
         self._engine = engine
+        self._replica = replica
+        self._docker_prefix = keys.docker.prefix(engine.view.host)
         self._machine = machine
         self._on_addresses = on_addresses
         self._is_userspace: bool | None = None
@@ -86,6 +97,7 @@ class HostUplink(DevicePart):
         """`Engine.changes` when the desired state was last computed."""
         machine.on_report = self._on_report
         engine.on_dirty(self._on_dirty, endpoints=False)
+        replica.records.watchers.append(self._on_records)
 
     # -- calls from frontends
 
@@ -174,6 +186,24 @@ class HostUplink(DevicePart):
             self._wake.set()
             self._needs_verdict.set()
 
+    def _on_records(self, changed: Collection[str]) -> None:
+        """Choose again if a claim may have ended."""
+        claimed = {key for claim in self._engine.view.all(RouteClaim) for key in _keys_of(claim)}
+        if claimed and any(key in claimed or key.startswith(self._docker_prefix) for key in changed):
+            self._chosen_for = None
+            self._wake.set()
+
+    def _is_kept_by_engine(self, claim: RouteClaim) -> bool:
+        """Return whether Docker or podman has a claim's subnet here, to be routed; True while unknown."""
+        records, (network_key, subnet_key) = self._replica.records, _keys_of(claim)
+        if not self._replica.has(self._docker_prefix):
+            return self._replica.is_needed
+        dockers = records.find_all(DockerNetwork, self._docker_prefix)
+        if not any(docker.network == claim.network for docker in dockers):
+            return False
+        network = records.find(Network, network_key)
+        return network is None or (network.is_host_routed and subnet_key in records.items)
+
     # -- orders
 
     async def run(self) -> None:
@@ -215,12 +245,10 @@ class HostUplink(DevicePart):
         possible = [subnet for subnet in wanted if version_of(subnet.prefix) in self._report.versions]
         reached = await self._machine.reached_otherwise() if possible else []
         reached += (address for host in view.all(LiveHost) for address in (*host.vteps, *host.addresses))
-        before = set(view.all(RoutedSubnet))
-        after = set(choose(possible, reached, before))
-        changes = {subnet.id: None for subnet in before - after} | {
-            subnet.id: subnet for subnet in after - before
-        }
-        self._engine.change(Change(RoutedSubnet, id, subnet) for id, subnet in changes.items())
+        claims = lasting_claims(view, wanted, self._is_kept_by_engine)
+        after = set(choose(possible, reached, claims))
+        changes = _replacing(view, RoutedSubnet, after)
+        self._engine.change([*_replacing(view, RouteClaim, claims.union(map(claim_of, after))), *changes])
         if changes or self._since.keys() != set(wanted):
             self._routing += 1
             self._since = dict.fromkeys(wanted, self._routing) | self._since
@@ -305,3 +333,16 @@ class HostUplink(DevicePart):
     @property
     def _has_port(self) -> bool:
         return PHYSICAL in dict((self._engine.view.get(Uplinks, "") or Uplinks()).ofports)
+
+
+def _keys_of(claim: RouteClaim) -> tuple[str, str]:
+    return keys.network(claim.network), keys.subnet(claim.network, claim.id)
+
+
+def _replacing(view: View, kind: type[R], after: set[R]) -> list[Change]:
+    """Return the changes after which the view has exactly these records of a kind."""
+    before = set(view.all(kind))
+    records = {record.id: None for record in before - after} | {
+        record.id: record for record in after - before
+    }
+    return [Change(kind, id, record) for id, record in records.items()]

@@ -248,6 +248,14 @@ class RoutedSubnet(msgspec.Struct, frozen=True, gc=False):
     router_mac: str | None
 
 
+class RouteClaim(msgspec.Struct, frozen=True, gc=False):
+    """A subnet that this host has routed. No overlapping one is routed, also while this one has no port."""
+
+    id: str
+    network: str
+    prefix: str
+
+
 class EarlierPublications(msgspec.Struct, frozen=True):
     """The published ports that are older than this host's host uplink. The record's id is empty.
 

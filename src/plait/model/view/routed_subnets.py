@@ -5,9 +5,11 @@ Rule 2: a route never takes an address that the host reaches otherwise. Such a s
 switch's SNAT.
 Rule 3: a routed subnet stays routed when another tenant or a wider route comes, because the host's firewall
 would lose sight of it.
+Rule 4: that claim lasts while the subnet has no port, as long as Docker or podman has its network. Otherwise
+the order in which containers start, as at a boot, would decide anew.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from ipaddress import ip_network
 
 from plait.model.entities import LiveHost, Network, Port
@@ -15,7 +17,7 @@ from plait.model.host_address import resolver_of
 from plait.model.host_uplink import ROUTES, SUBNETS, is_host_uplink
 from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.model.view.records import RoutedSubnet
+from plait.model.view.records import RouteClaim, RoutedSubnet
 from plait.model.view.view import View
 
 _DEFAULT_BITS = 7
@@ -45,18 +47,38 @@ def candidates(view: View) -> tuple[RoutedSubnet, ...]:
     return tuple(each for each, network in networks if network is not None and network.is_host_routed)
 
 
+def claim_of(subnet: RoutedSubnet) -> RouteClaim:
+    """Return the claim that a subnet gets by being routed."""
+    return RouteClaim(subnet.id, subnet.network, subnet.prefix)
+
+
+def lasting_claims(
+    view: View, wanted: Iterable[RoutedSubnet], is_kept: Callable[[RouteClaim], bool]
+) -> set[RouteClaim]:
+    """Return the claims that still hold (rule 4). `is_kept` judges those whose subnet is not wanted."""
+    claims = {*view.all(RouteClaim), *map(claim_of, view.all(RoutedSubnet))}
+    present = {subnet.id: claim_of(subnet) for subnet in wanted}
+    return {
+        claim for claim in claims if (present[claim.id] == claim if claim.id in present else is_kept(claim))
+    }
+
+
 def choose(
-    wanted: Iterable[RoutedSubnet], reached: Iterable[str], before: Collection[RoutedSubnet]
+    wanted: Iterable[RoutedSubnet], reached: Iterable[str], claims: Collection[RouteClaim]
 ) -> list[RoutedSubnet]:
     """Return the subnets to route. `reached`: the prefixes and addresses that the host needs otherwise."""
     others = [each for each in map(span, (*reached, *SUBNETS.values())) if each.bits >= _DEFAULT_BITS]
     chosen: list[RoutedSubnet] = []
-    for each in sorted(wanted, key=lambda each: (each not in before, each.id)):
-        own = span(each.prefix)
-        is_taken = any(map(own.covers if each in before else own.overlaps, others))
+    claimed = [span(claim.prefix) for claim in claims]
+    for subnet in sorted(wanted, key=lambda subnet: subnet.id):
+        own = span(subnet.prefix)
+        if claim_of(subnet) in claims:
+            is_taken = any(map(own.covers, others))
+        else:
+            is_taken = any(map(own.overlaps, (*others, *claimed)))
         is_taken = is_taken or any(own.overlaps(span(other.prefix)) for other in chosen)
-        if not is_taken and _is_private(each.prefix) and own.covers(span(each.gateway)):
-            chosen.append(each)
+        if not is_taken and _is_private(subnet.prefix) and own.covers(span(subnet.gateway)):
+            chosen.append(subnet)
     return chosen
 
 
