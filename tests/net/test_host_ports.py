@@ -1,5 +1,6 @@
 """The ports that a host holds for published ports, with the real process that holds them."""
 
+import errno
 import os
 import socket
 import sys
@@ -16,6 +17,7 @@ from plait.agent.host_uplink.ports import FREE_FOR_S, PID_FILE, HeldPorts
 from plait.doctor.checks.switch import crowded_relay
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
+from plait.net import sockets
 from plait.net.host_uplink import docker_dns, relay
 from plait.net.host_uplink.ruleset import Target
 from plait.net.process_id import ProcessId
@@ -54,6 +56,46 @@ def test_a_port_that_a_program_had_is_taken_only_after_it_was_free_for_long(fold
     assert (ports.held, ports.refused) == ([port], {})
     with pytest.raises(OSError, match="in use"):
         socket.create_server(port.listener[1:])
+
+
+def at_address(number: int, address: str) -> HostPort:
+    port = at(number)
+    return replace(
+        port, listener=port.listener._replace(address=address), relayed=port.relayed._replace(address=address)
+    )
+
+
+@pytest.mark.parametrize(
+    ("taken", "free"), [("127.0.0.1", "::1"), ("::1", "127.0.0.1"), ("127.0.0.2", "127.0.0.1")]
+)
+def test_a_partly_published_port_says_so_and_names_the_program(folder: Path, taken: str, free: str) -> None:
+    number, ports = free_port(), agent(folder)
+    wanted = [at_address(number, taken), at_address(number, free)]
+    with sockets.bound("tcp", taken, number):
+        for now in (1, 2):
+            ports.hold(wanted, now)
+            assert ports.held == wanted[1:]
+            assert f"published only at {free}, and not at {taken}, because process" in ports.refused["p1"][0]
+            assert f"(pid {os.getpid()}) has it" in ports.refused["p1"][0]
+        assert list(sockets.users("tcp", number, taken)) == [os.getpid()]
+
+
+def test_a_refusal_never_names_the_process_that_holds_published_ports(folder: Path) -> None:
+    number, ports = free_port(), agent(folder)
+    with socket.socket() as unlisted:  # It does not listen, so /proc shows no process for it.
+        unlisted.bind(("127.0.0.1", number))
+        ports.hold([at_address(number, "127.0.0.1"), at_address(number, "::1")], 1)
+        assert ports.refused["p1"][0].endswith("because another program, or the kernel, has it")
+    assert sockets.refusal("tcp", number, errno.EADDRINUSE, "::1")[0] == "a published port has it"
+
+
+def test_released_ports_leave_no_process_and_no_file(folder: Path) -> None:
+    taken, free = at(free_port()), at(free_port(), "p2")
+    with socket.create_server(taken.listener[1:]):
+        agent(folder).hold([taken, free], 1)
+    process = ProcessId.read(folder / PID_FILE)
+    agent(folder).release(2)
+    assert (list(folder.iterdir()), process.wait_gone(20)) == ([], True)
 
 
 def test_the_first_port_is_held_before_the_process_has_started(folder, monkeypatch):

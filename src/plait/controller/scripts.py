@@ -120,6 +120,9 @@ if systemctl is-enabled --quiet plait-docker-relay 2>/dev/null; then
         refuse "Docker has networks of Plait's: remove their containers, then 'docker network rm $networks'"
     plait docker setup --undo
     systemctl disable --quiet --now plait-docker-relay
+    state=/var/lib/plait-docker-relay
+    [ ! -e "$state/host-uplink.json" ] || plait docker relay --remove # The relay was stopped before.
+    [ ! -d "$state" ] || rmdir --ignore-fail-on-non-empty "$state"
     for table in {shlex.join(reversed(TABLES))}; do nft "delete table $table" 2>/dev/null || true; done
 fi
 vsctl del-manager -- del-ssl -- --if-exists del-br "$bridge"

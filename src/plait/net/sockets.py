@@ -7,13 +7,17 @@ before the kernel looks for a socket: another program could open the port, and w
 import errno
 import os
 import socket
+import struct
 from collections.abc import Iterable
 from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from itertools import product
 from pathlib import Path
 
 _LISTEN = "0A"
 _EVERYWHERE = ("0.0.0.0", "::")
+PORT_HOLDER = "plait.net.host_uplink.relay"
+"""The module of the process that holds published ports."""
 
 
 def bound(protocol: str, address: str, number: int) -> socket.socket:
@@ -35,20 +39,28 @@ def bound(protocol: str, address: str, number: int) -> socket.socket:
     return made
 
 
-def refusal(protocol: str, number: int, code: int) -> tuple[str, str]:
-    """Return the reason and the remedy for a port that can't be bound, by the error's number."""
+def refusal(protocol: str, number: int, code: int, address: str = "") -> tuple[str, str]:
+    """Return the reason and the remedy for a port that can't be bound at `address`, by the error's number."""
     if code == errno.EADDRINUSE:
-        named = (f"process {name!r} (pid {pid})" for pid, name in users(protocol, number).items())
+        rivals = users(protocol, number, address)
+        if rivals and all(map(_is_port_holder, rivals)):
+            return "a published port has it", "choose another port"
+        if not rivals and ":" not in address:  # A socket of IPv6 may serve IPv4, too. Plait's never do.
+            rivals = users(protocol, number, "::")
+        named = (f"process {name!r} (pid {pid})" for pid, name in rivals.items() if not _is_port_holder(pid))
         return f"{next(named, 'another program, or the kernel,')} has it", "stop that, or choose another port"
     if code == errno.EADDRNOTAVAIL:
         return "the host does not have that address", "choose one that 'ip address' shows"
     return os.strerror(code), "choose another port"
 
 
-def users(protocol: str, number: int) -> dict[int, str]:
-    """Return the names of the processes that listen at a port, by pid."""
+def users(protocol: str, number: int, address: str = "") -> dict[int, str]:
+    """Return the names of the processes that listen at a port, by pid.
+
+    With `address`, only the sockets of its IP version count that overlap it.
+    """
     found = {}
-    sockets = {f"socket:[{inode}]" for inode in _inodes(protocol, number)}
+    sockets = {f"socket:[{inode}]" for inode in _inodes(protocol, number, address)}
     for folder in Path("/proc").glob("[0-9]*") if sockets else ():
         with suppress(OSError):
             if not sockets.isdisjoint(_targets(folder / "fd")):
@@ -56,15 +68,33 @@ def users(protocol: str, number: int) -> dict[int, str]:
     return found
 
 
-def _inodes(protocol: str, number: int) -> set[str]:
+def _is_port_holder(pid: int) -> bool:
+    with suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[1:3] == [b"-m", PORT_HOLDER.encode()]
+    return False
+
+
+def _inodes(protocol: str, number: int, address: str) -> set[str]:
     found = set()
     for table in (protocol, f"{protocol}6"):
         with suppress(FileNotFoundError):
             for line in Path("/proc/thread-self/net", table).read_text().splitlines()[1:]:
                 _, local, _, state, *_, inode = line.split()[:10]
-                if int(local.rpartition(":")[2], 16) == number and (protocol == "udp" or state == _LISTEN):
+                words, _, port = local.partition(":")
+                is_listening = int(port, 16) == number and (protocol == "udp" or state == _LISTEN)
+                if is_listening and (not address or _overlap(ip_address(address), _address_in(words))):
                     found.add(inode)
     return found
+
+
+def _address_in(words: str) -> IPv4Address | IPv6Address:
+    """Return an address that /proc shows as 32-bit words in hexadecimal, each in the host's byte order."""
+    numbers = struct.unpack(f">{len(words) // 8}I", bytes.fromhex(words))
+    return ip_address(struct.pack(f"={len(numbers)}I", *numbers))
+
+
+def _overlap(one: IPv4Address | IPv6Address, other: IPv4Address | IPv6Address) -> bool:
+    return one.version == other.version and (one == other or one.is_unspecified or other.is_unspecified)
 
 
 def _targets(descriptors: Path) -> set[str]:

@@ -115,7 +115,7 @@ class UplinkMachine:
 
     def leave(self) -> None:
         """Remove all that a stopped process has left of the host uplink. Blocks; raises `UNUSABLE`."""
-        self._ports.hold((), monotonic())
+        self._ports.release(monotonic())
         remove_from_kernel(self._kernel.owner)
 
     async def run(self) -> None:

@@ -4,6 +4,7 @@ Rule 1: DNAT applies only to held ports, so a published port never takes a progr
 Rule 2: a port that a program was using is taken only after it has been free for `FREE_FOR_S`, also after a
 reboot. Otherwise a published port 22 would lock the operator out when sshd restarts.
 Rule 3: podman holds its containers' ports itself, and fails if it can't: before Plait's turn, or after it.
+Rule 4: each address and IP version of a published port is held by itself, so one that is taken ends no other.
 """
 
 import errno
@@ -15,7 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
-from plait.model.host_uplink import Listener
+from plait.model.host_uplink import EVERY_ADDRESS, Listener, version_of
 from plait.net import programs, reexec, sockets
 from plait.net.files import write_secret
 from plait.net.host_uplink import relay
@@ -49,14 +50,14 @@ class HeldPorts:
 
     def hold(self, wanted: Sequence[HostPort], now: float) -> None:
         """Hold these ports as far as they are free, and no others. `now` is in monotonic seconds."""
-        refused: dict[str, Refusal] = {}
+        reasons: dict[HostPort, Refusal] = {}
         asked: dict[Listener, HostPort] = {}
         contested: dict[str, float | None] = {}
         for port in (port for port in wanted if not port.is_bound):
             if port.listener in asked:
-                refused[port.publication] = _refusal(port.listener, "a container uses it", "choose another")
+                reasons[port] = "a container uses it", "choose another"
             elif (waiting := self._reason_to_wait(port, now, contested)) is not None:
-                refused[port.publication] = waiting
+                reasons[port] = waiting
             else:
                 asked[port.listener] = port
         held = [port for port in wanted if port.is_bound]
@@ -66,14 +67,25 @@ class HeldPorts:
             if not code:
                 held.append(port)
                 continue
-            refused.setdefault(port.publication, self._bind_refusal(port.listener, code))
+            reasons[port] = self._bind_reason(port.listener, code)
             if code == errno.EADDRINUSE:
                 contested[_key(port)] = None
         if contested.keys() != self._free_since.keys():
             write_secret(
                 self._state_dir / _CONTESTED, "".join(f"{key}\n" for key in sorted(contested)).encode()
             )
+        refused: dict[str, Refusal] = {}
+        for port, reason in reasons.items():
+            served = [other.listener for other in held if other.publication == port.publication]
+            refused.setdefault(port.publication, _refusal(port.listener, *reason, served=served))
         self.held, self.refused, self._free_since = held, refused, contested
+
+    def release(self, now: float) -> None:
+        """Hold no port, which ends the process, and remove its files."""
+        self.hold((), now)
+        for file in (self._control, self._state_dir / PID_FILE, self._state_dir / _CONTESTED):
+            with suppress(OSError):
+                file.unlink()
 
     def refusal(self, listeners: Iterable[Listener], engines: Collection[str] = ()) -> Refusal | None:
         """Return why one of these ports can't be published; None if no program but `engines` has one."""
@@ -85,7 +97,7 @@ class HeldPorts:
                 if users and users.issubset(engines):
                     continue
             if code and (code != errno.EAFNOSUPPORT or listener.address != "::"):
-                return self._bind_refusal(listener, code)
+                return _refusal(listener, *self._bind_reason(listener, code))
         return None
 
     def is_alive(self) -> bool:
@@ -104,21 +116,17 @@ class HeldPorts:
             return None
         if code := _try_bind(port.listener):
             contested[key] = None
-            return self._bind_refusal(port.listener, code)
+            return self._bind_reason(port.listener, code)
         since = self._free_since[key] or now
         if now - since >= FREE_FOR_S:
             return None
         contested[key] = since
-        return _refusal(
-            port.listener,
-            "a program was using it",
-            f"it is published once it has been free for {FREE_FOR_S:g} s",
-        )
+        return "a program was using it", f"it is published once it has been free for {FREE_FOR_S:g} s"
 
-    def _bind_refusal(self, listener: Listener, code: int) -> Refusal:
+    def _bind_reason(self, listener: Listener, code: int) -> Refusal:
         if code == errno.EADDRINUSE and listener.protocol == "udp" and listener.number in self._own_ports:
-            return _refusal(listener, "Plait uses it", self._own_ports[listener.number])
-        return _refusal(listener, *sockets.refusal(listener.protocol, listener.number, code))
+            return "Plait uses it", self._own_ports[listener.number]
+        return sockets.refusal(listener.protocol, listener.number, code, listener.address)
 
     def _send_to_relay(self, ports: Sequence[relay.Port]) -> list[int]:
         """Send the process all ports, and start it if need be; return an error number for each."""
@@ -159,7 +167,7 @@ class HeldPorts:
             self._child = programs.launch(
                 sys.executable,
                 "-m",
-                relay.__name__,
+                sockets.PORT_HOLDER,
                 str(control.fileno()),
                 json.dumps(inherited),
                 descriptors=[control.fileno(), *inherited],
@@ -188,5 +196,15 @@ def _try_bind(listener: Listener) -> int:
     return 0
 
 
-def _refusal(listener: Listener, reason: str, remedy: str) -> Refusal:
-    return f"port {listener} of this host can't be published, because {reason}", remedy
+def _refusal(listener: Listener, reason: str, remedy: str, *, served: Collection[Listener] = ()) -> Refusal:
+    """`served`: the listeners of the same published port that are held."""
+    if not served:
+        return f"port {listener} of this host can't be published, because {reason}", remedy
+    others = " and ".join(map(_place, served))
+    port = f"port {listener.number}/{listener.protocol} of this host"
+    return f"{port} is published only {others}, and not {_place(listener)}, because {reason}", remedy
+
+
+def _place(listener: Listener) -> str:
+    is_everywhere = listener.address in EVERY_ADDRESS.values()
+    return f"for IPv{version_of(listener.address)}" if is_everywhere else f"at {listener.address}"

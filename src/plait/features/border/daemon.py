@@ -87,7 +87,7 @@ class Daemon:
         try:
             sockets.bound("tcp", address, BGP_PORT).close()
         except OSError as error:
-            reason, _ = sockets.refusal("tcp", BGP_PORT, error.errno or 0)
+            reason, _ = sockets.refusal("tcp", BGP_PORT, error.errno or 0, address)
             problem = f"GoBGP can't listen at TCP port {BGP_PORT} of {address}, because {reason}"
             raise DaemonUnusable(problem, "free that port") from None
         self.folder.mkdir(mode=0o700)

@@ -52,7 +52,7 @@ def listening(spec: ForwardSpec) -> Iterator[list[socket.socket]]:
 
 
 def _unusable(spec: ForwardSpec, address: str, error: OSError) -> Invalid:
-    reason, remedy = sockets.refusal("tcp", spec.local, error.errno or 0)
+    reason, remedy = sockets.refusal("tcp", spec.local, error.errno or 0, address)
     if error.errno != errno.EADDRNOTAVAIL:
         remedy = f"write LOCAL:{spec.remote} with another port, or 0:{spec.remote} for any free one"
     return Invalid(f"local port {spec.local} at {address} can't be opened ({reason})", remedy)
