@@ -19,7 +19,7 @@ from plait.model.fault_kinds import (
     TAP_OFFLOADS,
 )
 from plait.model.faults import FaultKind
-from plait.model.host_uplink import EVERY_ADDRESS, Listener
+from plait.model.host_uplink import EVERY_ADDRESS, Listener, version_of
 from plait.model.openings import opening
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Group
 from plait.model.topology import span
@@ -214,10 +214,13 @@ class Reports:
         """A host can't take a published port, for example because one of its programs has it."""
         listeners = asked, asked._replace(address=EVERY_ADDRESS[4])
         beginnings = tuple(f"port {listener} of this host can't be published" for listener in listeners)
+        partly = f"port {asked.number}/{asked.protocol} of this host is published only"
+        places = asked.place, asked._replace(address=EVERY_ADDRESS[version_of(asked.address)]).place
         states = self._healths[host].components if host in self._healths else ()
         for report in (part for _, state in states for part in state.split("; ")):
+            is_left_out = report.startswith(partly) and any(f", and not {at}," in report for at in places)
             # Of two published ports with one number, the host refuses one and serves the other.
-            if report.startswith(beginnings) and "a container uses it" not in report:
+            if (is_left_out or report.startswith(beginnings)) and "a container uses it" not in report:
                 return f"on host {host!r}, {report}"
         return ""
 

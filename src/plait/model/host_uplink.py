@@ -74,6 +74,12 @@ class Listener(NamedTuple):
         port = f"{self.number}/{self.protocol}"
         return port if self.address in EVERY_ADDRESS.values() else f"{port} at {self.address}"
 
+    @property
+    def place(self) -> str:
+        """The address for a message, like "for IPv4" or "at 127.0.0.1"."""
+        is_everywhere = self.address in EVERY_ADDRESS.values()
+        return f"for IPv{version_of(self.address)}" if is_everywhere else f"at {self.address}"
+
     def overlaps(self, other: "Listener") -> bool:
         """Return whether one packet can be for both."""
         is_same_port = (self.protocol, self.number) == (other.protocol, other.number)

@@ -56,9 +56,10 @@ def report(plait, *firewall: Fault, state: str = "ok") -> None:
     plait.put(Put(keys.health("h2"), encode(faults.health())))
 
 
-def refusal(tmp_path: Path, protocol: Protocol, address: str, number: int) -> Message:
-    held = ports.HeldPorts(tmp_path / "socket", tmp_path, {})
-    return Message(*held._bind_refusal(Listener(protocol, address, number), errno.EADDRINUSE))
+def refusal(tmp_path: Path, protocol: Protocol, address: str, number: int, *served: str) -> Message:
+    held, listener = ports.HeldPorts(tmp_path / "socket", tmp_path, {}), Listener(protocol, address, number)
+    others = [listener._replace(address=other) for other in served]
+    return Message(*ports._refusal(listener, *held._bind_reason(listener, errno.EADDRINUSE), served=others))
 
 
 def closing(protocol: Protocol, numbers: range) -> list[Fault]:
@@ -68,9 +69,11 @@ def closing(protocol: Protocol, numbers: range) -> list[Fault]:
     return [fault]
 
 
+@pytest.mark.parametrize("served", [(), ("::",)])
 @pytest.mark.parametrize("address", ["0.0.0.0", HOST])
-def test_a_published_port_does_not_pass_while_a_program_of_the_host_has_it(server, tmp_path, address) -> None:
+def test_a_published_port_does_not_pass_while_a_program_of_the_host_has_it(server, tmp_path, address, served):
     others = [
+        refusal(tmp_path, Protocol.TCP, "::", 8080, "0.0.0.0"),
         refusal(tmp_path, Protocol.UDP, "0.0.0.0", 8080),
         refusal(tmp_path, Protocol.TCP, "127.0.0.1", 8080),
         refusal(tmp_path, Protocol.TCP, "0.0.0.0", 18080),
@@ -78,7 +81,7 @@ def test_a_published_port_does_not_pass_while_a_program_of_the_host_has_it(serve
     ]
     report(server, state=Message.joined(others))
     passes(server, "internet", f"{HOST}:8080")
-    own = refusal(tmp_path, Protocol.TCP, address, 8080)
+    own = refusal(tmp_path, Protocol.TCP, address, 8080, *served)
     report(server, state=Message.joined([*others, own]))
     for source in ("internet", "web"):
         assert server("why", source, f"{HOST}:8080", "-o", "json").json["reason"] == f"on host 'h2', {own}"

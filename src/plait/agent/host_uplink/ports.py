@@ -16,7 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from plait.agent.host_uplink.desired import HostPort
-from plait.model.host_uplink import EVERY_ADDRESS, Listener, version_of
+from plait.model.host_uplink import Listener
 from plait.net import programs, reexec, sockets
 from plait.net.files import write_secret
 from plait.net.host_uplink import relay
@@ -200,11 +200,6 @@ def _refusal(listener: Listener, reason: str, remedy: str, *, served: Collection
     """`served`: the listeners of the same published port that are held."""
     if not served:
         return f"port {listener} of this host can't be published, because {reason}", remedy
-    others = " and ".join(map(_place, served))
+    others = " and ".join(other.place for other in served)
     port = f"port {listener.number}/{listener.protocol} of this host"
-    return f"{port} is published only {others}, and not {_place(listener)}, because {reason}", remedy
-
-
-def _place(listener: Listener) -> str:
-    is_everywhere = listener.address in EVERY_ADDRESS.values()
-    return f"for IPv{version_of(listener.address)}" if is_everywhere else f"at {listener.address}"
+    return f"{port} is published only {others}, and not {listener.place}, because {reason}", remedy
