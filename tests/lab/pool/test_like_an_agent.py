@@ -67,7 +67,8 @@ class Container:
         host, subnet = engine.host, NETWORKS[self.network][0]
         port, everywhere = self.ports(host)
         values = {"port": port, "everywhere": everywhere, "host": host.name, "address": host.address}
-        options = [f"--ip=10.{subnet}.0.1{self.number}", f"--ip6=fd00:{subnet}::1{self.number}"]
+        # The services take their addresses from the beginning of the subnet.
+        options = [f"--ip=10.{subnet}.0.20{self.number}", f"--ip6=fd00:{subnet}::20{self.number}"]
         options += (option.format(**values) for option in self.publishing)
         options += [f"-lplait.groups={','.join(self.groups)}"] if self.groups else []
         options += ["--cap-add=NET_ADMIN"] if self.is_admin else []
