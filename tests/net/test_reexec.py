@@ -10,6 +10,7 @@ import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -63,7 +64,11 @@ def start_agent(folder: Path, port: HostPort) -> None:
 
 def test_a_process_without_the_handler_ends_only_if_its_program_was_replaced(tmp_path: Path) -> None:
     program = Path(shutil.copy("/bin/cat", tmp_path))
-    with subprocess.Popen([program], stdin=subprocess.PIPE, env=own_modules.environment()) as process:
+    as_default = partial(signal.signal, signal.SIGHUP, signal.SIG_DFL)  # nohup(1) would have it ignored.
+    environment = own_modules.environment()
+    with subprocess.Popen(
+        [program], stdin=subprocess.PIPE, env=environment, preexec_fn=as_default
+    ) as process:
         ProcessId.of_child(process.pid).write(tmp_path / "pid")
         reexec.renew(tmp_path / "pid")
         assert process.poll() is None
