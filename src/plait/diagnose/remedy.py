@@ -219,7 +219,7 @@ class Reports:
         states = self._healths[host].components if host in self._healths else ()
         for report in (part for _, state in states for part in state.split("; ")):
             is_left_out = report.startswith(partly) and any(f", and not {at}," in report for at in places)
-            # Of two published ports with one number, the host refuses one and serves the other.
+            # If two published ports have one number, the host refuses one and serves the other.
             if (is_left_out or report.startswith(beginnings)) and "a container uses it" not in report:
                 return f"on host {host!r}, {report}"
         return ""

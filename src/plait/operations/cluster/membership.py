@@ -229,7 +229,7 @@ async def controllers(context: Context, is_for_all: bool) -> Result[list[Control
 async def retire_controller(context: Context, name: str) -> Result[ControllerRow]:
     """Remove a stopped controller from the switches of all hosts.
 
-    Hosts keep the address of a controller that is only down. A host that is away forgets a retired one when
+    Hosts keep the address of a controller that is only down. An unreachable host forgets a retired one when
     it returns. A retired controller joins the pool again if it is started.
     """
     from plait.intent.cluster.controllers import retire
