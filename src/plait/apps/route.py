@@ -9,7 +9,7 @@ A router's routing table (`router_flows`), by destination:
     anything else     --> EXIT, if this router or a next-hop router has an external gateway (`egress.py`)
 
 A next hop is used only while an endpoint has its address. If a route has no such next hop, senders receive an
-ICMP error.
+ICMP error, unless a port replies to the agent's request for that address (`agent/punts/next_hops.py`).
 
 A link is one bucket of the ECMP hash. The `multipath` action selects it, because conntrack does not store the
 choice, and the hash of a select group can change during a connection. The links of a failed next hop pass to
@@ -148,7 +148,7 @@ def route_links(
     returns for the next hop's network, such as a marker.
     """
     hop_actions = [
-        _next_hop_actions(lens, hop, network, largest_bytes, mark) if _is_usable(lens, hop) else None
+        next_hop_actions(lens, hop, network, largest_bytes, mark) if _is_usable(lens, hop) else None
         for hop in route.hops
         if (network := lens.network(hop.interface.network)) is not None
     ]
@@ -199,8 +199,8 @@ def _actions_by_link(hop_actions: list[bytes | None], usable: list[bytes]) -> li
     return [actions or usable[turn % len(usable)] for turn in range(LINKS_PER_HOP) for actions in hop_actions]
 
 
-def _next_hop_actions(
-    lens: Lens, hop: Hop, network: Network, largest_bytes: int, source_mac_of: SourceMacOf | None
+def next_hop_actions(
+    lens: Lens, hop: Hop, network: Network, largest_bytes: int = 0, source_mac_of: SourceMacOf | None = None
 ) -> bytes:
     """Return the actions that route a packet into `network`, towards the next hop `hop`.
 

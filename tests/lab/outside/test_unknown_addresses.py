@@ -21,6 +21,7 @@ from tests.lab.test_address_pairs import (
 from tests.lab.test_trace import plait
 from tests.support.traffic.wire import Wire
 
+from plait.intent import Intent
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
@@ -104,3 +105,41 @@ def test_an_address_is_found_unannounced_and_moves_when_announced(
     assert plait(lab, "h2", "why", client.name, V4)[0] == 0
     code, traced = plait(lab, "h1", "trace", first.name, V4)
     assert (code, traced["switch_agrees"]) == (0, True)
+
+
+@pytest.mark.parametrize("kind", [WIDE, OPEN], ids=["prefix pair", "no security"])
+def test_a_router_finds_an_unannounced_address_with_its_first_packet(
+    lab: Lab, of: str, make: Make, kind: dict[str, Any]
+) -> None:
+    async def route(intent: Intent) -> tuple[str, str]:
+        router = await intent.routers.create(f"r{next(_numbers)}")
+        inside = await intent.networks.create(f"n{next(_numbers)}", subnets=("10.5.0.0/24", "fd00:5::/64"))
+        outer = [await intent.subnets.create(of, prefix) for prefix in ("10.0.0.0/24", "fd00:10::/64")]
+        for subnet in (*outer, *await intent.subnets.list(inside.id)):
+            await intent.interfaces.add(router.id, subnet.id)
+        return router.id, inside.id
+
+    with ExitStack() as stack:
+        router, inside = lab.frontend.run(route)
+        stack.callback(lab.frontend.run, lambda intent: intent.networks.delete(inside, cascade=True))
+        stack.callback(lab.frontend.run, lambda intent: intent.routers.delete(router, cascade=True))
+        firewall, client = make("h1", **kind), lab.endpoint(f"u{next(_numbers)}", network=inside, host="h2")
+        stack.callback(client.delete)
+        for end, gateways in ((firewall, ("10.0.0.1", "fd00:10::1")), (client, ("10.5.0.1", "fd00:5::1"))):
+            for gateway in gateways:
+                end.exec("ip", "route", "replace", "default", "via", gateway)
+        for own, silent in ((firewall.v4, V4), (firewall.v6, V6)):
+            wait_until(partial(client.reaches, own), f"the firewall answers at {own}")
+            take(firewall, silent)
+            assert client.ping(silent, count=1, wait_s=10).received == 1
+
+        # A next hop, which is added after its route.
+        firewall.exec("ip", "address", "add", "198.18.0.1/32", "dev", "lo")
+        lab.frontend.run(lambda intent: intent.routes.add(router, "198.18.0.0/24", next_hops=["10.0.0.77"]))
+        wait_until(
+            lambda: "Host Unreachable" in client.exec("sh", "-c", "ping -c 1 -W 5 198.18.0.1 || true"),
+            "the router reports the missing next hop",
+            timeout_s=30,
+        )
+        take(firewall, "10.0.0.77")
+        assert client.ping("198.18.0.1", count=1, wait_s=10).received == 1

@@ -40,6 +40,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     `next_hop_v6`: its next hop, as a number. `icmp_mtu_bytes`: the MTU noted from an error
     (`apps/nat_exceptions.py`). `ct_mark`: the mark of its connection. `question`: the register
     QUESTION of a packet that waits. `vtep`: the far end of the tunnel that it came from, if any.
+    `registers`: the name and value of each register that is not 0.
     """
 
     ofport: int
@@ -55,6 +56,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     ct_mark: int = 0
     question: int = 0
     vtep: str = ""
+    registers: tuple[tuple[str, int], ...] = ()
 
     def sender(self, view: View) -> Port | None:
         """Return the port of this host that the packet came by; None for tunnels and uplinks."""
@@ -128,7 +130,7 @@ class Punts:
         elif answer:
             self.answered += 1
             for frame in (answer,) if isinstance(answer, bytes) else answer:
-                await connection.packet_out(frame, _reply_actions(reason, frame, punted.ofport))
+                await connection.packet_out(frame, reply_actions(reason, frame, punted.ofport))
 
 
 def _decode_punt(packet: PacketIn) -> Punted:
@@ -157,7 +159,14 @@ def _decode_punt(packet: PacketIn) -> Punted:
         _unmasked(metadata.get("ct_mark", 0)),
         _unmasked(metadata.get(LOOKUP.field, 0)),
         _vtep(metadata),
+        tuple(
+            (name, value) for name, value in metadata.items() if _is_register(name) and isinstance(value, int)
+        ),
     )
+
+
+def _is_register(name: str) -> bool:
+    return name.startswith("reg") or name == ICMP_MTU.field
 
 
 def _vtep(metadata: Mapping[str, object]) -> str:
@@ -179,8 +188,8 @@ def _unmasked(value: object) -> int:
     return value
 
 
-def _reply_actions(reason: int, answer: bytes, ofport: int) -> bytes:
-    """The actions for an answer.
+def reply_actions(reason: int, answer: bytes, ofport: int) -> bytes:
+    """Return the actions that send an answer to the port `ofport`.
 
     The quoted packet may have been translated. Sending the answer through the packet's connection
     restores the addresses that the sender used. IPv6 answers have them already (`icmp_errors.py`).

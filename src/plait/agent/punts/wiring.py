@@ -22,6 +22,7 @@ from plait.agent.punts.icmp_errors import answer_with
 from plait.agent.punts.icmp_forwarding import Pings, forward_published_error, note_mtu, restore_mtu
 from plait.agent.punts.learning import Learning
 from plait.agent.punts.memberships import Memberships
+from plait.agent.punts.next_hops import NextHops
 from plait.agent.punts.policy_log import log_verdict
 from plait.agent.punts.repeated_requests import RepeatedRequests
 from plait.agent.punts.router_advertisements import RouterAdvertisements
@@ -43,6 +44,7 @@ class PacketServices(Part):
         self._advertisements = RouterAdvertisements(engine, switch.put_out)
         self._memberships = Memberships(engine, switch, interval_s=query_interval_s)
         self._repeated_requests = RepeatedRequests(engine)
+        self._next_hops = NextHops(engine, switch.put_out)
         self._learning = Learning(engine)
         self._static_addresses = StaticAddresses(engine)
         conflicts = AddressConflicts(engine, switch)
@@ -50,6 +52,7 @@ class PacketServices(Part):
             self._learning,
             self._static_addresses,
             self._repeated_requests,
+            self._next_hops,
             self._advertisements,
             EndpointAnnouncements(engine, switch.put_out, cached_s=CACHED_S),
             EndpointQueries(engine, switch.put_out),
@@ -84,7 +87,7 @@ class PacketServices(Part):
             Punt.TOO_BIG: partial(answer_with, engine.view, IcmpError.TOO_BIG),
             Punt.TTL_EXPIRED: partial(answer_with, engine.view, IcmpError.TIME_EXCEEDED),
             Punt.NO_ROUTE: partial(answer_with, engine.view, IcmpError.NO_ROUTE),
-            Punt.NO_HOST: partial(answer_with, engine.view, IcmpError.NO_HOST),
+            Punt.NO_HOST: self._next_hops.answer,
             Punt.NO_PORT: partial(answer_with, engine.view, IcmpError.NO_PORT),
             Punt.MEMBERSHIP: after_learning(reported),
             Punt.DHCP: dhcp.answer_v4,

@@ -78,7 +78,8 @@ class NextHopTable(TableDeclaration, table=Table.NEXT_HOP):
 class NeighbourTable(TableDeclaration, table=Table.NEIGHBOUR):
     """The next hop's address is replaced by its MAC.
 
-    Plait knows all endpoints, so a router sends ARP and ND requests only across the border.
+    Plait knows all endpoints, so a router sends ARP and ND requests only across the border, and to ports with
+    unknown addresses.
     """
 
     matches = f"reg0 reg2 reg9 reg10 reg12 reg13 reg14 reg15 ct_state metadata {PROTOCOL}"
