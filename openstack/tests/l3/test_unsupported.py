@@ -1,5 +1,8 @@
 """Objects that Plait does not carry out: the API refuses them, or `plait-neutron sync` names them."""
 
+from importlib.metadata import distribution
+from pathlib import Path
+
 import pytest
 import sqlalchemy
 from neutron.db import models_v2
@@ -7,6 +10,7 @@ from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
 from neutron.db.models.dns import PortDNS
 from neutron.db.models.l3 import RouterPort
 from neutron.db.models.l3_attrs import RouterExtraAttributes
+from neutron.db.models.pvlan import NetworkPVLAN
 from neutron.db.qos.models import QosMinimumBandwidthRule
 from neutron.plugins.ml2.models import PortBinding, PortBindingLevel
 from neutron_lib.context import get_admin_context
@@ -14,8 +18,33 @@ from neutron_lib.db import api as db_api
 from neutron_lib.exceptions.qos import QosRuleNotSupported
 from neutron_lib.plugins import directory
 
-from plait_neutron.sync.unsupported import unsupported
+from plait_neutron.sync.unsupported import _SERVICES, unsupported
 from tests.l3.followed import Followed
+
+GUIDE = Path(__file__).parents[3] / "docs/how-to/openstack.md"
+WORKING = {"auto_allocate", "log", "network_ip_availability", "network_segment_range", "qos", "revisions"}
+WORKING |= {"segments", "tag", "timestamp", "trunk"}
+REPLACED = {"router", "ovn-router", "port_forwarding"}
+FOR_TESTS = {"dummy", "loki"}
+MISSING = {
+    "conntrack_helper": "conntrack helpers",
+    "evpn": "EVPN routers",
+    "flavors": "router flavors",
+    "local_ip": "local IPs",
+    "metering": "metering labels",
+    "ndp_proxy": "NDP proxies",
+    "ovn-bgp": "native BGP",
+    "placement": "minimum bandwidth",
+    "pvlan": "private VLANs",
+}
+
+
+def test_the_guide_lists_each_plugin_of_neutron_and_each_checked_service_that_plait_lacks() -> None:
+    listed = " ".join(GUIDE.read_text().partition("\n## Not supported")[2].lower().split())
+    plugins = distribution("neutron").entry_points.select(group="neutron.service_plugins").names
+    assert plugins - WORKING - REPLACED - FOR_TESTS == MISSING.keys()
+    features = (*MISSING.values(), *(what.removeprefix("ports in ") for what in _SERVICES.values()))
+    assert [feature for feature in features if feature.lower() not in listed] == []
 
 
 class TestUnsupported(Followed):
@@ -35,6 +64,13 @@ class TestUnsupported(Followed):
         policy, plugin = self.policy_of_a_machine(), directory.get_plugin("QOS")
         with pytest.raises(QosRuleNotSupported):
             plugin.create_policy_minimum_bandwidth_rule(get_admin_context(), policy, rule)
+
+    def test_a_private_vlan_is_reported_because_its_ports_would_reach_each_other(self) -> None:
+        admin = get_admin_context()
+        with db_api.CONTEXT_WRITER.using(admin):
+            admin.session.add(NetworkPVLAN(network_id=self.inside, pvlan=True))
+            admin.session.add(NetworkPVLAN(network_id=self.outside, pvlan=False))
+        assert [line.partition(":")[0] for line in unsupported(admin)] == [f"network {self.inside}"]
 
     def test_needs_for_broadcasts_and_dns_servers_are_named(self) -> None:
         admin, group = get_admin_context(), self.cloud.create("security_group", name="printers")["id"]

@@ -78,6 +78,13 @@ def _networks(session: Any) -> Iterator[str]:
     network = models_v2.Network
     for (id,) in session.query(network.id).filter(network.vlan_transparent | network.qinq):
         yield f"network {id}: Plait drops the frames that its machines tag: use trunks"
+    # Older releases of Neutron lack this table and its model.
+    if sqlalchemy.inspect(session.connection()).has_table("networkpvlan"):
+        private = sqlalchemy.table(
+            "networkpvlan", sqlalchemy.column("network_id"), sqlalchemy.column("pvlan")
+        )
+        for (id,) in session.execute(sqlalchemy.select(private.c.network_id).where(private.c.pvlan)):
+            yield f"network {id}: Plait does not isolate the ports of its private VLAN: use security groups"
 
 
 def _subnets(context: Context) -> Iterator[str]:
