@@ -129,8 +129,11 @@ the_floating_ip_outlasts_one_network_node() {
     mac=$(on_wire ip neighbour show $floating | grep -o '..:..:..:..:..:..')
     serving=$(on_wire bridge fdb get "$mac" br outside | grep -o 'h[23]')
     other=$(tr 23 32 <<<"$serving")
+    eventually h1 "plait -p openstack router show edge | grep -E '^$serving +active'"
     cut_power "$serving"
     within 60 "$other serves the floating IP" fetches "http://$floating/large"
+    eventually h1 "plait -p openstack router show edge | grep -E '^$other +active'"
+    eventually h1 "openstack network agent list --router edge --long -f value -c Host -c 'HA State' | grep -x '$other active'"
     cut_power "$other"
     within 180 "the floating IP is down" neutron_answers 'floatingips?fields=status' DOWN
     eventually h1 'plait status -o json | grep floating-unserved'

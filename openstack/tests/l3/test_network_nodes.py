@@ -1,12 +1,15 @@
 """Clouds in which only some hosts have a working uplink."""
 
+import pytest
 from neutron_lib.context import get_admin_context
 
 from plait.intent.routing.gateways import MAX_HOSTS
 from plait_neutron.l3.floating import unserved_warnings
 from plait_neutron.l3.gateway_hosts import GATEWAY_HOSTS, Uplinks, gateway_hosts, read_uplinks
 from plait_neutron.ml2.agents import unmap_removed_hosts
+from plait_neutron.sync import Impossible
 from plait_neutron.sync.unsupported import unsupported
+from plait_neutron.sync.worker import StoreUnavailable
 from tests.l3.followed import Followed
 from tests.unit.neutron_case import agent, appear
 
@@ -98,6 +101,31 @@ class TestHostWithoutUplink(Followed):
             assert state() == (status, [])
         self.do(appear(self.plait, "host2"))
         assert state() == unserved
+
+    def test_a_routers_agents_are_its_gateway_hosts_and_the_first_live_one_is_active(self) -> None:
+        admin, router = get_admin_context(), self.add_router()
+        with pytest.raises(StoreUnavailable):
+            self.l3.list_l3_agents_hosting_router(admin, router)
+        self.told.ask = lambda read: self.do(read(self.plait))
+
+        def agents() -> list[dict]:
+            return self.l3.list_l3_agents_hosting_router(admin, router)["agents"]
+
+        assert agents() == []
+        self.agree()
+        first, second = self.do(self.plait.routers.get(router)).gateway.hosts
+        self.do(appear(self.plait, second, "physnet1"))
+        assert [(each["host"], each["ha_state"]) for each in agents()] == [
+            (second, "active"),
+            (first, "unknown"),
+        ]
+        self.do(appear(self.plait, first, "physnet1"))
+        listed = [(each["host"], each["ha_state"], each["ha_chassis_priority"]) for each in agents()]
+        assert listed == [(first, "active", 2), (second, "standby", 1)]
+        (hosted,) = self.l3.list_routers_on_l3_agent(admin, agents()[1]["id"])["routers"]
+        assert hosted["id"] == router
+        with pytest.raises(Impossible, match="disable its agent"):
+            self.l3.remove_router_from_l3_agent(admin, agents()[0]["id"], router)
 
     def test_a_routers_vlan_is_reported_while_a_host_of_its_machines_lacks_the_uplink(self) -> None:
         admin, router = get_admin_context(), self.add_router()

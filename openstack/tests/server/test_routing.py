@@ -102,6 +102,9 @@ def test_a_second_router_and_a_machines_prefix_keep_their_egress_while_gateway_h
         cloud.api.update_agent(agent, admin_state_up=is_up)
         wait_until(lambda wanted=wanted: hosts() == wanted, f"the gateway hosts are {wanted}", timeout_s=30)
         assert pinger.wait_answered(50)
+    states = {agent.host: agent.ha_state for agent in cloud.api.routers_hosting_l3_agents(edge)}
+    assert sorted(states.values()) == ["active", "standby"]
+    assert [router.id for router in cloud.api.agent_hosted_routers(agent)] == [edge]
     assert pinger.stop().lost == 0
     cloud.neutron.check()
     for router in cloud.api.routers():

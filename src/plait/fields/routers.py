@@ -101,11 +101,20 @@ class ListedRouter(RouterRow):
     interfaces: list[str]
 
 
+class GatewayHostRow(TypedDict):
+    """A gateway host. `role`: active, standby or unavailable. `problem`: why it is not preferred, if so."""
+
+    host: str
+    role: str
+    problem: str | None
+
+
 class RouterDetails(RouterRow):
-    """A router with its interfaces and peers."""
+    """A router with its interfaces and peers, and its gateway hosts in failover order."""
 
     interfaces: list[InterfaceRow]
     peers: list[PeerRow]
+    gateway_hosts: list[GatewayHostRow]
 
 
 def router_row(router: Router, networks: Mapping[str, str] | None = None) -> RouterRow:

@@ -30,7 +30,8 @@ def is_answering(host: LiveHost, external: Network) -> bool:
     return external.segment_at(host.uplinks) in host.answering_uplinks
 
 
-def _is_silent(host: LiveHost, external: Network) -> bool:
+def is_silent(host: LiveHost, external: Network) -> bool:
+    """Return whether the host probes the network's gateways, and none answers."""
     return PROBES_GATEWAYS in host.abilities and not is_answering(host, external)
 
 
@@ -40,14 +41,14 @@ def by_preference(gateways: Iterable[LiveHost], external: Network) -> list[LiveH
     # An older agent keeps the router's order, and all gateway hosts must choose the same host.
     is_agreed = all(RELAYS_FLOATING in host.abilities for host in hosts)
     if is_agreed and any(is_answering(host, external) for host in hosts):
-        hosts.sort(key=lambda host: _is_silent(host, external))
+        hosts.sort(key=lambda host: is_silent(host, external))
     return hosts
 
 
 def relays_of(host: LiveHost, gateways: Sequence[LiveHost], external: Network) -> list[str]:
     """Return those of a router's live gateway hosts that relay the floating IPs of `host`, by preference."""
     is_mapped = has_uplink(host, external)
-    if RELAYS_FLOATING not in host.abilities or (is_mapped and not _is_silent(host, external)):
+    if RELAYS_FLOATING not in host.abilities or (is_mapped and not is_silent(host, external)):
         return []
     is_better = is_answering if is_mapped else has_uplink
     able = (gateway for gateway in by_preference(gateways, external) if RELAYS_FLOATING in gateway.abilities)

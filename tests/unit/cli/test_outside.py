@@ -67,6 +67,7 @@ def test_a_routers_gateway_is_set_shown_and_unset(plait) -> None:
         "gateway\nNETWORK  SNAT  V6     V6 LOCAL  HOSTS  ADDRESSES\n"
         "ext      no    nat66  nat66     h1     203.0.113.10\n" in shown
     )
+    assert "gateway hosts\nHOST  ROLE         PROBLEM\nh1    unavailable  host down\n" in shown
     assert plait.ok("router", "list").out.splitlines()[1].split()[-1] == "ext"
     assert plait.ok("router", "unset-gateway", "edge").out == "edge\n"
     assert "gateway" not in plait.ok("router", "show", "edge").out

@@ -51,6 +51,7 @@ from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
 from plait_neutron.l3.gateway_hosts import follow_uplinks, read_turns, read_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
 from plait_neutron.l3.router import RouterKind, router_hops, routes
+from plait_neutron.l3.scheduler import GatewayHostsApi
 from plait_neutron.ml2.zones import refuse_unknown
 from plait_neutron.sync.kind import Row
 
@@ -66,6 +67,7 @@ _EXTENSIONS = [
     dvr.ALIAS,
     l3_ext_ha_mode.ALIAS,
     l3_ext_gw_multihoming.ALIAS,
+    constants.L3_AGENT_SCHEDULER_EXT_ALIAS,
 ]
 
 _NEWER = {
@@ -95,6 +97,7 @@ class PlaitRouterPlugin(
     l3_fip_qos.FloatingQoSDbMixin,
     dns_db.DNSDbMixin,
     router_zones.RouterAvailabilityZoneMixin,
+    GatewayHostsApi,
 ):
     """Neutron's mixins serve the API."""
 

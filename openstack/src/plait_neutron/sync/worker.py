@@ -9,8 +9,9 @@ from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
+from neutron_lib import exceptions
 from oslo_config import cfg
 
 from plait.cluster.member_store import MemberStore
@@ -29,13 +30,22 @@ from plait_neutron.sync.settler import Failures, Settler
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
 Duty = Callable[[Intent, Neutron], Coroutine[None, None, None]]
 
 _CALLS_AT_ONCE = 4
 """Calls to Neutron's plugins, each with a connection to its database."""
 
+_ASK_TIMEOUT_S = 10.0
+
 _SERVER = "server"
 """In place of a kind, for the problem of a process."""
+
+
+class StoreUnavailable(exceptions.ServiceUnavailable):
+    """A request needs an answer from Plait's store."""
+
+    message = "Plait's store is unavailable (%(reason)s): see 'plait status', and try again"
 
 
 class Worker:
@@ -51,6 +61,7 @@ class Worker:
         self._wake = asyncio.Event()
         self._queue = Queue()
         self._election: Election | None = None
+        self._plait: Intent | None = None
         self._outages: set[str] = set()
 
     @property
@@ -69,19 +80,31 @@ class Worker:
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._add, list(refs))
 
+    def ask(self, read: Callable[[Intent], Coroutine[None, None, T]]) -> T:
+        """Return what `read` finds in Plait's store. Call it from another thread. Raises StoreUnavailable."""
+        loop, plait = self._loop, self._plait
+        if loop is None or plait is None:
+            raise StoreUnavailable(reason="this server is not connected to it")
+        answer = asyncio.run_coroutine_threadsafe(read(plait), loop)
+        try:
+            return answer.result(_ASK_TIMEOUT_S)
+        except (StoreError, TimeoutError) as error:
+            answer.cancel()
+            raise StoreUnavailable(reason=str(error) or "it does not answer") from None
+
     async def run(self, store: Store, neutron: Neutron) -> None:
         """Settle changes, and take part in the election for the rest; for ever."""
         self._loop = asyncio.get_running_loop()
         problems = Problems(store, cfg.CONF.plait.project)
         settler = self.settler(store, neutron, problems)
-        self._election = Election(store, _work())
+        self._election, self._plait = Election(store, _work()), settler.plait
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(problems.run())
                 group.create_task(self._settle_changes(settler, group))
                 group.create_task(self._lead(self._election, settler))
         finally:
-            self._election = None
+            self._election = self._plait = None
             self._queue.interrupt(self._loop.time())
 
     async def _lead(self, election: Election, settler: Settler) -> None:

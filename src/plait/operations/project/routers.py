@@ -22,6 +22,7 @@ from plait.fields.routers import (
 )
 from plait.fields.table import NamedRow
 from plait.intent import Intent
+from plait.intent.cluster.gateway_hosts import read_gateway_hosts
 from plait.intent.lookup.names import network_names
 from plait.intent.routing.peerings import PeeringState
 from plait.model import checks, host_uplink, spelling
@@ -101,17 +102,19 @@ async def list_(listed: Listing) -> Result[list[ListedRouter]]:
 @router.operation("show", "plait router show main")
 @ROUTERS.argument
 async def show(context: Context, router: str) -> Result[RouterDetails]:
-    """Show one router with its interfaces, routes and peerings."""
+    """Show one router with its interfaces, routes and peerings, and which gateway host is active."""
     intent = context.intent
     state = await intent.routers.state(router)
     peers = [peer_row(each, intent.project) for each in await intent.peerings.list(state.router.id)]
     networks = {each.id: each.name for each in await intent.networks.list()}
     names = {each["id"]: each["name"] for each in peers}
+    hosts = (await read_gateway_hosts(intent.store, [state.router])).get(state.router.id, ())
     row: RouterDetails = {
         **await ROUTERS.row(intent, state.router),
         "interfaces": [interface_row(each, networks) for each in state.interfaces],
         "routes": [route_row(each, names) for each in state.router.routes],
         "peers": peers,
+        "gateway_hosts": [{"host": name, "role": role, "problem": why or None} for name, role, why in hosts],
     }
     return Result(row, _text(row))
 
@@ -121,7 +124,10 @@ def _text(row: Row) -> Iterator[Block]:
     state = () if row["enabled"] else ("enabled",)
     yield Details({name: row[name] for name in ("name", "id", "project", "vni", *state, *settings)})
     parts = {**row, "gateway": [row["gateway"]] if row["gateway"] else []}
-    yield from (Table(parts[section], Columns(columns), section) for section, columns in SECTIONS)
+    for section, columns in SECTIONS:
+        yield Table(parts[section], Columns(columns), section)
+        if section == "gateway" and row["gateway_hosts"]:
+            yield Table(row["gateway_hosts"], Columns(("host", "role"), if_any=("problem",)), "gateway hosts")
 
 
 async def _lists(intent: Intent, ref: str) -> Row:
