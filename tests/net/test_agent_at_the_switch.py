@@ -14,9 +14,10 @@ import pytest
 from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.agent.options.switch import Datapath
-from plait.agent.part import ConnectionPart, Parts
+from plait.agent.part import ConnectionPart, DevicePart, Parts
 from plait.agent.punts.uplink_neighbours import packets_to_neighbours
 from plait.agent.punts.wiring import PacketServices
+from plait.agent.switch import database
 from plait.agent.switch.access import LocalSwitch, SwitchLink
 from plait.agent.switch.conntrack import Conntrack
 from plait.agent.switch.database import SwitchDatabase
@@ -28,7 +29,7 @@ from plait.model.qos import Qos
 from plait.model.view.records import Attachment, Change, Key, Neighbour, Number, Tunnels, Uplinks
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch.connection import Vswitch
-from plait.net.vswitch.types import BridgeInfo, Underlay
+from plait.net.vswitch.types import BridgeInfo, PlugFailure, Underlay
 from plait.wire.openflow.mods import FlushConnections
 from plait.wire.ovsdb.operations import OvsdbError
 
@@ -500,6 +501,48 @@ async def test_a_device_that_another_bridge_has_is_plugged_in_once_it_is_free(ho
         host.switch.vsctl("del-port", "br-ex", "veth1")
         await until(lambda: host.attachment("p") is not None)
         assert host.plugging.problem(wanted) is None
+
+
+async def test_a_port_that_was_refused_for_a_moment_is_plugged_in_without_any_event(host: Host) -> None:
+    class Flaky(DevicePart):
+        failures_left = 2
+
+        async def replace_devices(self, requests, attached):
+            self.failures_left -= 1
+            failures = [PlugFailure(each.port_id, each.device, "no such interface") for each in requests]
+            return failures if self.failures_left >= 0 else requests
+
+    host.parts.add(Flaky())
+    async with host.running():
+        host.switch.add_veths("veth1")
+        host.engine.change([Change(Port, "p", wanted := port("p", "veth1"))])
+        await until(lambda: host.attachment("p") is not None)
+        assert host.plugging.problem(wanted) is None
+
+
+async def test_a_device_that_could_not_be_isolated_is_tried_again(host: Host, monkeypatch) -> None:
+    tries = []
+
+    def seal(devices):
+        tries.extend(device for device in devices if device == "veth1")
+        return {"veth1": "no memory"} if "veth1" in devices and len(tries) < 7 else {}
+
+    monkeypatch.setattr(database, "is_sealed", lambda device: False)
+    monkeypatch.setattr(database, "seal", seal)
+    async with host.running():
+        host.switch.add_veths("veth1")
+        host.engine.change([Change(Port, "p", port("p", "veth1"))])
+        await until(lambda: len(tries) >= 7 or DATAPATH != "netdev")
+
+
+async def test_flows_that_a_full_table_refused_are_installed_once_it_has_room(host: Host) -> None:
+    limit = ("--id=@t", "create", "flow_table", "flow_limit=1", "overflow_policy=refuse")
+    async with host.running():
+        host.switch.vsctl("--", *limit, "--", "set", "bridge", BRIDGE, f"flow_tables:{Table.L2.value}=@t")
+        host.engine.change([Change(Port, "p", port("p")), Change(Attachment, "p", Attachment("p", 5))])
+        await until(lambda: "TABLE_FULL" in host.state("switch flows"))
+        host.switch.vsctl("clear", "bridge", BRIDGE, "flow_tables")
+        await until(lambda: host.state("switch flows") == "ok" and host.is_right())
 
 
 async def test_a_problem_that_was_solved_while_the_database_was_away_is_forgotten(host: Host) -> None:

@@ -14,7 +14,7 @@ the switch removes a flow with its meter. After a refused bundle its other flows
 flows may be installed without one that belongs to them.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import TypeVar
 
 import msgspec
@@ -161,11 +161,14 @@ class SwitchState:
         """Note that the compiler changed these entries."""
         # A flow may have been refused for lack of a group or meter, so a new one is a reason to retry all.
         is_other = touched.groups or touched.meters
-        again = set(self._refused) if is_other else self._refused.keys() & touched.flows
-        for key in again:
-            del self._refused[key]
-        self._loosen(again)
+        self.try_again(set(self._refused) if is_other else self._refused.keys() & touched.flows)
         self._loosen_all(touched)
+
+    def try_again(self, refused: Collection[EntryKey]) -> None:
+        """Send these refused entries once more."""
+        for key in refused:
+            del self._refused[key]
+        self._loosen(refused)
 
     def dumped(
         self,

@@ -4,6 +4,7 @@ import os
 import shutil
 import socket
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -19,6 +20,7 @@ import plait
 from plait.features.fastpath.bpf.libbpf import left_maps
 from plait.features.fastpath.bpf.programs import LEASE_MS, OBJECT
 from plait.features.fastpath.bpf.veth import BEHIND_CUTTER, CUTTER
+from plait.intent import NotUp, PortSpec
 from plait.lab import fabric, netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import UNDERLAY_BRIDGE, UNDERLAY_LINK
@@ -183,3 +185,25 @@ def test_a_connection_is_learned_when_the_maps_are_full(lab: Lab, traffic: Traff
     assert sending.stop().whole
     assert traffic.passes()
     assert traffic.ends_with_its_rule()
+
+
+@pytest.mark.slow
+def test_a_port_comes_up_whose_device_is_replaced_while_it_is_plugged_in(
+    lab: Lab, network: MakeNetwork
+) -> None:
+    of, host = network(), lab.host("h1")
+    for turn in range(60):
+        add = f"link add v-{turn} up type veth peer name w-{turn}"
+        netns.ip_batch([add], namespace=host.namespace)
+        spec = PortSpec(network=of.id, host="h1", device=f"v-{turn}")
+        port = lab.frontend.run(lambda intent, spec=spec: intent.ports.create(spec))
+        netns.ip_batch([f"link del v-{turn}", add] * (1 + turn % 3), namespace=host.namespace)
+
+        def is_up(port=port) -> bool:
+            with suppress(NotUp):
+                return bool(lab.frontend.run(lambda intent: intent.ports.wait_up(port, timeout_s=1)))
+            return False
+
+        wait_until(is_up, f"the port of v-{turn} is up")
+        lab.frontend.run(lambda intent, port=port: intent.ports.delete(port.id))
+        netns.ip_batch([f"link del v-{turn}"], namespace=host.namespace)

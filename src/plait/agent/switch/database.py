@@ -54,7 +54,7 @@ from plait.net.vswitch.types import (
     Underlay,
     UplinkPort,
 )
-from plait.retry import Reconnect
+from plait.retry import Reconnect, Retry
 from plait.tasks import until_one_ends
 from plait.wire.ovsdb.operations import OvsdbError
 
@@ -62,6 +62,7 @@ log = structlog.get_logger("plait.switch")
 
 COMPONENT = "switch database"
 SOURCE = "ports of the switch"
+LAST_PLUG_RETRY_S = 10.0
 
 SwitchTrouble = (Unreachable, ConnectionLost, OvsdbError, SwitchMisconfigured, SwitchNotResponding)
 
@@ -117,6 +118,10 @@ class SwitchDatabase(Part):
         """Whether an iface-id has come to mean another port since the last report began."""
         self._refused: dict[str, str] = {}
         self._unsealed: set[str] = set()
+        self._exposed: set[str] = set()
+        """The devices that could not be isolated."""
+        self._has_failed = asyncio.Event()
+        """Set by each new refusal, and by each new device of `_exposed`."""
         self._is_userspace = False
         self._broken: dict[str, InterfaceProblem] = {}
         self._zones = Zones(engine, access, switch)
@@ -236,6 +241,7 @@ class SwitchDatabase(Part):
             self._receive_changes(vswitch),
             self._reconcile_ports(vswitch),
             self._retry_flushes(),
+            self._retry_failures(),
             self._connect_services(vswitch, namespace),
             *(part.keep_devices(vswitch, is_userspace=self._is_userspace) for part in keepers),
         )
@@ -350,11 +356,7 @@ class SwitchDatabase(Part):
         if change.uplink_problems is not None:
             self._report_uplinks(change.uplink_problems)
         if change.released and self._refused:
-            # The device or number that a refused port lacked may be free now.
-            self._dirty |= self._refused.keys()
-            for id in self._refused:
-                self._requested.pop(id, None)
-            self._wake.set()
+            self._request_again()  # The device or number that a refused port lacked may be free now.
         solved = [self._broken.pop(device) for device in change.solved if device in self._broken]
         self._judge_again((*solved, *change.problems))
         self._isolate_again((*change.detached, *(a.port for a in held), *(p.port_id for p in solved)))
@@ -386,6 +388,25 @@ class SwitchDatabase(Part):
         """Re-evaluate the ports that share the name of an interface that was added or removed."""
         named = (id for iface_id in iface_ids for id in self._engine.view.members("ports by name", iface_id))
         self._engine.notify_watchers({Key("port", id) for id in named})
+
+    async def _retry_failures(self) -> None:
+        """Run for ever: plug in refused ports and isolate exposed devices, because no event may follow."""
+        retry = Retry(last_s=LAST_PLUG_RETRY_S, wake=self._has_failed)
+        while True:
+            if not (self._refused or self._exposed):
+                await self._has_failed.wait()
+            if self._has_failed.is_set():
+                self._has_failed.clear()
+                retry.succeeded()
+            await retry.pause()
+            self._unsealed |= self._exposed
+            self._request_again()
+
+    def _request_again(self) -> None:
+        self._dirty |= self._refused.keys()
+        for id in self._refused:
+            self._requested.pop(id, None)
+        self._wake.set()
 
     async def _retry_flushes(self) -> None:
         """Run for ever: retry flushes that failed or were postponed."""
@@ -465,18 +486,17 @@ class SwitchDatabase(Part):
         if self._is_userspace and self._access.is_local:
             led = list(map(_with_index, led))
         failures += await vswitch.plug(led)
+        before = {request.port_id: self._refused.pop(request.port_id, None) for request in fresh}
         for failure in failures:
-            reason = f"device {failure.device}: {failure.reason}"
-            log.warning(
-                "port can't be plugged in", port=failure.port_id, device=failure.device, reason=failure.reason
-            )
-            self._refused[failure.port_id] = reason
-        failed = {failure.port_id for failure in failures}
-        for request in fresh:
-            if request.port_id not in failed:
-                self._refused.pop(request.port_id, None)
-        if failed:
-            self._engine.notify_watchers({Key("port", id) for id in failed})
+            id = failure.port_id
+            self._refused[id] = f"device {failure.device}: {failure.reason}"
+            if self._refused[id] != before[id]:
+                log.warning("port can't be plugged in", port=id, device=failure.device, reason=failure.reason)
+            if before[id] is None:
+                self._has_failed.set()
+        self._engine.notify_watchers(
+            {Key("port", id) for id in before if before[id] != self._refused.get(id)}
+        )
 
     async def _set_mtus(self, vswitch: Vswitch, requests: list[PlugRequest]) -> list[PlugRequest]:
         """Give running endpoints their MTUs, and return the requests with room for those that stay larger."""
@@ -519,10 +539,15 @@ class SwitchDatabase(Part):
         devices, self._unsealed = self._unsealed, set()
         if not (devices and self._is_userspace and self._access.is_local):
             return
+        before, self._exposed = self._exposed, self._exposed - devices
         with suppress(OSError):  # Reading takes no lock of the kernel, and costs less than a thread.
             if all(map(is_sealed, devices)):
                 return
         for device, reason in (await asyncio.to_thread(seal, devices)).items():
+            self._exposed.add(device)
+            if device in before:
+                continue
+            self._has_failed.set()
             log.error(
                 "device can't be isolated from the host's kernel, its endpoint may reach this host",
                 device=device,

@@ -11,6 +11,7 @@ Rule 3: an empty switch gets the flows first that packets wait for, and no porti
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from time import monotonic
 from typing import TypeGuard
 
 import structlog
@@ -36,8 +37,8 @@ from plait.reconcile.switch import (
     PutGroup,
     PutMeter,
 )
-from plait.retry import Reconnect
-from plait.tasks import until_one_ends
+from plait.retry import Reconnect, Retry
+from plait.tasks import until_one_ends, wait_until
 from plait.wire.openflow.messages import ForeignGroupChange
 from plait.wire.openflow.mods import FlowCommand, FlowMod, GroupCommand, GroupMod, MeterCommand, MeterMod
 from plait.wire.openflow.monitor import ForeignFlowChange, MonitorResumed
@@ -49,6 +50,7 @@ log = structlog.get_logger("plait.flows")
 COMPONENT = "switch flows"
 RESTART_S = 60.0
 """How long a restart of the switch may take, and still get its flows at once."""
+FIRST_REFUSAL_RETRY_S, LAST_REFUSAL_RETRY_S = 2.0, 120.0
 SHOWN = 3
 REFILL_PORTIONS = 2
 """An empty switch that needs no more portions than these gets its flows in the usual order."""
@@ -72,6 +74,8 @@ class FlowProgramming(Part):
         self._switch = switch
         self._access = access
         self._portion = portion
+        self._retry = Retry(first_s=FIRST_REFUSAL_RETRY_S, last_s=LAST_REFUSAL_RETRY_S)
+        self._retry_at: float | None = None
         self._dump_wanted = False
         self._foreign: list[tuple[str, Flow]] = []
         self._since_dump: list[ForeignFlowChange] | None = None
@@ -136,8 +140,21 @@ class FlowProgramming(Part):
             self._engine.faults.set_state(COMPONENT, state := self._refusals() or "ok")
             self._parts.notify(ConnectionPart, lambda part: part.serving(state))
             self._notify_confirmed()
-            await self._engine.work.wait()
-            self._engine.work.clear()
+            await self._wait_for_work()
+
+    async def _wait_for_work(self) -> None:
+        """Return at a change, or when refused entries are due again: a full table gets room silently."""
+        switch, now = self._engine.switch, monotonic()
+        if not switch.refusals:
+            self._retry_at = None
+            self._retry.succeeded()
+        elif self._retry_at is None:
+            self._retry_at = now + self._retry.next_delay_s()
+        await wait_until(self._engine.work, self._retry_at)
+        self._engine.work.clear()
+        if self._retry_at is not None and monotonic() >= self._retry_at:
+            self._retry_at = None
+            switch.try_again(set(switch.refusals))
 
     async def _compare_with_switch(self, connection: OpenFlowConnection) -> None:
         """Compare the switch's flows, groups and meters with the desired ones."""

@@ -39,11 +39,14 @@ from plait.net.netlink_messages import request_changes
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import PlugFailure, PlugRequest, PortIo
 from plait.retry import Retry
+from plait.tasks import wait_at_most
 
 if TYPE_CHECKING:
     from plait.features.fastpath.bpf.programs import Programs
 
 log = structlog.get_logger("plait.fastpath")
+
+LAST_LINK_RETRY_S = 10.0
 
 UNFOLLOWED = FaultKind("fast-path-links", "devices can't be followed ({error})", "restart the agent")
 UNCONNECTED = FaultKind(
@@ -143,7 +146,8 @@ class FastPathLinks(DevicePart):
             async with self._alone:
                 try:
                     states = await to_its_end(partial(_linkable, [each.device for each in wanted]))
-                    wanted = [each for each in wanted if each.device in states]
+                    # A device that had a link gets one again when it returns, so the switch keeps that name.
+                    wanted = [each for each in wanted if each.device in states or self._is_noted(each)]
                     # First: if a device is gone meanwhile, so is its link when the port is unplugged.
                     for request in wanted:
                         self._note(request)
@@ -158,6 +162,9 @@ class FastPathLinks(DevicePart):
         if self.programs is None:
             return has_link
         return request.io is PortIo.PACKET and attached != request.device and (self._is_on or has_link)
+
+    def _is_noted(self, request: PlugRequest) -> bool:
+        return self._devices.get(request.port_id) == request.device
 
     def _note(self, request: PlugRequest) -> None:
         self._devices[request.port_id] = request.device
@@ -179,6 +186,7 @@ class FastPathLinks(DevicePart):
                 self.on_device(port, None)
                 if device not in self._devices.values():
                     self._mtus.pop(device, None)
+                    self._engine.faults.clear(f"fast path link {device}")
                     await self._remove(device)
 
     async def run(self) -> None:
@@ -199,6 +207,7 @@ class FastPathLinks(DevicePart):
         """Follow all devices. Also raises OSError if the kernel's notifications overflowed."""
         loop, changed = asyncio.get_running_loop(), dict[str, LinkState | None]()
         failed: list[OSError] = []
+        unlinked, retry = set[str](), Retry(last_s=LAST_LINK_RETRY_S)
 
         def read() -> None:
             try:
@@ -216,9 +225,15 @@ class FastPathLinks(DevicePart):
                     taken = changed.copy()  # More notices may come while these are followed.
                     changed.clear()
                     self._on_links(taken.keys())
-                    for device in taken.keys() & set(self._devices.values()):
-                        await self._follow(device, taken[device])
-                await self._woken.wait()
+                    for device in unlinked - taken.keys():
+                        taken[device] = await to_its_end(partial(links.state, device))
+                    followed = taken.keys() & set(self._devices.values())
+                    unlinked = {
+                        device for device in followed if not await self._follow(device, taken[device])
+                    }
+                if not unlinked:
+                    retry.succeeded()
+                await wait_at_most(self._woken, retry.next_delay_s() if unlinked else None)
                 self._woken.clear()
                 if self._unclaimed:
                     await self._clean_up()
@@ -233,23 +248,24 @@ class FastPathLinks(DevicePart):
                 self._unclaimed.discard(device)
                 await self._remove(device)
 
-    async def _follow(self, device: str, state: LinkState | None) -> None:
-        known = self._indexes.get(device)
-        self._engine.faults.clear(f"fast path link {device}")
+    async def _follow(self, device: str, state: LinkState | None) -> bool:
+        """Give a device its link, or remove that of a missing one. Return False if that has failed."""
+        known, source = self._indexes.get(device), f"fast path link {device}"
         try:
             if known is not None and (state is None or known.device != state.index):
                 await self._remove(device)
                 self._on_gone()
-            if state is None or self.programs is None:
-                return
-            if device in self._indexes:
-                self._note_states(self.programs, {device: state})
-            elif failures := await self._join(self.programs, {device: state}):
-                raise LinkUnusable(failures[device])
+            if state is not None and self.programs is not None:
+                if device in self._indexes:
+                    self._note_states(self.programs, {device: state})
+                elif failures := await self._join(self.programs, {device: state}):
+                    raise LinkUnusable(failures[device])
         except (OSError, LinkUnusable) as error:
-            log.warning("device can't be connected to the switch", device=device, reason=str(error))
             if links.exists(device):
-                self._engine.faults.set(f"fast path link {device}", UNCONNECTED(device=device, error=error))
+                self._engine.faults.set(source, UNCONNECTED(device=device, error=error))
+                return False
+        self._engine.faults.clear(source)
+        return True
 
     async def _join(self, programs: "Programs", states: Mapping[str, LinkState]) -> dict[str, str]:
         """Give devices their MTUs and links, and let their ports learn. Return why that failed for some."""
