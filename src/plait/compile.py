@@ -340,7 +340,8 @@ def _resolved(rivals: Mapping[Key, Entry]) -> Entry:
 def _agree(rivals: Mapping[Key, Entry]) -> bool:
     """Whether one entry meets all claims."""
     groups = {entry.group for entry in rivals.values() if isinstance(entry, GroupEntry)}
-    return len(groups) == 1 or _together(rivals) is not None
+    meters = {entry.meter for entry in rivals.values() if isinstance(entry, MeterEntry)}
+    return len(groups) == 1 or len(meters) == 1 or _together(rivals) is not None
 
 
 def _together(rivals: Mapping[Key, Entry]) -> bytes | None:
