@@ -87,6 +87,22 @@ def test_no_packet_passes_a_disabled_port_either_way(
 
 
 @both
+def test_no_router_reaches_a_remote_endpoint_that_is_still_announced_in_a_disabled_network(
+    version: int,
+) -> None:
+    sender, target = routed_scene.A, routed_scene.B2
+    addresses = (sender.ip, target.ip) if version == 4 else (sender.ip6, target.ip6)
+    gateway = mac_number(routed_scene.gateway_mac(sender.network, version))
+    packet = packets.echo_request(mac_number(sender.mac), gateway, *addresses)
+    host = Switched(routed_scene.world(), routed_scene.NETWORKS[1])
+    assert host.passes(1, packet)
+    host.switch(enabled=False)
+    assert not host.passes(1, packet)
+    host.switch(enabled=True)
+    assert host.flows == host.before
+
+
+@both
 @pytest.mark.ci
 def test_a_disabled_router_routes_nothing_and_no_other_leads_through_it(version: int) -> None:
     ends = routed_scene.A, routed_scene.B, routed_scene.F

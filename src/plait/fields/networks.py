@@ -29,7 +29,7 @@ class NetworkFields:
     enabled: bool = option(
         True,
         "Whether packets pass.",
-        Flag("--enabled/--disabled", set="Forward or drop all packets of the network's ports."),
+        Flag("--enabled/--disabled", set="Forward or drop all packets of the network."),
     )
     transport: TransportChoice = option(
         TransportChoice.VXLAN,

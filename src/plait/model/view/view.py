@@ -201,12 +201,12 @@ class View:
                 yield Key("interfaces of network", interface.network)
 
     def _endpoints_of(self, change: Change) -> dict[str, ResolvedEndpoint | None]:
-        """Return the present endpoints of this host's ports in a network, or with a number, that changes."""
+        """Return the present endpoints in a network, or with a number, that changes."""
         space, _, port = change.id.partition("/")
         if change.type is Number and space == DIRECT:
             return {port: self.endpoint(port)}
-        ports = self.members("ports of network", change.id) if change.type is Network else ()
-        return {id: self.endpoint(id) for id in ports}
+        kinds: tuple[KeyKind, ...] = ("ports of network", "endpoints") if change.type is Network else ()
+        return {id: self.endpoint(id) for kind in kinds for id in self.members(kind, change.id)}
 
     def _endpoint_changed(self, id: str, before: ResolvedEndpoint | None, dirty: set[Key]) -> None:
         after = self.endpoint(id)
@@ -374,6 +374,9 @@ class View:
             return self._own_endpoint(port, attachment) if is_enabled else None
         endpoint = self.get(Endpoint, id)
         if endpoint is None or endpoint.host == self.host:
+            return None
+        # No host withdraws a foreign machine of the reach plane `evpn`.
+        if (network := self.get(Network, endpoint.network)) is not None and not network.enabled:
             return None
         return ResolvedEndpoint(
             id=id,
