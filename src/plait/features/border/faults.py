@@ -1,8 +1,9 @@
 """The border's faults. None of them keeps a host from being ready, or concerns traffic inside the cluster."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_network
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from plait.features.border.endings import Ending
 from plait.features.border.model import BgpNeighbour
@@ -27,6 +28,9 @@ from plait.model.route_targets import has_private_target, is_wildcard
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
+
+if TYPE_CHECKING:
+    from plait.features.border.imports import Refusal
 
 DAEMON = FaultKind(
     "bgp-daemon",
@@ -65,6 +69,14 @@ REFUSED_ROUTE = FaultKind(
     "a route from {vtep} is not used for {segment}, because {reason}",
     "correct one of the two sides",
     subject="{segment}@{vtep}",
+)
+OTHER_VRF = FaultKind(
+    "bgp-other-vrf",
+    "router {router!r} imports routes of another VRF, in VNI {vni}, but uses only those in its own VNI {own}",
+    "let the fabric announce these prefixes in VNI {own}, and remove the import target {target}",
+    is_warning=True,
+    is_notice=True,
+    subject="{router}/{vni}",
 )
 TOO_MANY_ROUTES = FaultKind(
     "bgp-route-limit",
@@ -154,6 +166,27 @@ def wrong_as(neighbour: BgpNeighbour, actual: int, *, is_alone: bool) -> Fault:
         options=options,
         details=details,
     )
+
+
+def refused_routes(refusals: "Iterable[Refusal]", owners: Mapping[str, Network | Router]) -> Iterator[Fault]:
+    """Yield a fault for each VTEP with unusable routes for a segment, then a notice for each other VRF."""
+    by_vtep: dict[tuple[str, str], Fault] = {}
+    by_vrf: dict[tuple[str, int], Fault] = {}
+    for id, vtep, reason, wildcard, vni, targets in sorted(refusals):
+        owner = owners[id]
+        if isinstance(owner, Router) and _are_of_other_vrf(targets, owner):
+            by_vrf[id, vni] = OTHER_VRF(router=owner.name, vni=vni, own=owner.vni, target=targets[0])
+            continue
+        fault = REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
+        remedy = f"add its target, or '{wildcard}' for all leaves"
+        by_vtep[id, vtep] = fault.with_remedy(remedy) if wildcard else fault
+    yield from (*by_vtep.values(), *by_vrf.values())
+
+
+def _are_of_other_vrf(imported: Iterable[str], router: Router) -> bool:
+    """Whether a router exports only other numbers than these targets have. Else its VNI may be mistyped."""
+    theirs, ours = ({target.rpartition(":")[2] for target in of} for of in (imported, router.export_targets))
+    return bool(theirs and ours) and theirs.isdisjoint(ours)
 
 
 def duplicates(view: View) -> Iterator[Fault]:

@@ -74,12 +74,17 @@ class Scope(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """A route that seems meant for a segment and is not used. `wildcard`: a target that would import it."""
+    """A route that seems meant for a segment and is not used. `wildcard`: a target that would import it.
+
+    `other_vni`: the route's VNI, if that is the reason. `targets` are then those that have imported it.
+    """
 
     segment: str
     vtep: str
     reason: str
     wildcard: str = ""
+    other_vni: int = 0
+    targets: tuple[str, ...] = ()
 
 
 class Imports:
@@ -176,7 +181,9 @@ class Imports:
             if wanted.isdisjoint(with_wildcards(route.targets)):
                 if route.vni == segment.vni:
                     self.refused.setdefault(key, _mistargeted(id, route, wanted))
-            elif reason := self._objection(route, segment):
+            elif route.vni != segment.vni:
+                self.refused[key] = _in_other_vni(id, route, segment.vni, wanted)
+            elif reason := self._objection(route):
                 self.refused[key] = Refusal(id, route.vtep, reason)
             else:
                 claims += _claims_of(id, route)
@@ -213,10 +220,8 @@ class Imports:
             if not self._claims[id]:
                 del self._claims[id]
 
-    def _objection(self, route: Route, segment: Segment) -> str:
+    def _objection(self, route: Route) -> str:
         vtep, _, mesh = self.scope.underlay
-        if route.vni != segment.vni:
-            return f"its VNI is {route.vni}, not {segment.vni}"
         if route.encapsulation != ENCAPSULATIONS[Transport.VXLAN]:
             return f"its tunnels are of type {route.encapsulation}, not VXLAN"
         if (":" in route.vtep) != (":" in vtep) or not is_routable(route.vtep):
@@ -257,6 +262,12 @@ def _mistargeted(segment: str, route: Route, wanted: frozenset[str]) -> Refusal:
     helps = wildcard in with_wildcards(route.targets) and not is_of_plait(route)
     reason = f"its route target is {theirs or 'missing'}, not {ours}"
     return Refusal(segment, route.vtep, reason, wildcard if helps else "")
+
+
+def _in_other_vni(segment: str, route: Route, vni: int, wanted: frozenset[str]) -> Refusal:
+    targets = tuple(sorted(wanted & with_wildcards(route.targets)))
+    reason = f"its VNI is {route.vni}, not {vni}"
+    return Refusal(segment, route.vtep, reason, other_vni=route.vni, targets=targets)
 
 
 def _claims_of(segment: str, route: Route) -> Iterator[_Claim]:

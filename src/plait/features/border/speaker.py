@@ -228,11 +228,7 @@ class Speaker:
     def _unused_routes(self) -> Iterator[Fault]:
         if self._imports.waiting:
             yield faults.TOO_MANY_ROUTES(limit=self._limit)
-        distinct = {refusal[:2]: refusal for refusal in sorted(self._imports.refusals)}
-        for id, vtep, reason, wildcard in distinct.values():
-            owner = self._names[id]
-            fault = faults.REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
-            yield fault.with_remedy(f"add its target, or '{wildcard}' for all leaves") if wildcard else fault
+        yield from faults.refused_routes(self._imports.refusals, self._names)
 
     # -- `plait bgp`
 

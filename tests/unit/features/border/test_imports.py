@@ -7,13 +7,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from plait.features.border import faults
 from plait.features.border import imports as module
 from plait.features.border.imports import Imports, Scope, Underlay
 from plait.model.border import ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, LiveHost
 from plait.model.route_targets import private_target
-from plait.reach.evpn.routes import FloodRoute, MacRoute, Route, Segment
+from plait.model.routers import Router
+from plait.reach.evpn.routes import FloodRoute, MacRoute, PrefixRoute, Route, Segment
 from plait.reach.evpn.table import Table
 from plait.reach.evpn.vteps import Vteps
 from plait.reach.refusals import Refusals
@@ -85,6 +87,32 @@ def test_a_reflected_route_of_a_member_is_not_foreign(own: dict[str, Any]) -> No
 def test_an_unusable_route_is_refused_with_its_reason(wrong: dict[str, Any], reason: str) -> None:
     imports = imported(replace(OF_RACK, **wrong))
     assert (imports.records, [refusal.reason for refusal in imports.refused.values()]) == ({}, [reason])
+
+
+@pytest.mark.parametrize(
+    ("exports", "codes"),
+    [
+        (("*:6000",), ["bgp-other-vrf"]),
+        (("65001:5000",), ["bgp-route-refused"] * 2),
+        ((), ["bgp-route-refused"] * 2),
+    ],
+    ids=["another VRF", "a mistyped VNI", "unknown"],
+)
+def test_routes_of_another_vrf_get_one_notice_and_a_wrong_vni_stays_a_fault(
+    exports: tuple[str, ...], codes: list[str]
+) -> None:
+    router = Router(
+        id="r", name="edge", vni=6000, import_targets=("*:5000", "*:6000"), export_targets=exports
+    )
+    named, theirs = frozenset(router.import_targets), frozenset({"65008:5000"})
+    routes = (
+        PrefixRoute(rd=f"{vtep}:1", vni=5000, vtep=vtep, targets=theirs, prefix="10.8.0.0/24", mac=MAC)
+        for vtep in (RACK, "192.0.2.51")
+    )
+    imports = Imports(Scope({}, {"r": Segment(vni=6000, imports=named, named=named)}, UNDERLAY), routes)
+    reported = [*faults.refused_routes(imports.refusals, {"r": router})]
+    assert [fault.kind.code for fault in reported] == codes
+    assert all(fault.remedy.endswith("*:5000") for fault in reported if fault.kind.is_notice)
 
 
 def test_a_mac_is_behind_the_vtep_with_the_highest_sequence() -> None:
