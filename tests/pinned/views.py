@@ -93,6 +93,8 @@ def views(world: World) -> Iterator[tuple[str, View]]:
     direct = direct_scene.with_host("h3", direct=single).view("h1")
     yield "direct", _changed(direct, [Change(DirectConnection, numbered.id, numbered)])
     yield "the border", test_border.view_with(*test_border.ALL)
+    closed = *test_border.ALL, *test_border.PHYSICAL, *test_border.OTHER_FABRIC
+    yield "the border beside another fabric's host", test_border.view_with(*closed)
     for seed in SEEDS:
         drawn = random_world(seed)
         yield f"random world {seed}", drawn.stored().view(min(drawn.hosts))

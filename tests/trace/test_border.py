@@ -26,10 +26,13 @@ from tests.trace.scenes.scene import ME, TUNNELS, VTEPS
 from plait.agent.evpn_segments import network_segments
 from plait.apps.catalogue import BORDER
 from plait.apps.external import _forbidden
+from plait.apps.gateway_routes import FROM_OUTSIDE_MAC
 from plait.compile import app_of, compile_all
 from plait.features.border import faults
 from plait.features.border.exports import own_routes
-from plait.features.border.model import Border, ForeignNeighbour
+from plait.features.border.model import BgpNeighbour, Border, ForeignNeighbour
+from plait.features.border.view import unlearned_vnis
+from plait.features.chains.flows import CHAINED_MAC
 from plait.features.on_demand.networks import asked_networks
 from plait.flows import packet as packets
 from plait.flows.address_numbers import ALL_NODES_MAC, ipv6_number, mac_number
@@ -47,7 +50,7 @@ from plait.model.routers import Router, router_mac
 from plait.model.services import Backend, Service, ServicePort
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import renumber
-from plait.model.view.records import Change
+from plait.model.view.records import Change, Uplinks
 from plait.model.view.view import View
 from plait.reach.evpn.routes import Distinguishers, MacRoute
 from plait.wire.openflow.instructions import meter
@@ -79,6 +82,7 @@ INSIDE = put(
 OPEN = (
     Change(Border, "", Border(HERE, PORT)),
     Change(LiveHost, ME, LiveHost(name=ME, vtep=VTEPS[ME], border=HERE)),
+    Change(LiveHost, "h2", LiveHost(name="h2", vtep=VTEPS["h2"], border="192.0.2.12")),
 )
 SHARED = put(
     replace(NETWORKS[0], export_targets=TARGETS),
@@ -102,6 +106,11 @@ ALL = (*OPEN, *SHARED, *LEARNED)
 UNSHARED_ROUTER = put(Router(id="r1", name="r1", vni=VNI["r1"]))
 ONLY_BRIDGING = (Change(ForeignVtep, f"r1/{RACK}", None),)
 ANYCAST = put(ForeignMac("web", "02:aa:00:00:00:01", RACK, ("10.1.0.1",)))
+LEFT_OUT = (Change(LiveHost, "h2", LiveHost(name="h2", vtep=VTEPS["h2"])),)
+OTHER_FABRIC = (Change(LiveHost, "h2", replace(OPEN[-1].value, unlearned_vnis=(100,))),)
+DISABLED = put(replace(NETWORKS[0], export_targets=TARGETS, enabled=False))
+PHYSICAL = (*put(replace(NETWORKS[1], physical="wire")), Change(Uplinks, "", Uplinks((("wire", 64001),))))
+both = pytest.mark.parametrize(("version", "ip"), [(4, attrgetter("ip")), (6, attrgetter("ip6"))])
 
 
 def view_with(*changes: Change) -> View:
@@ -210,7 +219,7 @@ def test_an_unshared_router_joins_no_other_network_to_foreign_machines() -> None
     assert arrivals(ping(MACHINE.mac, gateway_mac("web", 4), MACHINE.ip, B.ip), *UNSHARED_ROUTER) == []
 
 
-@pytest.mark.parametrize(("version", "ip"), [(4, attrgetter("ip")), (6, attrgetter("ip6"))])
+@both
 def test_a_shared_router_routes_between_foreign_machines_and_only_its_own_networks(version: int, ip) -> None:
     assert tunnels(B, ping(B.mac, gateway_mac("db", version), ip(B), ip(MACHINE))) == [(True, RACK)]
     for sender, target, reason in (
@@ -223,6 +232,73 @@ def test_a_shared_router_routes_between_foreign_machines_and_only_its_own_networ
     for mac, vni, relayed in ((router_mac(HERE), VNI["r1"], []), (gateway_mac("web", version), 100, [Sent])):
         ends = [arrivals(ping(MACHINE.mac, mac, ip(MACHINE), ip(to)), vni=vni) for to in (B, B2, F)]
         assert ends == [[Delivered], relayed, []]
+
+
+@both
+@pytest.mark.parametrize(("network", "end"), [((), Sent), (PHYSICAL, Delivered)], ids=["tunnel", "uplink"])
+@pytest.mark.parametrize("closed", [LEFT_OUT, OTHER_FABRIC], ids=["left out", "other fabric"])
+def test_a_gateway_passes_no_foreign_packet_to_a_host_that_does_not_share_its_border(
+    version: int, ip, network: tuple[Change, ...], end: type, closed: tuple[Change, ...]
+) -> None:
+    packet = ping(MACHINE.mac, gateway_mac("web", version), ip(MACHINE), ip(B2))
+    assert (arrivals(packet, *network), arrivals(packet, *network, *closed)) == ([end], [])
+    own = ping(A.mac, gateway_mac("web", version), ip(A), ip(B2))
+    assert [type(at) for at in switch(*network, *closed).trace(own, 1).arrivals] == [end]
+    for flow in flows(*network, *closed):
+        check(flow)
+
+
+def test_a_host_reports_its_networks_without_a_vtep_only_if_hosts_differ_in_their_neighbours() -> None:
+    def reported(hosts: tuple[str, ...], *changes: Change) -> tuple[int, ...]:
+        neighbour = BgpNeighbour(address=RACK, asn=1, local_asn=1, hosts=hosts)
+        return unlearned_vnis(view_with(Change(BgpNeighbour, RACK, neighbour), *SHARED, *changes))
+
+    assert reported((ME,), *OPEN) == (100,)
+    assert reported((ME,), *OPEN, *LEARNED) == reported((), *OPEN) == reported(("h2",)) == ()
+
+
+@both
+def test_a_disabled_network_carries_nothing_for_its_foreign_machines(version: int, ip) -> None:
+    for mac, vni in ((router_mac(HERE), VNI["r1"]), (gateway_mac("web", version), 100)):
+        assert arrivals(ping(MACHINE.mac, mac, ip(MACHINE), ip(B)), *DISABLED, vni=vni) == []
+    for target in (MACHINE, QUIET):
+        (end,) = (
+            switch(*DISABLED).trace(ping(B.mac, gateway_mac("db", version), ip(B), ip(target)), 2).arrivals
+        )
+        assert end.userdata[0] == Punt.NO_HOST
+
+
+def test_a_disabled_network_has_no_route_and_leaves_its_router_s_other_networks_open() -> None:
+    view = view_with(*ALL, *DISABLED)
+    segments = network_segments(view, view.all(Network), derives=lambda network: False)
+    completed = {id: segment.completed(65000) for id, segment in segments.items()}
+    assert not [*own_routes(view, completed, HERE, Distinguishers(HERE))]
+    routed = ping(MACHINE.mac, router_mac(HERE), "192.168.0.5", B.ip)
+    assert arrivals(routed, *DISABLED, vni=VNI["r1"]) == [Delivered]
+
+
+@pytest.mark.parametrize("marker", [CHAINED_MAC, FROM_OUTSIDE_MAC])
+def test_a_mac_by_which_hosts_mark_packets_is_no_foreign_source(marker: int) -> None:
+    assert arrivals(packets.echo_request(marker, mac_number(A.mac), MACHINE.ip, A.ip)) == []
+
+
+def test_a_service_behind_the_gateway_serves_only_its_stretched_subnets_while_they_are_enabled() -> None:
+    books = replace(
+        SHOP, id="books", name="books", network="db", addresses=(FixedAddress("db4", "10.2.0.80"),)
+    )
+    service = put(books, Backend(service="books", port="b", network="db", ips=(B.ip,), slots=(0,)))
+
+    def is_balanced(source: str, *more: Change) -> bool:
+        request = packets.tcp(
+            mac_number(MACHINE.mac), mac_number(gateway_mac("web", 4)), source, "10.2.0.80", 80
+        )
+        trace = switch(*service, *more).trace(request, PORT, tun_id=100, tun_src=int(ip_address(RACK)))
+        return Table.BORDER_SLOT in [step.table for step in trace.steps]
+
+    assert is_balanced(MACHINE.ip)
+    assert not is_balanced("172.20.0.5")
+    assert not is_balanced(MACHINE.ip, *DISABLED)
+    assert not is_balanced(MACHINE.ip, *put(replace(NETWORKS[1], enabled=False)))
 
 
 def test_an_address_that_a_probe_has_found_needs_the_agent_no_more() -> None:
@@ -371,7 +447,8 @@ def test_foreign_claims_of_own_addresses_are_faults() -> None:
 def test_incremental_compilation_equals_full_compilation() -> None:
     view = view_with()
     compiler = compile_all(view)
-    for change in (*reversed(ALL), *(replace(change, value=None) for change in ALL)):
+    closing = (*LEFT_OUT, *PHYSICAL, *OPEN, *OTHER_FABRIC, *DISABLED, *SHARED)
+    for change in (*reversed(ALL), *closing, *(replace(change, value=None) for change in ALL)):
         dirty = view.apply([change])
         compiler.update(dirty | view.apply(renumber(view, dirty)))
         assert compiler.flows == compile_all(view).flows, change

@@ -105,6 +105,8 @@ BORDER = (
     App(216, "meters of the border", "switch", load("border.gateway_flows:meters")),
     App(217, "stretched networks", "network", load("border.gateway_flows:network_flows")),
     App(218, "foreign neighbours", _FOREIGN_NEIGHBOUR, load("border.gateway_flows:neighbour_flows")),
+    App(219, "closed hosts", "host", load("border.gateway_flows:host_flows")),
+    App(220, "endpoints of closed hosts", "station", load("border.gateway_flows:physical_endpoint_flows")),
 )
 """The apps (flow generators) for EVPN tunnels to machines outside the cluster.
 

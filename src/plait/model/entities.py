@@ -729,6 +729,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """Its address for BGP and plain VXLAN, if it has a BGP neighbour."""
     answering_uplinks: tuple[str, ...] = ()
     """The segments whose gateway answers it, of the networks with gateway hosts (`uplinks.py`)."""
+    unlearned_vnis: tuple[int, ...] = ()
+    """The shared networks that its BGP neighbours don't announce, if hosts differ in their neighbours."""
 
     @property
     def needs_schema(self) -> int:

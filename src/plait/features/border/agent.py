@@ -17,6 +17,7 @@ from plait.features.border.model import BgpNeighbour, Border
 from plait.features.border.neighbours import ForeignNeighbours
 from plait.features.border.port import BorderPort
 from plait.features.border.reports import BorderReports
+from plait.features.border.unlearned import UnlearnedNetworks
 from plait.features.border.view import BORDER, NEIGHBOUR, foreign_records
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.faults import Fault
@@ -188,3 +189,4 @@ def parts(driver: Driver) -> Iterator[Part]:
         yield BorderReports(driver.engine, driver.store)
         yield BorderAnnouncements(driver.engine, driver.switch.put_out)
         yield ForeignNeighbours(driver.engine, driver.switch.put_out)
+        yield UnlearnedNetworks(driver.engine, driver.appear_again)

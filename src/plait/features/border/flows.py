@@ -25,6 +25,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import IPv6Address
 
 from plait.apps.assignment import DISCOVERY_BYTES
+from plait.apps.gateway_routes import FROM_OUTSIDE_MAC
 from plait.apps.resolve import responder_flow
 from plait.apps.route import ecmp_route_flows
 from plait.apps.router_rules import QUOTED_BYTES, route_priorities
@@ -50,6 +51,7 @@ from plait.features.border.view import (
     stretching_routers,
     subnets_around,
 )
+from plait.features.chains.flows import CHAINED_MAC
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, responder_instructions, to_agent, tunnel_to
 from plait.flows.address_numbers import (
     ALL_NODES_MAC,
@@ -107,6 +109,8 @@ from plait.wire.openflow.instructions import meter
 from plait.wire.openflow.oxm import Value, match
 
 _REPLIES = (ARP_REPLY, ADVERTISEMENT)
+_MARKER_MACS = (CHAINED_MAC, FROM_OUTSIDE_MAC)
+"""The source MACs that L2 trusts. A chain would carry a frame with the first one to any host and network."""
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -136,6 +140,8 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     resolvers = (resolver_of(network, subnet) for subnet in lens.subnets(id))
     yield from spoofing_guard_flows(lens, network, [], filter(None, resolvers))
     in_network = NETWORK.is_(network.vni)
+    for marker in _MARKER_MACS:
+        yield InBorder.FORGED.flow(match(**in_network, eth_src=marker), b"")
     report = apply(punt(Punt.FOREIGN_CLAIM, WHOLE_PACKET, meter=FOREIGN_CLAIMS_METER))
     yield InBorder.OTHER_REQUEST.flow(match(**in_network, **ARP_REQUEST), report)
     yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ARP_REPLY, eth_dst=BROADCAST_MAC), report)

@@ -8,12 +8,19 @@ stretched.
                  a reply to this host's own ARP or ND request --> the agent
     NEIGHBOUR    a foreign next hop, learned by BGP, ARP or ND --> L2; an unknown one --> the agent
     EXIT         from the border --> drop
+    L2           from an external network, to a foreign machine --> drop
+                 from the border, by an uplink to an endpoint of a closed host --> drop
+    TRANSPORT    from the border, to a closed host --> drop
 
 The flows in NEIGHBOUR match the shared router, so no other router can send a packet to a foreign machine.
+
+A host is closed to a network's foreign machines if it has no border, or if its neighbours lack that network.
+It can't tell their packets from a member's, so the host that routes them has to drop them.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from plait.apps.gateway_routes import FROM_OUTSIDE_MAC
 from plait.features.border.flows import (
     border_responder_flow,
     foreign_next_hop_flows,
@@ -21,15 +28,22 @@ from plait.features.border.flows import (
     router_ingress_flows,
 )
 from plait.features.border.model import Border, ForeignNeighbour
-from plait.features.border.priorities import InBorderTo, InEncapsulate, InExit, InNeighbour
-from plait.features.border.view import fabric_is_gateway, probe_mac, shared_network, stretching_routers
+from plait.features.border.priorities import InBorderTo, InEncapsulate, InExit, InL2, InNeighbour, InTransport
+from plait.features.border.view import (
+    fabric_is_gateway,
+    probe_mac,
+    shared_network,
+    shared_router,
+    stretching_routers,
+)
 from plait.flows.actions import tunnel_to
 from plait.flows.address_numbers import mac_number, prefix_match
 from plait.flows.flow import Flow, Meter
-from plait.flows.matches import ADVERTISEMENT, ARP_REPLY, ETH_TYPES
+from plait.flows.matches import ADVERTISEMENT, ARP_REPLY, ETH_TYPES, Fields, to_vtep
 from plait.flows.pipeline import Table
 from plait.flows.punt import FOREIGN_CLAIMS_METER, FOREIGN_HOPS_METER, Punt, punt
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER, TUNNEL_PORT
+from plait.model.entities import LiveHost
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import IN_PORT, WHOLE_PACKET, apply, goto, instructions, output
@@ -46,7 +60,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which shared routers route for the foreign machines of the shared network `id`.
 
     Besides the flows of each router interface, they send replies to this host's ARP and ND requests to the
-    agent, let a packet from the border return to it, and keep foreign packets from leaving by EXIT.
+    agent, let a packet from the border return to it, and keep foreign machines and external networks apart.
     """
     router_vnis = {router.id: router.vni for router in stretching_routers(lens, id)}
     if not router_vnis or (shared := shared_network(lens, id)) is None:
@@ -61,6 +75,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     yield InEncapsulate.BACK_TO_BORDER.flow(hairpin, apply(output(IN_PORT)))
     # A short static prefix may admit packets that ROUTE then sends to an external network, or to the host.
     yield InExit.FOREIGN_SENDER.flow(match(in_port=border.ofport), b"")
+    yield InL2.FROM_OUTSIDE.flow(match(**NETWORK.is_(vni), eth_src=FROM_OUTSIDE_MAC), b"")
     for interface in lens.interfaces_on(id):
         if interface.router in router_vnis:
             yield from _interface_flows(
@@ -100,6 +115,43 @@ def _interface_flows(
         ROUTER.set(router_vni) + FROM_TUNNEL.set(0) + tunnel_to("::" if ":" in border.vtep else "0.0.0.0")
     )
     yield from router_ingress_flows(lens, interface.router, to_gateway, as_local_packet)
+
+
+def host_flows(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flows that keep foreign packets out of the tunnels to the host `id`, if it is closed."""
+    border = _routing_border(lens, lens.members("shared routers", ""))
+    host = None if border is None or id == lens.here_is() else lens.host(id)
+    if border is not None and host is not None:
+        for foreign in _closed_to(host, border):
+            yield InTransport.CLOSED_HOST.flow(match(**foreign, **to_vtep(host.vtep)), b"")
+
+
+def physical_endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the same for another host's endpoint on a physical network, which no tunnel leads to."""
+    endpoint = lens.endpoint(id)
+    network = None if endpoint is None or endpoint.host is None else lens.network(endpoint.network)
+    if endpoint is None or network is None or network.physical is None:
+        return
+    border = _routing_border(lens, (interface.router for interface in lens.interfaces_on(network.id)))
+    for foreign in () if border is None else _closed_to(lens.host(endpoint.host or ""), border):
+        for mac in {endpoint.mac, *dict(endpoint.macs).values()}:
+            to_endpoint = match(**foreign, **NETWORK.is_(network.vni), eth_dst=mac_number(mac))
+            yield InL2.CLOSED_HOST.flow(to_endpoint, b"")
+
+
+def _closed_to(host: LiveHost | None, border: Border) -> list[Fields]:
+    """Return the matches of the foreign packets that another host would not accept at its own border.
+
+    A host without a BGP neighbour, a confined host and a host without an agent accept none.
+    """
+    if host is None or not host.border:
+        return [{"in_port": border.ofport}]
+    return [{"in_port": border.ofport, "tun_id": vni} for vni in host.unlearned_vnis]
+
+
+def _routing_border(lens: Lens, routers: Iterable[str]) -> Border | None:
+    """Return this host's border, if one of these routers is shared by it."""
+    return next((shared[0] for id in routers if (shared := shared_router(lens, id))), None)
 
 
 def neighbour_flows(lens: Lens, id: str) -> Iterator[Flow]:

@@ -3,6 +3,8 @@
 from plait.flows.pipeline import Table
 from plait.flows.priority import Priorities, Priority, PriorityRange, expired_fragment
 
+_CLOSED_HOST = "it came across the border, and its receiver's host does not share that border"
+
 
 class InClassify(Priorities, table=Table.CLASSIFY):
     FOREIGN_VTEP = Priority(104)
@@ -12,7 +14,8 @@ class InClassify(Priorities, table=Table.CLASSIFY):
 
 class InBorder(Priorities, table=Table.BORDER):
     FORGED = Priority(400)
-    """A packet from a MAC or an address of this cluster, or one that claims such an address, is dropped."""
+    """A packet from a MAC or an address of this cluster, or one that claims such an address, is dropped. So
+    is one from a MAC by which hosts mark packets."""
     ANNOUNCEMENT = Priority(310)
     """A broadcast ARP reply or neighbour advertisement goes to the agent, which passes it to the network's
     local ports, and may update a resolved next hop."""
@@ -103,12 +106,21 @@ class InNeighbour(Priorities, table=Table.NEIGHBOUR):
 
 
 class InL2(Priorities, table=Table.L2):
+    CLOSED_HOST = Priority(96, reason=_CLOSED_HOST)
+    """On a physical network, a packet from the border to another host's endpoint is dropped, if that host has
+    no border, or no foreign VTEP in the sender's network."""
+    FROM_OUTSIDE = Priority(95, reason="clients outside don't reach foreign machines")
+    """In a stretched network, a packet that a gateway host has routed in is dropped, unless it is for an
+    endpoint."""
     FOREIGN_MAC = Priority(92)
     """A frame to a MAC that BGP has announced gets the foreign VTEP and the border's TUNNEL_PORT, and goes to
     TRANSPORT."""
 
 
 class InTransport(Priorities, table=Table.TRANSPORT):
+    CLOSED_HOST = Priority(190, reason=_CLOSED_HOST)
+    """A packet from the border to another host is dropped, if that host has no border, or no foreign VTEP in
+    the sender's network."""
     SERVICE_REPLY = Priority(151)
     """A local backend's packet for the border passes conntrack, which restores a service's address, to
     ENCAPSULATE."""

@@ -35,7 +35,7 @@ from plait.flows.actions import DESTINATION_AS_NEXT_HOP, set_next_hop
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.connection import State
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ETH_TYPES, NEW, balanced_port_match, in_state, version_of
+from plait.flows.matches import ETH_TYPES, NEW, Fields, balanced_port_match, in_state, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import LINK, NETWORK, SERVICE, TUNNEL_PORT
 from plait.model.entities import Network
@@ -67,12 +67,12 @@ def service_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
     for address in service.ips:
         segments = [*_router_segments(lens, network, address)]
         if is_shared:
-            segments.append(network)
+            segments.append((network, {}))
             yield border_responder_flow(network.vni, address, service.mac)
         if segments:
             yield from _balancing_flows(lens, service, network, address, zone)
-        for segment in segments:
-            request = {**NETWORK.is_(segment.vni), **prefix_match(address, "dst")}
+        for segment, sources in segments:
+            request = {**NETWORK.is_(segment.vni), **sources, **prefix_match(address, "dst")}
             yield oversize_flow(request)
             conntrack_actions = NETWORK.set(network.vni) + ct(nat(), zone=zone, table=Table.BORDER_BACKEND)
             if segment is not network:  # The foreign router's MAC means nothing in this network.
@@ -93,18 +93,20 @@ def _local_backend_addresses(lens: Lens, service: Service) -> list[str]:
     return addresses
 
 
-def _router_segments(lens: Lens, network: Network, address: str) -> Iterator[Network]:
+def _router_segments(lens: Lens, network: Network, address: str) -> Iterator[tuple[Network, Fields]]:
     """Yield the segments from which shared routers route foreign packets to `address` in `network`.
 
-    These are each router's own VNI, and the other shared networks for whose foreign machines it routes.
+    These are each router's own VNI, and the other shared networks for whose foreign machines it routes. Each
+    comes with a match of the sources: as a gateway, a router serves only the subnets of its interfaces.
     """
     for interface in lens.interfaces_on(network.id):
         shared = shared_router(lens, interface.router)
         if shared is not None and span(interface.prefix).covers(span(address)):
-            yield segment_between(shared[1])
-            yield from (
-                stretched for stretched in stretched_networks(lens, shared[1]) if stretched != network
-            )
+            yield segment_between(shared[1]), {}
+            for stretched in stretched_networks(lens, shared[1]):
+                for gateway in lens.interfaces_on(stretched.id) if stretched != network else ():
+                    if (gateway.router, gateway.version) == (interface.router, interface.version):
+                        yield stretched, prefix_match(gateway.prefix, "src")
 
 
 def _balancing_flows(

@@ -31,13 +31,19 @@ HOLDERS = FeatureKey("foreign holders")
 
 def shared_network(lens: Lens, id: str) -> tuple[Border, Network] | None:
     """Return the border and a network, if the network's packets may cross it on this host."""
-    network = lens.network(id)
-    if network is None or network.physical is not None or not (network.is_shared or network.derives_target):
+    network = _enabled_overlay(lens, id)
+    if network is None or not (network.is_shared or network.derives_target):
         return None
     border = lens.get(Border, "")
     if border is None or not (network.is_shared or border.is_of_plane):
         return None
     return (border, network) if lens.takes_part(id) or stretching_routers(lens, id) else None
+
+
+def _enabled_overlay(lens: Lens, id: str) -> Network | None:
+    """Return a network unless it is physical or disabled: these have no foreign machines."""
+    network = lens.network(id)
+    return network if network is not None and network.enabled and network.physical is None else None
 
 
 def shared_router(lens: Lens, id: str) -> tuple[Border, Router] | None:
@@ -51,8 +57,8 @@ def shared_router(lens: Lens, id: str) -> tuple[Border, Router] | None:
 
 def stretching_routers(lens: Lens, id: str) -> list[Router]:
     """Return the shared routers that route for a shared network's foreign machines on this host."""
-    network = lens.network(id)
-    if network is None or not network.is_shared or network.physical is not None:
+    network = _enabled_overlay(lens, id)
+    if network is None or not network.is_shared:
         return []
     routers = sorted({interface.router for interface in lens.interfaces_on(id)})
     shared = filter(None, (shared_router(lens, router) for router in routers))
@@ -180,6 +186,17 @@ def own_addresses(view: View, network: str) -> Iterator[OwnAddress]:
 def foreign_records(view: View) -> list[Foreign]:
     """Return all that the host has learned by BGP."""
     return [*view.all(ForeignVtep), *view.all(ForeignMac), *view.all(ForeignPrefix)]
+
+
+def unlearned_vnis(view: View) -> tuple[int, ...]:
+    """Return the VNIs of the shared networks in which the host's neighbours announce no VTEP.
+
+    None count if all hosts have the same neighbours, or a fabric's outage would change each host's record.
+    """
+    if view.get(Border, "") is None or not any(neighbour.hosts for neighbour in view.all(BgpNeighbour)):
+        return ()
+    shared = (network for network in view.all(Network) if network.is_shared)
+    return tuple(sorted(network.vni for network in shared if not view.members(VTEPS, network.id)))
 
 
 def _sets_of_mac(machine: ForeignMac) -> Iterator[Key]:

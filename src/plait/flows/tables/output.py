@@ -100,7 +100,7 @@ class TransportTable(TableDeclaration, table=Table.TRANSPORT):
     with the tunnel's MTU.
     """
 
-    matches = f"reg0 reg2 reg3 ct_state ipv4_src ipv6_src {PROTOCOL}"
+    matches = f"reg0 reg2 reg3 ct_state in_port ipv4_src ipv6_src tun_dst tun_id tun_ipv6_dst {PROTOCOL}"
     next_tables = (Table.ENCAPSULATE,)
     returns = (
         Return(

@@ -14,8 +14,8 @@ class L2Table(TableDeclaration, table=Table.L2):
     """
 
     matches = (
-        f"reg0 reg2 reg5 reg9 arp_op conj_id ct_state eth_dst eth_src in_port ip_frag nw_ttl {PROTOCOL} "
-        f"{ADDRESSES} {PORTS}"
+        f"reg0 reg2 reg5 reg9 arp_op conj_id ct_state eth_dst eth_src in_port ip_frag nw_ttl tun_id "
+        f"{PROTOCOL} {ADDRESSES} {PORTS}"
     )
     next_tables = (
         *(Table.COPIES, Table.CHAIN, Table.UNTRACKED, Table.INGRESS_RULES, Table.RESTORE),

@@ -181,6 +181,8 @@ def _of_entry(entry: AddressEntry) -> Iterator[Key]:
 def _of_router(router: Router) -> Iterator[Key]:
     if router.gateway is not None:
         yield Key("gateways to", router.gateway.network)
+    if router.speaks_bgp:
+        yield Key("shared routers", "")
 
 
 def _of_floating(floating: FloatingAddress) -> Iterator[Key]:

@@ -103,6 +103,7 @@ _CoreKey = Literal[
     "rules by address group",
     "services",
     "services of version",
+    "shared routers",
     "slot",
     "subnets",
     "subports",

@@ -221,4 +221,5 @@ def believed(host: LiveHost, confinement: Confinement) -> LiveHost:
         public_addresses=(confinement.address,) if confinement.address else (),
         site_ports=(),
         border="",
+        unlearned_vnis=(),
     )
