@@ -16,6 +16,7 @@ from itertools import product
 import msgspec
 
 from plait.diagnose import confined
+from plait.diagnose.border_paths import bridged_entry, exit_refusal, is_foreign, routed_entry, uses_border
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.to_outside import (
     Leaving,
@@ -32,7 +33,15 @@ from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
 from plait.model.verdict import ECHO_REQUEST, Attempt, Judgement, RemoteSets, judge, name_refused_by
-from plait.model.view.packet_path import FirstHop, PacketPath, first_hop, network_of, router_to, way
+from plait.model.view.packet_path import (
+    FirstHop,
+    PacketPath,
+    disabled_router,
+    first_hop,
+    network_of,
+    router_to,
+    way,
+)
 from plait.model.vrfs import home_in_vrf
 
 
@@ -261,6 +270,8 @@ class ConnectionCheck:
 
     def route_packet(self, sender: Port, source: str, target: str) -> tuple[FirstHop, PacketPath]:
         """Return the path of a packet by routing alone, without policy."""
+        if is_foreign(sender) and uses_border(self._stored):
+            return FirstHop(), self.from_border(self._stored.networks[sender.network], source, target)
         is_neighbour = (sender.network, target) in self._ports_by_address
         hop = first_hop(
             sender,
@@ -293,6 +304,12 @@ class ConnectionCheck:
         return hop, way(
             self._topology, stored.networks, sender, hop.gateway, target, stored.learned, subnets=subnets
         )
+
+    def from_border(self, segment: Network | Router, source: str, target: str) -> PacketPath:
+        """Return the path of a foreign packet that arrives in the VNI of a shared network or router."""
+        if isinstance(segment, Network):
+            return bridged_entry(self._stored, self._topology, segment, source, target)
+        return routed_entry(self._stored, self._topology, segment, source, target)
 
     def misrouted(self, port: Port, attempt: Attempt, external: Network) -> str:
         """Return why a port's answer to a client outside is not routed to `external`; "" if it is."""
@@ -350,9 +367,13 @@ class ConnectionCheck:
             return msgspec.structs.replace(passage, reason=reason)
         inward = Direction.INGRESS if outward is Direction.EGRESS else Direction.EGRESS
         holders = self.holders(path.hops)
-        ready = [port for port in holders if port.id not in self._unready]
+        ready = [
+            port
+            for port in holders
+            if port.id not in self._unready and not self._border_refusal(sender, path, port)
+        ]
         if not ready:
-            return msgspec.structs.replace(passage, reason=self._explain_no_receiver(path, holders))
+            return msgspec.structs.replace(passage, reason=self._explain_no_receiver(sender, path, holders))
         arrivals = (self._judge_arrival(sender, port, inward, attempt) for port in ready)
         return msgspec.structs.replace(passage, arrivals=tuple(arrivals))
 
@@ -382,17 +403,24 @@ class ConnectionCheck:
             reason = f"it would come back to its sender {port.name!r}"
         return Arrival(port, judgement, reason)
 
-    def _explain_no_receiver(self, path: PacketPath, unready: list[Port]) -> str:
-        if unready:
-            return self._unready[unready[0].id]
+    def _border_refusal(self, sender: Port, path: PacketPath, receiver: Port) -> str:
+        """Return why a packet does not cross the border to a foreign receiver; else ""."""
+        if not is_foreign(receiver):
+            return ""
+        return exit_refusal(self._stored, sender, path, self._stored.networks[receiver.network])
+
+    def _explain_no_receiver(self, sender: Port, path: PacketPath, holders: list[Port]) -> str:
+        if holders:
+            return self._unready.get(holders[0].id) or self._border_refusal(sender, path, holders[0])
         addresses = [
             f"{address} in network {self._stored.name_of('network', net)!r}" for net, address in path.hops
         ]
         reason = f"no port has the address {' or '.join(addresses)}"
         networks = (self._stored.networks.get(id) for id, _ in path.hops)
-        if path.router is None and any(network and network.is_shared for network in networks):
-            reason += ", and BGP does not announce it; a quiet machine beyond the border may still answer"
-        return reason
+        if (shared := next((network for network in networks if network and network.is_shared), None)) is None:
+            return reason
+        quiet = "BGP does not announce it; a quiet machine beyond the border may still answer"
+        return f"{reason}, and {exit_refusal(self._stored, sender, path, shared) or quiet}"
 
     @cached_property
     def _ports_by_address(self) -> Mapping[tuple[str, str], Sequence[Port]]:
@@ -472,8 +500,3 @@ class ConnectionCheck:
         group = self._stored.name_of("group", judgement.rule.group)
         rule = judgement.rule
         return f"rule {rule.name!r} (priority {rule.priority}) of group {group!r} denies it {where}"
-
-
-def disabled_router(router: Router) -> str:
-    """Return the message that a router is disabled, with the remedy."""
-    return f"router {router.name!r} is disabled: 'plait router set {router.name} --enabled' enables it"

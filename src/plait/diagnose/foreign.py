@@ -4,11 +4,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.diagnose.border_paths import exit_refusal, host_refusal, uses_border
+from plait.diagnose.connection import ConnectionCheck
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.stored_view import Stored
 from plait.model.border import BorderReport
 from plait.model.containers import container_key, takes_default_route
-from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Port
+from plait.model.entities import MAX_MTU_BYTES, Endpoint, LiveHost, Network, Port
+from plait.model.routers import Router
 from plait.model.topology import span
 from plait.model.view.records import RemotePrefix, RemoteRouter
 from plait.reach.api import FOREIGN_HOST, FOREIGN_PORT
@@ -24,43 +27,54 @@ class ForeignEndpoint(msgspec.Struct, frozen=True):
     host: LiveHost
 
 
+class Origin(NamedTuple):
+    """A prefix from which foreign machines may send: a shared network's subnet, or one that a router learned.
+
+    `vteps`: those behind which the port's host knows the prefix; none if BGP has not told that host.
+    """
+
+    segment: Network | Router
+    prefix: str
+    vteps: tuple[str, ...] = ()
+
+
 class Beyond(NamedTuple):
-    """`senders`: the prefixes from which foreign machines may send, announced or not, with their VTEPs."""
+    """The machines and prefixes that BGP announces, and the `origins` of all machines, announced or not."""
 
     endpoints: list[ForeignEndpoint]
     learned: list[RemotePrefix]
-    senders: dict[str, tuple[str, ...]]
+    origins: list[Origin]
 
-    def vteps_of(self, address: str) -> tuple[str, ...]:
+    def origins_of(self, address: str) -> list[Origin]:
+        """Return the origins with an address, the narrowest first, and of equal ones those with VTEPs."""
+        around = (origin for origin in self.origins if span(origin.prefix).covers(span(address)))
+        return sorted(around, key=lambda origin: (-span(origin.prefix).bits, not origin.vteps))
+
+    def vteps_of(self, origin: Origin, address: str) -> tuple[str, ...]:
         """Return the VTEPs behind which an address is, or may be."""
         for foreign in self.endpoints:
-            if address in foreign.endpoint.ips:
+            if foreign.endpoint.network == origin.segment.id and address in foreign.endpoint.ips:
                 return (foreign.host.vtep,)
-        around = [prefix for prefix in self.senders if span(prefix).covers(span(address))]
-        return self.senders[max(around, key=lambda prefix: span(prefix).bits)] if around else ()
+        return origin.vteps
 
 
 async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
-    """Return what a port reaches across the border. `stored` has its network and routers."""
-    beyond, network = Beyond([], [], {}), stored.networks.get(port.network)
-    if network is None or port.host is None:
+    """Return what a port's host knows across the border. `stored` has the port's network and routers."""
+    beyond, network = Beyond([], [], []), stored.networks.get(port.network)
+    if network is None:
         return beyond
-    routers = {interface.router for interface in stored.interfaces if interface.network == network.id}
-    segments = [id for id, router in stored.routers.items() if id in routers and router.speaks_bgp]
-    routed = {
-        at.network for at in stored.interfaces if at.router in segments and stored.routers[at.router].enabled
-    }
-    segments += [
-        id for id, other in stored.networks.items() if id in routed - {network.id} and other.is_shared
-    ]
-    if network.is_shared or network.derives_target:
-        segments.append(network.id)
-    for report in readable(
-        BorderReport, await read_all(store, [keys.foreign(id, port.host) for id in segments])
-    ):
-        for subnet in stored.subnets.values():
-            if subnet.network == report.segment:
-                beyond.senders[subnet.prefix] = report.vteps
+    shared = {id: other for id, other in stored.networks.items() if other.is_shared and not other.physical}
+    if network.derives_target and not uses_border(stored):
+        shared[network.id] = network
+    routers = _shared_routers(stored, port)
+    has_reports = port.host is not None and not host_refusal(stored, port)
+    wanted = [keys.foreign(id, port.host or "") for id in (*shared, *routers) if has_reports]
+    reports = {report.segment: report for report in readable(BorderReport, await read_all(store, wanted))}
+    for subnet in stored.subnets.values():
+        vteps = reports[subnet.network].vteps if subnet.network in reports else ()
+        if subnet.network in shared and (vteps or shared[subnet.network].is_shared):
+            beyond.origins.append(Origin(shared[subnet.network], subnet.prefix, vteps))
+    for report in reports.values():
         for machine in report.macs:
             name = FOREIGN_HOST + machine.vtep.replace(":", "-")
             id = f"{FOREIGN_PORT}{stored.networks[report.segment].vni}-{machine.mac.replace(':', '')}"
@@ -70,8 +84,55 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
         for foreign in report.prefixes:
             via = tuple(RemoteRouter(vtep, mac) for vtep, mac in foreign.via)
             beyond.learned.append(RemotePrefix(report.segment, foreign.prefix, via))
-            beyond.senders[foreign.prefix] = tuple(router.vtep for router in via)
+            vteps = tuple(router.vtep for router in via)
+            beyond.origins.append(Origin(stored.routers[report.segment], foreign.prefix, vteps))
     return beyond
+
+
+async def read_other_origins(store: Store, stored: Stored, port: Port) -> list[Origin]:
+    """Return the prefixes that any host has learned for a port's shared routers."""
+    routers = _shared_routers(stored, port)
+    snapshots = await store.snapshots([keys.foreign.prefix(id) for id in routers]) if routers else []
+    reports = (report for snapshot in snapshots for report in readable(BorderReport, snapshot.items))
+    known = {(report.segment, foreign.prefix) for report in reports for foreign in report.prefixes}
+    return [Origin(stored.routers[id], prefix) for id, prefix in sorted(known)]
+
+
+def _shared_routers(stored: Stored, port: Port) -> list[str]:
+    routers = {interface.router for interface in stored.interfaces if interface.network == port.network}
+    return [id for id, router in stored.routers.items() if id in routers and router.speaks_bgp]
+
+
+def entry_refusal(
+    stored: Stored, check: ConnectionCheck, origin: Origin, port: Port, source: str, target: str
+) -> str:
+    """Return why no connection from a foreign `source` passes to a port, whatever its rules; else "".
+
+    `stored.learned` has the prefixes that the port's host has learned.
+    """
+    segment = origin.segment
+    path = check.from_border(segment, source, target)
+    if reason := path.reason or host_refusal(stored, port):
+        return reason
+    if not any((port.network, address) in path.hops for address in stored.ips_of(port)):
+        network, address = path.hops[0]
+        return f"it is delivered to {address} in network {stored.name_of('network', network)!r} instead"
+    if not origin.vteps:
+        known = f"{segment.kind} {segment.name!r} has the prefix {origin.prefix}"
+        return f"{known}, but host {port.host!r} has no BGP route for it: see 'plait bgp routes' there"
+    reason = _answer_refusal(stored, check, port, source, target)
+    return reason and f"its answer does not come back: {reason}"
+
+
+def _answer_refusal(stored: Stored, check: ConnectionCheck, port: Port, source: str, target: str) -> str:
+    hop, path = check.route_packet(port, target, source)
+    if path.elsewhere is not None or (hop.gateway is None and stored.networks[port.network].is_shared):
+        return ""  # In a shared network without a router of Plait's, the fabric is the gateway.
+    for id, address in path.hops:
+        network = stored.networks[id]
+        if address == source and (network.is_shared or (network.derives_target and not uses_border(stored))):
+            return exit_refusal(stored, port, path, network)
+    return path.reason or f"{source} is not routed to the border"
 
 
 async def misrouted_answer(lookup: PortLookup, stored: Stored, port: Port, address: str) -> str:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.diagnose import confined
-from plait.diagnose.connection import Arrival, ConnectionCheck, disabled_router, first_packet
+from plait.diagnose.connection import Arrival, ConnectionCheck, first_packet
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.service import Served, ServiceCheck
 from plait.diagnose.to_outside import (
@@ -43,6 +43,7 @@ from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
 from plait.model.verdict import Attempt
+from plait.model.view.packet_path import disabled_router
 from plait.model.view.router_peers import gateway_hosts
 from plait.store import keys
 from plait.store.view_loader import NetworkSource, RouterSource, SnatAddressesSource

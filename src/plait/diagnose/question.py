@@ -11,11 +11,11 @@ from typing import TypeVar
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.foreign import ForeignEndpoint, read_beyond
+from plait.diagnose.foreign import Beyond, ForeignEndpoint, read_beyond, read_other_origins
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.stand_ins import is_stand_in
 from plait.diagnose.targets import Target, resolve
-from plait.intent.lookup import names
+from plait.intent.lookup import listing, names
 from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
@@ -29,7 +29,7 @@ from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import read_all, read_item, readable
 from plait.store.relations import ports_of_backends
-from plait.store.view_loader import SnatAddressesSource, flow_sources
+from plait.store.view_loader import NetworkSource, SnatAddressesSource, flow_sources
 
 E = TypeVar("E", bound=Entity)
 
@@ -81,6 +81,7 @@ class QuestionRecords:
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
         if resolved.address:
+            await self.reading.hosts()
             beyond = await read_beyond(self.store, self.stored, sender)
             self._foreign_endpoints += tuple(beyond.endpoints)
             self.stored.learned += tuple(beyond.learned)
@@ -88,6 +89,22 @@ class QuestionRecords:
             note = f"{resolved.address} is behind VTEP {foreign.host.vtep}, which is treated as a Plait host"
             return msgspec.structs.replace(resolved, note=note)
         return resolved
+
+    async def read_origins(self, port: Port, address: str) -> Beyond:
+        """Return what a port's host knows across the border. The port and the hosts were read before.
+
+        If the host knows no origin of a foreign address, add those that other hosts and the project have.
+        """
+        beyond = await read_beyond(self.store, self.stored, port)
+        if not beyond.origins_of(address):
+            networks = await listing.networks(self.store, port.project)
+            await self.reading.objects(
+                NetworkSource, (network.id for network in networks if network.is_shared)
+            )
+            beyond = await read_beyond(self.store, self.stored, port)
+            beyond.origins.extend(await read_other_origins(self.store, self.stored, port))
+        self.stored.learned += tuple(beyond.learned)
+        return beyond
 
     async def read_ports(self, ports: Iterable[Port]) -> None:
         """Read ports, their security groups, their routers, and the ports that packets pass."""

@@ -5,6 +5,7 @@ Little is read (`question.py`), so it takes as long in a network of ten thousand
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import product
 
 import msgspec
 from msgspec.structs import replace
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 from plait.diagnose import confined, remedy
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
-from plait.diagnose.foreign import misrouted_answer, read_beyond
+from plait.diagnose.foreign import entry_refusal, misrouted_answer
 from plait.diagnose.from_outside import Entering, enter, outside_ends
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.missing_address import missing_address
@@ -164,10 +165,13 @@ async def why(
         with suppress(NotFound, Invalid):
             address = str(spelling.address(source))
             lookup = PortLookup(store, project)
+            verdicts = []
             for port in await lookup.ports(target):
-                if verdict := await _from_foreign(QuestionRecords(store), address, port, question):
+                for verdict in await _from_foreign(QuestionRecords(store), address, port, question):
                     reason = verdict.reason or await misrouted_answer(lookup, verdict.stored, port, address)
-                    return replace(verdict, reason=reason)
+                    verdicts.append(replace(verdict, reason=reason))
+            if verdicts:
+                return min(verdicts, key=lambda verdict: (not verdict.passes, verdict.is_final))
         raise
     answers = [await _judge_pair(await ends.records(pair.sender), pair, target, question) for pair in pairs]
     shown = min(answers, key=lambda verdict: not verdict.passes)
@@ -176,32 +180,32 @@ async def why(
 
 async def _from_foreign(
     records: QuestionRecords, address: str, port: Port, question: Question
-) -> WhyVerdict | None:
-    """Judge a connection from beyond the border; None if no foreign machine can send from that address."""
+) -> list[WhyVerdict]:
+    """Judge a connection from beyond the border, for each origin of the address and each of the port's."""
     await records.read_ports([port])
     stored = records.stored
-    vteps = (await read_beyond(records.store, stored, port)).vteps_of(address)
     targets = [ip for ip in stored.ips_of(port) if (":" in ip) == (":" in address)]
     if question.to_address is not None:
         targets = [ip for ip in targets if ip == str(spelling.address(question.to_address))]
-    if not vteps or not targets:
-        return None
+    unready, beyond = await records.unready(), await records.read_origins(port, address)
     for network in list(stored.networks):
         if await records.holders(network, address):
-            return None
-    attempt = first_packet(address, targets[0], question.protocol, question.number)
-    arrival = ConnectionCheck(stored, await records.unready()).arrive(port, attempt)
-    return WhyVerdict(
-        stored,
-        source=Port(id="foreign", name="foreign", network=port.network, mac=port.mac, project=port.project),
-        target=port,
-        attempt=attempt,
-        reason=arrival.reason,
-        denial=(arrival.judgement, attempt) if arrival.is_denied else None,
-        notes=(
-            f"{address} counts as a machine behind VTEP {' or '.join(vteps)}, whose own rules are unknown",
-        ),
-    )
+            return []
+    check, verdicts = ConnectionCheck(stored, unready), []
+    sender = Port(id="foreign", name="foreign", network=port.network, mac=port.mac, project=port.project)
+    for origin, target in product(beyond.origins_of(address), targets):
+        attempt = first_packet(address, target, question.protocol, question.number)
+        verdict = WhyVerdict(stored, source=sender, target=port, attempt=attempt)
+        arrival = check.arrive(port, attempt)
+        closed = entry_refusal(stored, check, origin, port, address, target)
+        verdict.reason, verdict.is_final = unready.get(port.id) or closed or arrival.reason, bool(closed)
+        verdict.denial = (arrival.judgement, attempt) if arrival.is_denied and not closed else None
+        if vteps := " or ".join(beyond.vteps_of(origin, address)):
+            verdict.notes = (
+                f"{address} counts as a machine behind VTEP {vteps}, whose own rules are unknown",
+            )
+        verdicts.append(verdict)
+    return verdicts
 
 
 async def _judge_pair(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:

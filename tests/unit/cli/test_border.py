@@ -1,6 +1,7 @@
 """`plait bgp add`, `plait network share`, and foreign machines in other commands."""
 
 import pytest
+from msgspec.structs import replace
 
 from plait.agent.evpn_segments import open_by_derived_target
 from plait.agent.options import config
@@ -9,7 +10,7 @@ from plait.features.border.model import BgpNeighbour
 from plait.intent import Intent
 from plait.model.border import HAS_BORDER, BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import decode, encode
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import DISABLES, LiveHost, Network
 from plait.model.host_uplink import is_closed
 from plait.model.policy import Protocol
 from plait.reach.evpn.routes import Segment
@@ -115,6 +116,34 @@ def test_why_knows_that_a_container_answers_other_subnets_by_its_default_route(p
     plait.ok("why", "10.0.0.2", "app")
     plait("network", "set", "back", "--internal")
     plait.ok("why", "10.3.0.5", "app")
+
+
+def test_why_says_what_closes_the_border_for_an_address_in_a_shared_subnet(plait, web):
+    def why(*ends):
+        return " ".join(plait("why", *ends).out.split())
+
+    share(plait, web)
+    plait.ok("host", "create", "h2")
+    for host in (HOST, LiveHost(name="h2", vtep="192.0.2.12")):
+        plait.put(Put(keys.host(host.name), encode(replace(host, abilities=(HAS_BORDER, DISABLES)))))
+    plait.ok("network", "create", "books", "--subnet", "10.7.0.0/24")
+    for name, host in (("near", "h1"), ("far", "h2")):
+        plait.ok("port", "create", name, "--network", "books", "--host", host)
+        say_up(plait, name)
+    assert "10.0.0.200 is in the shared network 'web', where no shared router" in why("10.0.0.200", "near")
+    plait.ok("router", "create", "edge")
+    for network in ("web", "books"):
+        plait.ok("router", "interface", "add", "edge", "--network", network)
+    assert "router 'edge' is not shared" in why("near", "10.0.0.2")
+    plait.ok("router", "set", "edge", "--import-target", "65000:5000")
+    assert why("10.0.0.200", "near").startswith("passes")
+    assert "a quiet machine beyond the border may still answer" in why("near", "10.0.0.200")
+    for ends in (("10.0.0.200", "far"), ("far", "10.0.0.2")):
+        assert "host 'h2' of 'far' has no border" in why(*ends)
+    plait.ok("network", "set", "web", "--disabled")
+    for ends in (("10.0.0.200", "near"), ("near", "10.0.0.2")):
+        assert "network 'web' is disabled" in why(*ends)
+    assert "10.0.0." not in plait.ok("who", "near").out
 
 
 @pytest.mark.parametrize(("protocol", "port"), [(Protocol.UDP, 4789), (Protocol.TCP, 179)])

@@ -50,6 +50,8 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     if port.id in unready:
         return Reachers(port=port, stored=stored, reason=unready[port.id])
     beyond = await read_beyond(store, stored, port)
+    stored.learned += tuple(beyond.learned)
+    origins = [origin for origin in beyond.origins if origin.vteps and origin.segment.enabled]
     for foreign in beyond.endpoints:
         reading.stranger(foreign.endpoint, foreign.host)
         senders.append(stored.ports[foreign.endpoint.port])
@@ -60,7 +62,7 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     network = stored.networks.get(port.network)
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")
-    if vteps := sorted({vtep for vteps in beyond.senders.values() for vtep in vteps}):
+    if vteps := sorted({vtep for origin in origins for vtep in origin.vteps}):
         notes.append(f"it is shared by EVPN: machines behind {', '.join(vteps)} count as clients outside")
     senders = [sender for sender in senders if sender.id not in unready]
     inside = sources(stored, check, port, senders, only)
@@ -71,7 +73,7 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
             if only.number in (None, number) and any(reaching):
                 visitors = "everybody" if site.clients is None else ", ".join(site.clients) or "devices"
                 notes.append(f"the proxy brings the visitors of {site.name} to tcp {number}: {visitors}")
-    outside = await clients(store, stored, check, port, only, foreign=beyond.senders)
+    outside = await clients(store, stored, check, port, only, foreign=origins)
     return Reachers(
         port=port, stored=stored, sources=tuple(inside), outside=tuple(outside), notes=tuple(notes)
     )

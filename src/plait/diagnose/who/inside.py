@@ -11,6 +11,7 @@ from functools import partial
 from itertools import pairwise, product
 from typing import NamedTuple
 
+from plait.diagnose.border_paths import is_foreign
 from plait.diagnose.connection import ConnectionCheck
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Port
@@ -134,6 +135,7 @@ def sources(
                 subnets,
                 sender.groups,
                 sender.security,
+                is_foreign(sender),
                 prefixes.narrowest(source),
                 target,
             )

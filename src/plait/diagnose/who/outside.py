@@ -7,6 +7,7 @@ from itertools import product
 from typing import NamedTuple
 
 from plait.diagnose.connection import ConnectionCheck, first_packet
+from plait.diagnose.foreign import Origin, entry_refusal
 from plait.diagnose.from_outside import Entering, enter
 from plait.diagnose.question import QuestionRecords
 from plait.diagnose.to_outside import router_to_host
@@ -56,7 +57,7 @@ async def clients(
     port: Port,
     only: TrafficFilter,
     *,
-    foreign: Iterable[str] = (),
+    foreign: Sequence[Origin] = (),
 ) -> list[Clients]:
     """Return the clients of every ingress path. `only` has the port's own numbers, not published ones.
 
@@ -98,11 +99,19 @@ async def clients(
         inner = first_packet(gateway, address, Protocol.ICMP, 0)
         if passing := allowed_from(_IngressPath([address]), inner, gateway):
             admitted.append(Clients(str(ip_network(gateway)), (), address, False, passing))
-    for whole, address in product(foreign, port.ips):
-        if span(whole).version == span(address).version:
-            inner = first_packet(address, address, Protocol.ICMP, 0)
-            judge = partial(allowed_from, _IngressPath([address]), inner)
-            for prefix, without, passing in _allowed_prefixes(named, whole, judge):
+
+    def allowed_across_border(origin: Origin, address: str, client: str) -> tuple[Allowed, ...]:
+        if entry_refusal(stored, check, origin, port, client, address):
+            return ()
+        return allowed_from(_IngressPath([address]), first_packet(client, address, Protocol.ICMP, 0), client)
+
+    # Subnets and routes decide which foreign sources are accepted, and where their answers go.
+    named += (subnet.prefix for subnet in stored.subnets.values())
+    named += (route.destination for router in stored.routers.values() for route in router.routes)
+    for origin, address in product(foreign, port.ips):
+        if span(origin.prefix).version == span(address).version:
+            judge = partial(allowed_across_border, origin, address)
+            for prefix, without, passing in _allowed_prefixes(named, origin.prefix, judge):
                 admitted.append(Clients(prefix, without, address, False, passing))
     return admitted
 

@@ -59,6 +59,11 @@ def no_router_on(network: Network) -> tuple[str, str]:
     )
 
 
+def disabled_router(router: Router) -> str:
+    """Return the message that a router is disabled, with the remedy."""
+    return f"router {router.name!r} is disabled: 'plait router set {router.name} --enabled' enables it"
+
+
 def first_hop(
     port: Port,
     source: str,
