@@ -1,6 +1,7 @@
 """A default cluster and a rack whose bridge has no address, so that FRR announces only MACs."""
 
 import os
+import re
 import shutil
 import signal
 from functools import partial
@@ -15,6 +16,7 @@ from tests.support.traffic.upcalls import PORT, Connections, needs_kernel
 
 from plait.lab import netns
 from plait.lab.answering import TCP_PORT, Answering
+from plait.lab.endpoint import Endpoint
 from plait.lab.pinger import Pinger
 
 
@@ -115,6 +117,72 @@ def test_a_shared_router_is_the_gateway_of_a_rack_that_only_bridges(site: Site) 
     ping = partial(ends[-1].exec, "sh", "-c", "ping -c 1 -W 10 10.5.0.99; true")
     eventually(lambda: "Host Unreachable" in ping(), "an address without a machine gets an error")
     do(lab, "router delete gate --force", "network unshare n5", "network unshare n6")
+
+
+def pings_received(sender: Endpoint, receiver: Endpoint) -> int:
+    """Send three pings to each address, and count them at the receiver, because its replies may be lost."""
+
+    def echoes() -> int:
+        counters = receiver.exec("nstat", "-asz", "IcmpInEchos", "Icmp6InEchos")
+        return sum(map(int, re.findall(r"InEchos +(\d+)", counters)))
+
+    before = echoes()
+    for address in receiver.addresses:
+        sender.exec("sh", "-c", f"ping -c 3 -i 0.2 -W 1 {address}; true")
+    return echoes() - before
+
+
+@pytest.mark.slow
+def test_no_foreign_packet_reaches_a_left_out_host_or_passes_a_disabled_network(site: Site) -> None:
+    lab, add_rack = site.lab, f"bgp add {site.rack.host.address} --as 65000"
+    do(lab, "router create door", "router set door --export-target *:6000")
+    for name, third in (("hall", 8), ("books", 9)):
+        subnets = f"--subnet 10.{third}.0.0/24 --subnet fd00:{third}::/64"
+        do(
+            lab,
+            f"network create {name} --vni {third}00 {subnets}",
+            f"router interface add door --network {name}",
+        )
+    do(lab, "network share hall --target *:800")
+    site.rack.segment(800)
+    machine = lab.plain_endpoint(
+        "m8", "h4", mac="02:aa:00:00:02:08", addresses=("10.8.0.200/24", "fd00:8::200/64")
+    )
+    site.rack.plug(machine, 800)
+    near, far = (lab.endpoint(f"books-{host}", network="books", host=host) for host in ("h1", "h2"))
+    for end, third in ((machine, 8), (near, 9), (far, 9)):
+        for gateway in (f"10.{third}.0.1", f"fd00:{third}::1"):
+            end.exec("ip", "route", "replace", "default", "via", gateway)
+    wait_reaches(machine, far)
+    assert pings_received(machine, far) == 6
+
+    do(lab, f"{add_rack} --host h1")
+    site.wait_for("why 10.8.0.200 books-h2", "host 'h2' of 'books-h2' has no border")
+    wait_reaches(machine, near)
+    wait_reaches(near, far)
+    site.wait_for("why 10.8.0.200 books-h1", "counts as a machine behind VTEP")
+    assert [pings_received(machine, near), pings_received(machine, far), pings_received(far, machine)] == [
+        6,
+        0,
+        0,
+    ]
+
+    # h3 speaks no BGP, so h2 has a border that leads to another fabric than the rack's.
+    do(lab, f"bgp add {lab.host('h3').address} --as 65000 --host h2")
+    site.wait_for("why 10.8.0.200 books-h2", "host 'h2' has no BGP route")
+    wait_reaches(near, far)
+    assert (pings_received(machine, near), pings_received(machine, far)) == (6, 0)
+    do(lab, f"bgp remove {lab.host('h3').address}")
+
+    do(lab, "network set hall --disabled")
+    site.wait_for("why 10.8.0.200 books-h1", "network 'hall' is disabled")
+    eventually(lambda: not near.reaches("10.8.0.200"), "h1 has disabled the network")
+    assert [pings_received(machine, near), pings_received(near, machine)] == [0, 0]
+
+    do(lab, "network set hall --enabled", add_rack)
+    wait_reaches(machine, far)
+    wait_reaches(site.machine, site.two)
+    do(lab, "router delete door --force", "network unshare hall")
 
 
 @needs_kernel

@@ -141,10 +141,9 @@ class Oracle:
         if router in came_by:
             raise RecursionError(f"{target} goes round: {(*came_by, router)}")
         came_by = (*came_by, router)
-        candidates = [each for each in self._routes(router) if ip_address(target) in ip_network(each[0])]
-        if not candidates:
+        if (best := self.best_route(router, target)) is None:
             return set()
-        _, kind, by = max(candidates, key=lambda each: (ip_network(each[0]).prefixlen, -each[1]))
+        _, kind, by = best
         if kind != STATIC:
             return {(by.network, target)}
         if by.router is not None:
@@ -162,6 +161,11 @@ class Oracle:
             if not there and (anybody or self.holders({mine.network}, hop)):
                 found.add((mine.network, hop))
         return found
+
+    def best_route(self, router: str, target: str) -> tuple[str, int, Any] | None:
+        """Return the one of `_routes` that a packet takes."""
+        candidates = (each for each in self._routes(router) if ip_address(target) in ip_network(each[0]))
+        return max(candidates, key=lambda each: (ip_network(each[0]).prefixlen, -each[1]), default=None)
 
     def _routes(self, router: str) -> Iterator[tuple[str, int, Any]]:
         """(prefix, kind, the interface or static route)."""

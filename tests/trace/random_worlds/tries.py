@@ -47,20 +47,41 @@ def _random_try(world: World, chance: random.Random, sender: Port) -> Try:
         if (":" in address) == (version == 6) and address not in may_send_as(sender)
     ]
     target = chance.choice(others) if others and chance.random() < 0.85 else OUTSIDE[version]
+    return with_random_traffic(chance, sender.id, source, target)
+
+
+def with_random_traffic(chance: random.Random, sender: str, source: str, target: str) -> Try:
+    """Return an attempt between two addresses."""
     protocol = chance.choice((Protocol.TCP, Protocol.TCP, *OTHER_PROTOCOLS))
     return Try(
-        sender=sender.id,
+        sender=sender,
         source=source,
         target=target,
         protocol=protocol,
         number=chance.choice(NUMBERS) if protocol.has_ports else 0,
-        icmp_type=0 if protocol is not Protocol.ICMP else 8 if version == 4 else 128,
+        icmp_type=0 if protocol is not Protocol.ICMP else 128 if ":" in source else 8,
     )
 
 
 def may_send_as(port: Port) -> tuple[str, ...]:
     """A port's addresses, with those of its address pairs."""
     return (*port.ips, *(pair.prefix.split("/")[0] for pair in port.address_pairs))
+
+
+def packet_of(attempt: Try, *macs: int) -> Packet:
+    """Return the first packet, from and to these MACs."""
+    ends = attempt.source, attempt.target
+    match attempt.protocol:
+        case Protocol.TCP:
+            return packets.tcp(*macs, *ends, attempt.number)
+        case Protocol.UDP:
+            return packets.udp(*macs, *ends, attempt.number)
+        case Protocol.SCTP:
+            return packets.sctp(*macs, *ends, attempt.number)
+        case Protocol.ICMP:
+            return packets.echo_request(*macs, *ends)
+        case _:
+            return packets.ip(*macs, *ends, proto=attempt.protocol.number, fields={})
 
 
 class Flows:
@@ -93,19 +114,8 @@ class Flows:
     def packet(self, attempt: Try) -> Packet:
         """As the sender's endpoint sends it: to the target, to a gateway, or to nobody."""
         sender = self.sender(attempt)
-        macs = mac_number(sender.mac), self._first_hop(sender, attempt.source, attempt.target)
-        ends = attempt.source, attempt.target
-        match attempt.protocol:
-            case Protocol.TCP:
-                return packets.tcp(*macs, *ends, attempt.number)
-            case Protocol.UDP:
-                return packets.udp(*macs, *ends, attempt.number)
-            case Protocol.SCTP:
-                return packets.sctp(*macs, *ends, attempt.number)
-            case Protocol.ICMP:
-                return packets.echo_request(*macs, *ends)
-            case _:
-                return packets.ip(*macs, *ends, proto=attempt.protocol.number, fields={})
+        hop = self._first_hop(sender, attempt.source, attempt.target)
+        return packet_of(attempt, mac_number(sender.mac), hop)
 
     def answer(self, answerer: Port, attempt: Try) -> Packet:
         """As the answerer's endpoint sends it."""

@@ -19,6 +19,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import (
     AddressPair,
     Endpoint,
+    Entity,
     FixedAddress,
     LiveHost,
     Network,
@@ -26,6 +27,7 @@ from plait.model.entities import (
     Subnet,
     Transport,
 )
+from plait.model.grants import Confinement
 from plait.model.policy import PERSONAL, Action, AddressEntry, Direction, Group, Logged, Protocol, Rule
 from plait.model.routers import Peering, Router, RouterInterface, StaticRoute
 
@@ -60,10 +62,17 @@ class World(msgspec.Struct):
     ports: dict[str, Port] = {}
     claims: dict[str, tuple[str, ...]] = {}
     """Addresses of their address pairs that endpoints have claimed, by port."""
+    confinements: dict[str, Confinement] = {}
 
-    def stored(self) -> Stored:
-        """As it stands in the store, with what hosts say of their ports."""
-        claims = [
+    def objects(self) -> list[Entity]:
+        """Return what operators have declared."""
+        by_id = self.networks, self.ports, self.subnets, self.routers, self.groups, self.rules
+        things = (thing for each in (*by_id, self.confinements) for thing in each.values())
+        return [*things, *self.interfaces, *self.peerings, *self.entries]
+
+    def endpoints(self) -> list[Endpoint]:
+        """Return what hosts announce of their ports."""
+        return [
             Endpoint(
                 network=port.network,
                 port=port.id,
@@ -73,11 +82,12 @@ class World(msgspec.Struct):
                 groups=port.groups,
             )
             for port in self.ports.values()
-            if port.host is not None
+            if port.host is not None and port.enabled
         ]
-        by_id = self.hosts, self.networks, self.ports, self.subnets, self.routers, self.groups, self.rules
-        things = (thing for each in by_id for thing in each.values())
-        return stored_with(*things, *claims, *self.interfaces, *self.peerings, *self.entries)
+
+    def stored(self) -> Stored:
+        """As it stands in the store, with what hosts say of their ports."""
+        return stored_with(*self.hosts.values(), *self.objects(), *self.endpoints())
 
 
 def random_world(seed: int) -> World:
