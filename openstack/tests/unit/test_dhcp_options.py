@@ -18,6 +18,10 @@ def of(name: str, value: str | None, version: int = 4) -> tuple[DhcpOption, ...]
         ("tftp-server", "10.0.0.9", 66, b"10.0.0.9"),
         ("server-ip-address", "10.0.0.9", 66, b"10.0.0.9"),
         ("ntp-server", "10.0.0.1,10.0.0.2", 42, bytes([10, 0, 0, 1, 10, 0, 0, 2])),
+        ("option:ntp-server", "10.0.0.1", 42, bytes([10, 0, 0, 1])),
+        ("option:T1", "2m", 58, bytes([0, 0, 0, 120])),
+        ("lease-time", "infinite", 51, bytes([255] * 4)),
+        ("224", '"300"', 224, b"300"),
         ("42", "10.0.0.1", 42, bytes([10, 0, 0, 1])),
         ("mtu", "1400", 26, b"\x05\x78"),
         ("domain-search", "a.example", 119, b"\1a\7example\0"),
@@ -34,6 +38,7 @@ def test_names_and_values_become_codes_and_bytes(name: str, value: str, code: in
 
 def test_options_of_dhcpv6_have_codes_of_their_own() -> None:
     assert of("dns-server", "[fd00::1]", 6) == (DhcpOption(6, 23, "fd" + 14 * "00" + "01"),)
+    assert of("option6:dns-server", "[fd00::1]", 6) == of("option6:23", "fd00::1", 6) != ()
     assert of("bootfile-param", "a,bc", 6) == (DhcpOption(6, 60, "0001610002" + b"bc".hex()),)
 
 
@@ -56,6 +61,10 @@ def test_a_client_id_is_left_out() -> None:
     ("name", "value", "reason"),
     [
         ("no-such-option", "1", "'no-such-option' is unknown"),
+        ("tag:efi,67", "a", "'tag:efi,67' has an unknown tag: choose tag:ipxe"),
+        ("53", "1", "53 belongs to the protocol itself"),
+        ("netmask", "fd00::", "1 has 16 bytes"),
+        ("lease-time", "long", "write it like 600 or 12h"),
         ("mtu", "much", "mtu can't be 'much'"),
         ("mtu", "70000", "mtu can't be '70000'"),
         ("ntp-server", "a clock", "'a clock' is not an IPv4 or IPv6 address"),

@@ -175,7 +175,8 @@ class PortFields:
         "DHCP options, like 66=text:tftp.example.",
         Flag(
             "--option CODE=KIND:VALUE",
-            "A DHCP option, like 67=text:boot or 6/59=text:http://boot.example; repeatable.",
+            "A DHCP option, like 67=text:boot or 6/59=text:http://boot.example; repeatable. With ipxe: or "
+            "no-ipxe: in front, only for iPXE or for other clients. 'off' and '6/off' turn DHCP off.",
             clear=("--no-options", "Remove the port's own DHCP options."),
         ),
         notation=Notation(parse_option, option_text),

@@ -158,7 +158,8 @@ class SubnetFields:
         "DHCP options, like 66=text:tftp.example.",
         Flag(
             "--option CODE=KIND:VALUE",
-            "A DHCP option, like 66=text:tftp.example, 42=ip:10.0.0.1 or 67=hex:00ff; repeatable.",
+            "A DHCP option, like 66=text:tftp.example, 42=ip:10.0.0.1 or 67=hex:00ff; repeatable. With ipxe: "
+            "or no-ipxe: in front, only for iPXE or for other clients.",
             clear=("--no-options", "Send no DHCP options."),
             is_unread=True,
         ),

@@ -279,12 +279,16 @@ class Ipv6Mode(StrEnum):
         return self in (Ipv6Mode.STATELESS, Ipv6Mode.SLAAC)
 
 
-class DhcpOption(msgspec.Struct, frozen=True, gc=False):
-    """A DHCP (version 4) or DHCPv6 (version 6) option: its code and its data as hex digits."""
+class DhcpOption(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
+    """A DHCP (version 4) or DHCPv6 (version 6) option: its code and its data as hex digits.
+
+    `for_ipxe` True: only iPXE gets it; False: only other clients do; None: all do.
+    """
 
     version: int
     code: int
     data: str
+    for_ipxe: bool | None = None
 
     def __post_init__(self) -> None:
         last = 254 if self.version == 4 else 65535

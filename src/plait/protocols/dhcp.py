@@ -47,6 +47,8 @@ def answer(leases: Leases, message: Message) -> DhcpOutcome:
     """Return the answer to a `message` from the endpoint at the port with `leases`."""
     if not message.is_request or message.relay != NO_ADDRESS or message.mac != leases.mac:
         return NOTHING
+    if leases.for_ipxe is not None and message.is_from_ipxe:
+        leases = leases.for_ipxe
     wanted = message.options.get(Option.REQUESTED_ADDRESS, message.client)
     lease = next((each for each in leases.leases if each.address == wanted), leases.leases[0])
     match message.kind:

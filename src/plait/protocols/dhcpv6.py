@@ -18,6 +18,7 @@ from plait.protocols.assignment import Assignment
 from plait.wire.datagram import Datagram, encode_datagram
 from plait.wire.dhcpv6 import (
     CLIENT_PORT,
+    HTTP_BOOT,
     SERVER_PORT,
     Association,
     Dhcpv6MessageType,
@@ -58,6 +59,8 @@ NOTHING = Dhcpv6Outcome()
 
 def answer(assignment: Assignment, message: Message, *, mac: bytes, source: bytes) -> Dhcpv6Outcome:
     """Return the answer to a `message` from the port's endpoint, which came from `source` at `mac`."""
+    if assignment.for_ipxe is not None and message.is_from_ipxe:
+        assignment = assignment.for_ipxe
     if mac != assignment.mac or not _is_valid(assignment, message):
         return NOTHING
     kind, inner = _inner(assignment, message)
@@ -187,6 +190,8 @@ def _asked(assignment: Assignment, message: Message) -> Iterator[bytes]:
     for code, value in assignment.options.items():
         if code in message.requested:
             yield encode_option(code, value)
+    if message.boots_by_http and assignment.options.get(Option.BOOT_FILE_URL, b"").startswith(b"http"):
+        yield encode_option(Option.VENDOR_CLASS, HTTP_BOOT)
     if message.kind == Dhcpv6MessageType.INFORMATION_REQUEST and Option.REFRESH_TIME in message.requested:
         refresh_s = max(assignment.refresh_s, _LEAST_REFRESH_S)
         yield encode_option(Option.REFRESH_TIME, refresh_s.to_bytes(4, "big"))

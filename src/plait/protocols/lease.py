@@ -7,11 +7,12 @@ from ipaddress import IPv4Network
 
 import msgspec
 
+from plait.model.dhcp_options import options_for, turned_off
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.routers import RouterInterface
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
-from plait.wire.dhcp import NO_ADDRESS, Bootstrap, Option, classless_routes, encode_options
+from plait.wire.dhcp import NO_ADDRESS, Bootstrap, Option, classless_routes, encode_options, merge_routes
 from plait.wire.domain_names import encode_compressed_names
 
 MAX_PACKET_BYTES = 1500
@@ -19,7 +20,6 @@ MAX_PACKET_BYTES = 1500
 _OF_THE_PROTOCOL = frozenset(
     {
         Option.REQUESTED_ADDRESS,
-        Option.LEASE_TIME,
         Option.OVERLOAD,
         Option.MESSAGE_TYPE,
         Option.SERVER_ID,
@@ -54,13 +54,15 @@ class Lease(msgspec.Struct, frozen=True, gc=False):
 class Leases(msgspec.Struct, frozen=True):
     """All leases of a port, the first of which a client gets that asks for none in particular.
 
-    No answer is a packet of more than `largest_bytes`, whatever its client takes.
+    No answer is a packet of more than `largest_bytes`, whatever its client takes. `for_ipxe`: the leases
+    that iPXE gets instead, if they differ.
     """
 
     mac: bytes
     server_mac: bytes
     largest_bytes: int
     leases: tuple[Lease, ...]
+    for_ipxe: "Leases | None" = None
 
 
 def leases_of(
@@ -76,18 +78,39 @@ def leases_of(
 
     `served`: addresses at which the host answers the endpoint. It gets routes to them if it needs any.
     """
-    of_id = {subnet.id: subnet for subnet in subnets if subnet.dhcp and subnet.version == 4}
+    of_id = {subnet.id: subnet for subnet in subnets if is_served(port, subnet)}
     interfaces = tuple(interfaces)
     on_link = tuple(address for address in served if ":" not in address)
-    leases = tuple(
-        _lease(fixed.address, port, network, subnet, router_of(port, subnet, interfaces), mtu_bytes, on_link)
-        for fixed in port.addresses
-        if (subnet := of_id.get(fixed.subnet)) is not None
+    leases, for_ipxe = (
+        tuple(
+            _lease(
+                fixed.address,
+                port,
+                network,
+                subnet,
+                router_of(port, subnet, interfaces),
+                mtu_bytes,
+                on_link,
+                given=options_for(4, subnet.dhcp_options, port.dhcp_options, is_ipxe=is_ipxe),
+            )
+            for fixed in port.addresses
+            if (subnet := of_id.get(fixed.subnet)) is not None
+        )
+        for is_ipxe in (False, True)
     )
     if not leases:
         return None
     mac = bytes.fromhex(port.mac.replace(":", ""))
-    return Leases(mac, service_mac(network.id), min(mtu_bytes or MAX_PACKET_BYTES, MAX_PACKET_BYTES), leases)
+    usual = Leases(mac, service_mac(network.id), min(mtu_bytes or MAX_PACKET_BYTES, MAX_PACKET_BYTES), leases)
+    if for_ipxe == leases:
+        return usual
+    return msgspec.structs.replace(usual, for_ipxe=msgspec.structs.replace(usual, leases=for_ipxe))
+
+
+def is_served(port: Port, subnet: Subnet) -> bool:
+    """Return whether Plait answers a port's DHCP requests for its IPv4 addresses in a subnet."""
+    is_off = turned_off(4) in (*subnet.dhcp_options, *port.dhcp_options)
+    return subnet.dhcp and subnet.version == 4 and not is_off
 
 
 def default_router(subnet: Subnet, interfaces: Iterable[RouterInterface]) -> str | None:
@@ -117,6 +140,8 @@ def _lease(
     router: str | None,
     mtu_bytes: int | None,
     on_link: tuple[str, ...],
+    *,
+    given: Mapping[int, bytes],
 ) -> Lease:
     server = FALLBACK_SERVER if router is None else _packed(router)
     if subnet.has_gateway_port:
@@ -130,7 +155,8 @@ def _lease(
         on_link = ()
     if LINK_LOCAL_V4 in subnet.dns and (subnet.has_gateway_port or port.tenant is not None):
         on_link = (*on_link, LINK_LOCAL_V4)
-    options = _chosen(port, subnet, router, mtu_bytes, on_link)
+    server = given.get(Option.SERVER_ID, server)
+    options = _chosen(port, subnet, router, mtu_bytes, on_link, given=given)
     encoded = encode_options(options)
     informed = encode_options({code: value for code, value in options.items() if code not in _TIMES})
     identified = encode_options({Option.SERVER_ID: server})
@@ -157,14 +183,20 @@ def _bootstrap(options: Mapping[int, bytes]) -> Bootstrap:
 
 
 def _chosen(
-    port: Port, subnet: Subnet, router: str | None, mtu_bytes: int | None, on_link: tuple[str, ...]
+    port: Port,
+    subnet: Subnet,
+    router: str | None,
+    mtu_bytes: int | None,
+    on_link: tuple[str, ...],
+    *,
+    given: Mapping[int, bytes],
 ) -> dict[int, bytes]:
-    """The options, by weight; a port's or subnet's own `dhcp_options` replace the default ones.
+    """The options, by weight; those that the port or its subnet has `given` replace the default ones.
 
     One without data leaves a default option out.
     """
     prefix = IPv4Network(subnet.prefix)
-    lease_s = subnet.lease_s
+    lease_s = int.from_bytes(given.get(Option.LEASE_TIME, b""), "big") or subnet.lease_s
     options: dict[int, bytes] = {
         Option.LEASE_TIME: lease_s.to_bytes(4, "big"),
         # RFC 2131, section 4.4.5: half of the time, and seven eighths.
@@ -189,13 +221,18 @@ def _chosen(
         options[Option.NTP_SERVERS] = ntp
     if subnet.search:
         options[Option.DOMAIN_SEARCH] = encode_compressed_names(subnet.search)
-    for free in (*subnet.dhcp_options, *port.dhcp_options):
-        if free.version != 4 or free.code in _OF_THE_PROTOCOL:
+    for code, value in given.items():
+        if code in _OF_THE_PROTOCOL or code == Option.LEASE_TIME:
             continue
-        if not free.data and free.code in options:
-            del options[free.code]
+        if not value and code in options:
+            del options[code]
         else:
-            options[free.code] = bytes.fromhex(free.data)
+            options[code] = value
+    if port.tenant is not None and (own := given.get(Option.CLASSLESS_ROUTES)):
+        # As with ML2/OVN, a guest's routes add to its subnet's. With them, a client ignores option 3.
+        first = options.get(Option.ROUTER, b"")[:4]
+        gateway = str(ipaddress.IPv4Address(first)) if len(first) == 4 else None
+        options[Option.CLASSLESS_ROUTES] = merge_routes(own, _routes(subnet, gateway, on_link))
     return options
 
 

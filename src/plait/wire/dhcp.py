@@ -59,7 +59,7 @@ class DhcpMessageType(IntEnum):
 
 
 class Option(IntEnum):
-    """Option codes. Source: RFC 2132; RFC 3397 (119); RFC 3442 (121); RFC 5859 (150)."""
+    """Option codes. Source: RFC 2132, 3004 (77), 3397 (119), 3442 (121) and 5859 (150); iPXE (175)."""
 
     PAD = 0
     SUBNET_MASK = 1
@@ -83,9 +83,11 @@ class Option(IntEnum):
     CLIENT_ID = 61
     TFTP_SERVER_NAME = 66
     BOOT_FILE_NAME = 67
+    USER_CLASS = 77
     DOMAIN_SEARCH = 119
     CLASSLESS_ROUTES = 121
     TFTP_SERVERS = 150
+    IPXE = 175
     END = 255
 
 
@@ -124,6 +126,11 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     relay: bytes
     mac: bytes
     options: dict[int, bytes]
+
+    @property
+    def is_from_ipxe(self) -> bool:
+        """Source: dhcp_request_options_data in iPXE's net/udp/dhcp.c."""
+        return Option.IPXE in self.options or self.options.get(Option.USER_CLASS) == b"iPXE"
 
 
 def decode_message(data: bytes) -> Message:
@@ -211,3 +218,15 @@ def classless_routes(routes: Iterable[tuple[IPv4Network, bytes]]) -> bytes:
         significant = (prefix.prefixlen + 7) // 8
         encoded += bytes((prefix.prefixlen,)) + prefix.network_address.packed[:significant] + router
     return encoded
+
+
+def merge_routes(*values: bytes) -> bytes:
+    """Return the routes of several values of option 121. The first route to each destination counts."""
+    routes: dict[bytes, bytes] = {}
+    for value in values:
+        at = 0
+        while at < len(value):
+            router_at = at + 1 + (value[at] + 7) // 8
+            routes.setdefault(value[at:router_at], value[router_at : router_at + 4])
+            at = router_at + 4
+    return b"".join(destination + router for destination, router in routes.items())

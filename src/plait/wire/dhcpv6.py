@@ -25,6 +25,10 @@ _OPTION = Struct("!HH")
 _ASSOCIATION = Struct("!4sII")
 _ADDRESS = Struct("!16sII")
 _MAX_DUID_BYTES = 130
+_IPXE = b"\0\4iPXE"
+_HTTP_CLIENT = b"HTTPClient"
+HTTP_BOOT = (343).to_bytes(4, "big") + len(_HTTP_CLIENT).to_bytes(2, "big") + _HTTP_CLIENT
+"""The vendor class by which UEFI firmware recognizes an offer of HTTP boot (HttpBootDhcp6.c of EDK II)."""
 
 
 class Dhcpv6MessageType(IntEnum):
@@ -43,7 +47,8 @@ class Dhcpv6MessageType(IntEnum):
 
 
 class Option(IntEnum):
-    """Option codes. Source: RFC 8415, section 21; RFC 3646 (23, 24); RFC 4075 (31); RFC 5908 (56)."""
+    """Option codes. Source: RFC 8415, section 21; RFC 3646 (23, 24); RFC 4075 (31); RFC 5908 (56);
+    RFC 5970 (59)."""
 
     CLIENT_ID = 1
     SERVER_ID = 2
@@ -53,6 +58,8 @@ class Option(IntEnum):
     REQUESTED = 6
     STATUS = 13
     RAPID_COMMIT = 14
+    USER_CLASS = 15
+    VENDOR_CLASS = 16
     DNS_SERVERS = 23
     DOMAIN_LIST = 24
     IA_PD = 25
@@ -60,6 +67,7 @@ class Option(IntEnum):
     SNTP_SERVERS = 31
     REFRESH_TIME = 32
     NTP_SERVER = 56
+    BOOT_FILE_URL = 59
 
 
 class Status(IntEnum):
@@ -90,6 +98,8 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     associations: tuple[Association, ...] = ()
     requested: frozenset[int] = frozenset()
     wants_rapid_commit: bool = False
+    is_from_ipxe: bool = False
+    boots_by_http: bool = False
 
 
 def decode_message(data: bytes) -> Message:
@@ -99,7 +109,7 @@ def decode_message(data: bytes) -> Message:
     client_id = server_id = None
     associations: list[Association] = []
     requested: frozenset[int] = frozenset()
-    wants_rapid_commit = False
+    wants_rapid_commit = is_from_ipxe = boots_by_http = False
     for code, value, at in _options(data, _HEADER_BYTES):
         match code:
             case Option.CLIENT_ID:
@@ -114,8 +124,20 @@ def decode_message(data: bytes) -> Message:
                 )
             case Option.RAPID_COMMIT:
                 wants_rapid_commit = True
+            case Option.USER_CLASS:
+                is_from_ipxe |= _IPXE in value
+            case Option.VENDOR_CLASS:
+                boots_by_http |= value.startswith(_HTTP_CLIENT, 6)
     return Message(
-        data[0], data[1:4], client_id, server_id, tuple(associations), requested, wants_rapid_commit
+        data[0],
+        data[1:4],
+        client_id,
+        server_id,
+        tuple(associations),
+        requested,
+        wants_rapid_commit,
+        is_from_ipxe,
+        boots_by_http,
     )
 
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from plait.intent.ports.dhcp_options import check_options, parse_option
 from plait.model.entities import DhcpOption, FixedAddress, HostRoute, Network, Port, Subnet
 from plait.model.routers import RouterInterface
 from plait.protocols.dhcp import answer
@@ -206,13 +207,13 @@ def test_free_options_replace_ours_and_those_of_a_port_the_subnets() -> None:
         dhcp_options=(DhcpOption(4, 26, "0578"), DhcpOption(4, 66, "61"), DhcpOption(6, 67, "62")),
     )
     port = msgspec.structs.replace(
-        PORT, hostname="www", dhcp_options=(DhcpOption(4, 66, "63"), DhcpOption(4, 54, "01020304"))
+        PORT, hostname="www", dhcp_options=(DhcpOption(4, 66, "63"), DhcpOption(4, 53, "06"))
     )
     _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(subnet, port))
     assert reply.options[26] == b"\x05\x78"
     assert reply.options[66] == b"c"
     assert reply.options[12] == b"www"
-    assert reply.options[54] == GATEWAY
+    assert reply.kind == DhcpMessageType.OFFER
     assert 67 not in reply.options
 
 
@@ -365,3 +366,63 @@ def test_dhcp_client_gets_its_own_address_or_none_for_any_message(data: bytes, k
         if (frame := answer(leases(LONG), message).frame) is not None:
             reply = decode_message(decode_datagram(frame).payload)
             assert reply.yours in (OWN, SECOND, bytes(4))
+
+
+def with_options(*texts: str, **fields: str) -> Port:
+    return msgspec.structs.replace(PORT, dhcp_options=check_options(map(parse_option, texts)), **fields)
+
+
+@pytest.mark.parametrize("kind", [DhcpMessageType.DISCOVER, DhcpMessageType.REQUEST])
+@pytest.mark.parametrize(
+    "texts",
+    [
+        ("no-ipxe:67=text:loader", "ipxe:67=text:script"),
+        ("67=text:loader", "ipxe:67=text:script"),
+        ("no-ipxe:67=text:loader", "67=text:script"),
+    ],
+)
+@pytest.mark.parametrize(
+    ("says", "file"),
+    [({}, b"loader"), ({77: b"other"}, b"loader"), ({175: b"\1"}, b"script"), ({77: b"iPXE"}, b"script")],
+)
+def test_the_firmware_gets_the_loader_and_ipxe_the_script(
+    kind: DhcpMessageType, texts: tuple[str, ...], says: dict[int, bytes], file: bytes
+) -> None:
+    datagram, reply = replied(asked(kind, {REQUESTED: OWN} | says), leases(port=with_options(*texts)))
+    assert reply.options[Option.BOOT_FILE_NAME] == datagram.payload[108:236].rstrip(b"\0") == file
+
+
+def test_a_ports_option_for_all_clients_replaces_its_subnets_for_ipxe() -> None:
+    subnet = msgspec.structs.replace(SUBNET, dhcp_options=(parse_option("ipxe:67=text:script"),))
+    for port, file in ((PORT, b"script"), (with_options("67=text:own"), b"own")):
+        _, reply = replied(asked(DhcpMessageType.DISCOVER, {175: b"\1"}), leases(subnet, port))
+        assert reply.options[Option.BOOT_FILE_NAME] == file
+
+
+def test_a_ports_lease_time_also_moves_renewal_and_rebinding() -> None:
+    port = with_options("51=hex:00000320", "59=hex:00000258")
+    _, reply = replied(asked(DhcpMessageType.DISCOVER), leases(port=port))
+    assert [int.from_bytes(reply.options[code]) for code in (51, 58, 59)] == [800, 400, 600]
+
+
+def test_a_request_may_name_the_server_that_an_option_gives() -> None:
+    of_port = leases(port=with_options("54=ip:10.0.0.77"))
+    _, reply = replied(asked(DhcpMessageType.REQUEST, {SERVER: OTHER, REQUESTED: OWN}), of_port)
+    assert (reply.kind, reply.options[SERVER]) == (DhcpMessageType.ACK, OTHER)
+
+
+def test_a_port_whose_dhcp_is_off_has_no_lease() -> None:
+    assert leases_of(with_options("off"), NETWORK, (SUBNET,), (), 1450) is None
+    assert leases(port=with_options("6/off")) == leases()
+
+
+def test_a_guests_own_routes_add_to_its_subnets() -> None:
+    own, subnets, default = "100a090a000009", "10c0a80a0000fe", "000a000001"
+
+    def routes(*texts: str, **fields: str) -> str:
+        return leases(port=with_options(*texts, **fields)).leases[0].options[121].hex()
+
+    assert routes(f"121=hex:{own}") == own
+    assert routes(f"121=hex:{own}", tenant="t") == own + subnets + default
+    assert routes(f"121=hex:{own}", "3=hex:", tenant="t") == own + subnets
+    assert routes("121=hex:000a000009", tenant="t") == "000a000009" + subnets

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from plait.intent.ports.dhcp_options import parse_option
 from plait.model.entities import DhcpOption, FixedAddress, Ipv6Mode, Network, Port, Subnet
 from plait.protocols.assignment import Assignment, assignment_of
 from plait.protocols.dhcpv6 import answer
@@ -301,3 +302,35 @@ def test_the_largest_answer_fits_into_a_packet_that_every_link_carries() -> None
         value for code, value in decode_options(decode_datagram(frame).payload[4:]) if len(value) > 800
     )
     assert set(addresses(association).values()) == {3000}
+
+
+def with_options(*texts: str) -> Port:
+    return msgspec.structs.replace(PORT, dhcp_options=tuple(map(parse_option, texts)))
+
+
+@pytest.mark.parametrize(
+    ("says", "url", "vendor_classes"),
+    [
+        (b"", b"http://b/loader", None),
+        (b"\0\x0f\0\6\0\4iPXE", b"http://b/script", None),
+        (b"\0\x10\0\x15\0\0\1\x57\0\x0fHTTPClient:Arch", b"http://b/loader", [b"\0\0\1\x57\0\x0aHTTPClient"]),
+    ],
+    ids=["PXE", "iPXE", "HTTP boot"],
+)
+def test_the_firmware_gets_the_loader_and_ipxe_the_script(
+    says: bytes, url: bytes, vendor_classes: list[bytes] | None
+) -> None:
+    port = with_options("no-ipxe:6/59=text:http://b/loader", "ipxe:6/59=text:http://b/script")
+    solicit = b"\1\1\2\3" + b"\0\1\0\x0a" + CLIENT + b"\0\6\0\2\0\x3b" + says
+    _, options = replied(decode_message(solicit), assigned(port=port))
+    assert (options[59], options.get(16)) == ([url], vendor_classes)
+
+
+def test_a_ports_options_replace_the_servers_id_and_the_refresh_time() -> None:
+    of_port = assigned(port=with_options("6/2=hex:00030001020000000009", "6/32=hex:00001000"))
+    assert (of_port.duid.hex(), of_port.refresh_s) == ("00030001020000000009", 4096)
+
+
+def test_a_port_whose_dhcpv6_is_off_gets_nothing() -> None:
+    assert assignment_of(with_options("6/off"), NETWORK, (SUBNET,)) is None
+    assert assigned(port=with_options("off")) == assigned()

@@ -1,50 +1,79 @@
-"""A port's extra DHCP options: from the names and values that dnsmasq takes to codes and bytes.
+"""A port's extra DHCP options: from the names and values that dnsmasq or ML2/OVN take to codes and bytes.
 
-Source: `dnsmasq --help dhcp`, `dnsmasq --help dhcp6`, and the tables of its dhcp-common.c.
+Source: `dnsmasq --help dhcp`, `dnsmasq --help dhcp6`, the tables of its dhcp-common.c, and those of
+neutron/common/ovn/constants.py.
 """
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
-from typing import Any
+from typing import Any, NamedTuple
 
+from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks
 from plait.model.checks import Invalid
+from plait.model.dhcp_options import turned_off
 from plait.model.entities import DhcpOption
-from plait.wire.dhcp import classless_routes
-from plait.wire.dhcpv6 import ntp_servers
+from plait.wire.dhcp import Option, classless_routes
+from plait.wire.dhcpv6 import link_layer_duid, ntp_servers
 from plait.wire.domain_names import encode_names
 
-_CLIENT_ID = ("client-id", "61")
-"""By it a server would recognize the port, which Plait does without."""
+_TAGS = {
+    **dict.fromkeys(("tag:ipxe", "tag:ipxe6"), True),
+    **dict.fromkeys(("tag:!ipxe", "tag:!ipxe6", "!175"), False),
+}
+"""The tags that Neutron's dnsmasq sets and Ironic writes. True means iPXE, and False all other clients."""
 
-_SERVER_ADDRESS = "server-ip-address"
-"""The next server in the header of an answer. Plait takes it from option 150, or from an address in 66."""
+_DISABLED = "dhcp_disabled"
+_FIRMWARES_FILE = "bootfile-name-alt"
 
-_TFTP_SERVER, _TFTP_ADDRESSES = "tftp-server", "tftp-server-address"
+_NEXT_SERVER = 255
+"""dnsmasq's code for the header's siaddr. Plait fills that from option 150, or from an address in 66."""
 
+_ADDRESS = 6, 5
+_NOT_SENT = (4, 61), (6, 61), _ADDRESS
+"""A client's id, because Plait knows the port without it, and an address, because a lease has the port's."""
 
-def dhcp_options(extra: Iterable[dict[str, Any]]) -> tuple[DhcpOption, ...]:
-    """Return a port's `extra_dhcp_opts`, sorted. Raises Invalid for an unknown name or an unfit value."""
-    named = {(each["ip_version"], each["opt_name"]): each["opt_value"] or "" for each in extra}
-    if server := named.pop((4, _SERVER_ADDRESS), None):
-        if (4, _TFTP_SERVER) not in named:
-            named[4, _TFTP_SERVER] = server
-        elif _is_address(server):  # The header's field holds only an address.
-            named.setdefault((4, _TFTP_ADDRESSES), server)
-    options = [
-        _option(version, name, value)
-        for (version, name), value in named.items()
-        if name not in _CLIENT_ID and not _is_of_other_version(version, name)
-    ]
-    return tuple(sorted(options, key=lambda each: (each.version, each.code)))
+_UNITS_S = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 
 
-def known_options(extra: Iterable[dict[str, Any]]) -> tuple[DhcpOption, ...]:
+class _Key(NamedTuple):
+    """What the name of an option means. The fields are those of `DhcpOption`."""
+
+    version: int
+    code: int
+    for_ipxe: bool | None
+
+
+def dhcp_options(extra: Iterable[Mapping[str, Any]]) -> tuple[DhcpOption, ...]:
+    """Return a port's `extra_dhcp_opts`, sorted. Raises Invalid for an unknown name or an unfit value.
+
+    If two names mean the same option, the one with its number counts, because Ironic writes numbers.
+    """
+    options: dict[_Key, DhcpOption] = {}
+    servers: dict[_Key, str] = {}
+    disabled = set()
+    for each in sorted(extra, key=lambda each: (each["opt_name"][-1:].isdecimal(), each["opt_name"])):
+        version, name, value = each["ip_version"], each["opt_name"], each["opt_value"] or ""
+        if name == _DISABLED:
+            disabled |= {version} if value.lower() == "true" else set()
+        elif (key := _key(version, name)) is None or key[:2] in _NOT_SENT:
+            continue
+        elif key[:2] == (4, _NEXT_SERVER) or (key[:2] == (4, Option.TFTP_SERVERS) and not _are_ipv4(value)):
+            servers[key] = value.strip('"')
+        else:
+            options[key] = _option(key, name, value)
+    for key, server in sorted(servers.items(), key=lambda item: item[0].code, reverse=True):
+        _add_boot_server(options, key, server)
+    kept = (option for option in options.values() if option.version not in disabled)
+    return check_options((*kept, *map(turned_off, disabled)))
+
+
+def known_options(extra: Iterable[Mapping[str, Any]]) -> tuple[DhcpOption, ...]:
     """As `dhcp_options`, without unfit ones: ports from before Plait may have some, which others ignored."""
 
-    def is_fit(option: dict[str, Any]) -> bool:
+    def is_fit(option: Mapping[str, Any]) -> bool:
         with suppress(Invalid):
             dhcp_options([option])
             return True
@@ -53,29 +82,72 @@ def known_options(extra: Iterable[dict[str, Any]]) -> tuple[DhcpOption, ...]:
     return dhcp_options(filter(is_fit, extra))
 
 
-def _is_address(value: str) -> bool:
-    with suppress(ValueError):
-        IPv4Address(value)
-        return True
-    return False
+def foreign_addresses(port: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the values of a port's option `ia-addr` that are not among its addresses."""
+    own = {checks.ip(each["ip_address"]) for each in port["fixed_ips"]}
+    for each in port.get("extra_dhcp_opts") or ():
+        with suppress(Invalid):
+            key = _key(each["ip_version"], each["opt_name"])
+            if (
+                key is not None
+                and key[:2] == _ADDRESS
+                and checks.ip(each["opt_value"].strip("[]")) not in own
+            ):
+                yield each["opt_value"]
 
 
-def _is_of_other_version(version: int, name: str) -> bool:
-    """Whether only the other DHCP has this option. Clients of Neutron send the same names for both."""
-    return name not in _KNOWN[version] and (name in _KNOWN[10 - version] or name == _SERVER_ADDRESS)
+def _key(version: int, text: str) -> _Key | None:
+    """Return the meaning of a name like `tag:!ipxe,option:bootfile-name`. Raises Invalid.
+
+    Return None if only the other DHCP has this option, because clients send the same names for both.
+    """
+    tag, _, name = text.lower().rpartition(",")
+    if tag and tag not in _TAGS:
+        raise Invalid(f"DHCP option {text!r} has an unknown tag: choose tag:ipxe or tag:!ipxe")
+    name, for_ipxe = name.strip().removeprefix("option:").removeprefix("option6:"), _TAGS.get(tag)
+    if name == _FIRMWARES_FILE:
+        name, for_ipxe = "bootfile-name", False
+    if name in _KNOWN[version]:
+        return _Key(version, _KNOWN[version][name][0], for_ipxe)
+    if name in _KNOWN[10 - version]:
+        return None
+    if not name.isdecimal():
+        raise Invalid(f"DHCP option {text!r} is unknown: choose its number, or a name that dnsmasq knows")
+    return _Key(version, int(name), for_ipxe)
 
 
-def _option(version: int, name: str, value: str) -> DhcpOption:
-    code, encode = _KNOWN[version].get(name, (None, _guessed))
-    if code is None:
-        if not name.isdecimal():
-            raise Invalid(f"DHCP option {name!r} is unknown: choose its number, or a name that dnsmasq knows")
-        code = int(name)
-        encode = next((each for known, each in _KNOWN[version].values() if known == code), _guessed)
+def _option(key: _Key, name: str, value: str) -> DhcpOption:
+    """ML2/OVN takes texts in quotes, and lists in braces. For dnsmasq, quotes turn any value into a text."""
+    encode = next((each for code, each in _KNOWN[key.version].values() if code == key.code), _guessed)
+    bare = value
+    if re.fullmatch(r'".*"', value):
+        bare, encode = value[1:-1], _text if encode is _guessed else encode
+    elif re.fullmatch(r"\{.*\}", value) and encode not in (_text, _guessed):
+        bare = value[1:-1]
     try:
-        return DhcpOption(version, code, encode(value).hex() if value else "")
+        return DhcpOption(key.version, key.code, encode(bare).hex() if bare else "", key.for_ipxe)
     except (ValueError, OverflowError) as error:
         raise Invalid(f"DHCP option {name} can't be {value!r}: {error}") from None
+
+
+def _add_boot_server(options: dict[_Key, DhcpOption], key: _Key, server: str) -> None:
+    """Make `server` the next server of the header. A name can't be that, so it only serves as option 66."""
+    named, listed = key._replace(code=Option.TFTP_SERVER_NAME), key._replace(code=Option.TFTP_SERVERS)
+    if not server:
+        return
+    if _are_ipv4(server) and (named in options or listed in options):
+        first, others = _addresses(server).hex(), options[listed].data if listed in options else ""
+        data = others if others.startswith(first) else first + others
+        options[listed] = DhcpOption(4, int(Option.TFTP_SERVERS), data, key.for_ipxe)
+    options.setdefault(
+        named, DhcpOption(4, int(Option.TFTP_SERVER_NAME), server.encode().hex(), key.for_ipxe)
+    )
+
+
+def _are_ipv4(value: str) -> bool:
+    with suppress(ValueError):
+        return all(IPv4Address(each.strip()) for each in value.strip("{}").split(","))
+    return False
 
 
 # -- from text to bytes; each may raise ValueError or OverflowError
@@ -95,6 +167,21 @@ def _names(value: str) -> bytes:
 
 def _number(size_bytes: int) -> Callable[[str], bytes]:
     return lambda value: int(value).to_bytes(size_bytes, "big")
+
+
+def _seconds(value: str) -> bytes:
+    """Like `600`, `12h` or `infinite`."""
+    if value == "infinite":
+        return b"\xff" * 4
+    found = re.fullmatch(r"(\d+)([smhdw]?)", value.lower())
+    if found is None:
+        raise ValueError("write it like 600 or 12h")
+    return (int(found[1]) * _UNITS_S[found[2]]).to_bytes(4, "big")
+
+
+def _duid(value: str) -> bytes:
+    """ML2/OVN takes the server's MAC."""
+    return link_layer_duid(bytes.fromhex(checks.mac(value).replace(":", "")))
 
 
 def _routes(value: str) -> bytes:
@@ -126,6 +213,7 @@ def _guessed(value: str) -> bytes:
 
 _KNOWN: dict[int, dict[str, tuple[int, Callable[[str], bytes]]]] = {
     4: {
+        "netmask": (1, _addresses),
         "time-offset": (2, _number(4)),
         "router": (3, _addresses),
         "dns-server": (6, _addresses),
@@ -160,10 +248,15 @@ _KNOWN: dict[int, dict[str, tuple[int, Callable[[str], bytes]]]] = {
         "netbios-scope": (47, _guessed),
         "x-windows-fs": (48, _addresses),
         "x-windows-dm": (49, _addresses),
+        "lease-time": (51, _seconds),
+        "server-id": (54, _addresses),
+        "t1": (58, _seconds),
+        "t2": (59, _seconds),
         "vendor-class": (60, _guessed),
+        "client-id": (61, _guessed),
         "nis+-domain": (64, _text),
         "nis+-server": (65, _addresses),
-        _TFTP_SERVER: (66, _text),
+        "tftp-server": (66, _text),
         "bootfile-name": (67, _text),
         "mobile-ip-home": (68, _addresses),
         "smtp-server": (69, _addresses),
@@ -181,12 +274,15 @@ _KNOWN: dict[int, dict[str, tuple[int, Callable[[str], bytes]]]] = {
         "sip-server": (120, _guessed),
         "classless-static-route": (121, _routes),
         "vendor-id-encap": (125, _guessed),
-        _TFTP_ADDRESSES: (150, _addresses),
+        "tftp-server-address": (150, _addresses),
         "path-prefix": (210, _text),
         "ms-classless-static-route": (249, _routes),
         "wpad": (252, _text),
+        "server-ip-address": (_NEXT_SERVER, _addresses),
     },
     6: {
+        "server-id": (2, _duid),
+        "ia-addr": (5, _addresses),
         "sip-server-domain": (21, _names),
         "sip-server": (22, _addresses),
         "dns-server": (23, _addresses),
@@ -196,7 +292,7 @@ _KNOWN: dict[int, dict[str, tuple[int, Callable[[str], bytes]]]] = {
         "nis-domain": (29, _names),
         "nis+-domain": (30, _names),
         "sntp-server": (31, _addresses),
-        "information-refresh-time": (32, _number(4)),
+        "information-refresh-time": (32, _seconds),
         "posix-timezone": (41, _text),
         "tzdb-timezone": (42, _text),
         "ntp-server": (56, lambda value: ntp_servers([_addresses(each) for each in value.split(",")])),
@@ -205,4 +301,4 @@ _KNOWN: dict[int, dict[str, tuple[int, Callable[[str], bytes]]]] = {
         "bootfile-param": (60, lambda value: _counted(value.split(","))),
     },
 }
-"""IP version -> name -> code and form of the value."""
+"""IP version -> name in lower case -> code and form of the value."""

@@ -31,7 +31,7 @@ from plait.model.policy import CLOSED, PERSONAL, Group
 from plait.store.reads import read_all
 from plait_neutron import sync
 from plait_neutron.kinds import bare_metal, claims, logs, subports
-from plait_neutron.kinds.dhcp_options import known_options
+from plait_neutron.kinds.dhcp_options import foreign_addresses, known_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.limits import LimitedKind, set_limits
 from plait_neutron.kinds.subnet import is_routable
@@ -119,6 +119,8 @@ class PortKind(LimitedKind[PluggedPort]):
     def left_out(self, row: Row) -> Iterable[str]:
         if row.get("served_by", "") is None:
             yield "it gets no DHCP, metadata or router, because no live host has an uplink to its network"
+        for address in foreign_addresses(row) if self.wanted(row) is not None else ():
+            yield f"its DHCP option ia-addr is left out, because {address} is not its address: remove it"
         for value, owner in row.get("taken", {}).items() if self.wanted(row) is not None else ():
             yield f"the address pair with {value} is left out, because that belongs to {owner}: remove it"
 

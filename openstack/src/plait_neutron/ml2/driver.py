@@ -118,8 +118,9 @@ class PlaitMechanismDriver(api.MechanismDriver):
         sync.refuse_impossible(port_of, context.current)
         sync.refuse_impossible(external.check_port, context)
         options = context.current.get(extra_dhcp_opt.EXTRADHCPOPTS) or []
-        if context.original is None or options != context.original.get(extra_dhcp_opt.EXTRADHCPOPTS):
-            sync.refuse_impossible(dhcp_options, options)
+        # An unfit option from before Plait must not keep Ironic from setting others.
+        before = (context.original or {}).get(extra_dhcp_opt.EXTRADHCPOPTS) or []
+        sync.refuse_impossible(dhcp_options, [each for each in options if each not in before])
 
     update_port_precommit = create_port_precommit
 

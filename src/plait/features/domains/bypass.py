@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 
 from plait.intent.errors import some
+from plait.model.dhcp_options import options_for
 from plait.model.docker import is_of_docker
-from plait.model.entities import DhcpOption, Port, Subnet
+from plait.model.entities import Port, Subnet
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import LINK_LOCAL_V6, RESOLVERS, resolver_of
 from plait.model.view.lens import Lens
@@ -54,13 +55,12 @@ def _first_server(port: Port, subnet: Subnet) -> tuple[str | None, str]:
     """Return the DNS server that a port asks first, and the setting that names it."""
     code, of_subnet = _DNS_OPTION[subnet.version], f"subnet {subnet.name!r} of project {subnet.project!r}"
     for options, owner in ((port.dhcp_options, "the port"), (subnet.dhcp_options, of_subnet)):
-        for each in options:
-            if (each.version, each.code) == (subnet.version, code):
-                return _first_address(each), f"DHCP option {code} of {owner}"
+        if (servers := options_for(subnet.version, options).get(code)) is not None:
+            return _first_address(servers, subnet.version), f"DHCP option {code} of {owner}"
     return next(iter(subnet.dns), None), f"{of_subnet} ('plait subnet set --no-dns')"
 
 
-def _first_address(option: DhcpOption) -> str | None:
-    size = 4 if option.version == 4 else 16
-    packed = bytes.fromhex(option.data)[:size]
+def _first_address(servers: bytes, version: int) -> str | None:
+    size = 4 if version == 4 else 16
+    packed = servers[:size]
     return str(ip_address(packed)) if len(packed) == size else None

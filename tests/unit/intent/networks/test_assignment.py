@@ -53,6 +53,8 @@ async def test_a_subnet_keeps_the_options_of_its_endpoints(intent: Intent, web: 
         ({"routes": (HostRoute("10.9.0.0/16", "0.0.0.0"),)}, "next hop 0.0.0.0 is not a unicast address"),
         ({"dhcp_options": (DhcpOption(6, 59, "00"),)}, "option 59 of version 6 means nothing in 10.1.0.0/24"),
         ({"dhcp_options": (DhcpOption(4, 53, "01"),)}, "DHCP option 53 belongs to the protocol itself"),
+        ({"dhcp_options": (DhcpOption(4, 51, "01"),)}, "DHCP option 51 has 1 bytes: give it 4"),
+        ({"dhcp_options": (DhcpOption(4, 54, "", True),)}, "DHCP option 54 is empty for some clients"),
         ({"dhcp_options": (DhcpOption(4, 66, "00"),) * 2}, "DHCP option 66 is given twice"),
     ],
 )
@@ -65,6 +67,10 @@ async def test_bad_subnet_option_is_refused(intent: Intent, web: str, refused, o
     [
         ("66=text:tftp.example", DhcpOption(4, 66, b"tftp.example".hex())),
         ("42=ip:10.0.0.1,10.0.0.2", DhcpOption(4, 42, "0a0000010a000002")),
+        ("ipxe:6/59=text:a", DhcpOption(6, 59, "61", for_ipxe=True)),
+        ("no-ipxe:67=text:a", DhcpOption(4, 67, "61", for_ipxe=False)),
+        ("off", DhcpOption(4, 54, "")),
+        ("6/off", DhcpOption(6, 2, "")),
         ("67=hex:00:FF", DhcpOption(4, 67, "00ff")),
         ("6/59=text:http://x", DhcpOption(6, 59, b"http://x".hex())),
     ],
