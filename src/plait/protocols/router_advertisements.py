@@ -9,12 +9,12 @@ from ipaddress import IPv6Network
 
 import msgspec
 
-from plait.model.entities import Ipv6Mode, Network, Subnet
+from plait.model.entities import Ipv6Mode, Network, Port, Subnet
 from plait.model.routers import RouterInterface
 from plait.protocols.assignment import search_of, servers_of
 from plait.protocols.identity import link_local, service_mac
 from plait.protocols.lease import default_router
-from plait.wire.router_advertisement import Advertisement, Prefix
+from plait.wire.router_advertisement import ALL_NODES, Advertisement, Prefix
 
 LONGEST_PAUSE_S, SHORTEST_PAUSE_S = 600.0, 200.0
 """Between unsolicited advertisements: RFC 4861, 6.2.1, MaxRtrAdvInterval and MinRtrAdvInterval."""
@@ -68,6 +68,14 @@ def advertisements_of(
             Advertisement(mac=mac, source=link_local(mac), mtu_bytes=mtu_bytes), unrouted, own
         )
     return tuple(advertisements)
+
+
+def answer_destination(port: Port, source: bytes | None) -> bytes:
+    """Return the address to which the answer to a port's solicitation from `source` goes (RFC 4861, 6.2.6).
+
+    A bare-metal machine gets its frames at its own MAC, and iPXE drops such a frame if it is for all nodes.
+    """
+    return source if port.is_bare_metal and source is not None and any(source) else ALL_NODES
 
 
 def withdrawals(before: Iterable[Advertisement], after: Iterable[Advertisement]) -> tuple[Advertisement, ...]:

@@ -5,7 +5,7 @@ from ipaddress import IPv6Address
 
 import pytest
 
-from plait.model.entities import HostRoute, Ipv6Mode, Network, Subnet
+from plait.model.entities import HostRoute, Ipv6Mode, Network, Port, Subnet
 from plait.model.routers import RouterInterface
 from plait.protocols.identity import link_local, service_mac
 from plait.protocols.router_advertisements import (
@@ -14,9 +14,10 @@ from plait.protocols.router_advertisements import (
     SHORTEST_PAUSE_S,
     Schedule,
     advertisements_of,
+    answer_destination,
     withdrawals,
 )
-from plait.wire.router_advertisement import Advertisement, encode_advertisement
+from plait.wire.router_advertisement import ALL_NODES, Advertisement, encode_advertisement
 
 NETWORK = Network(id="n1", name="web", vni=5000)
 
@@ -165,3 +166,14 @@ def test_the_largest_advertisement_fits_into_a_packet_that_every_link_carries() 
     interfaces = tuple(interface(1, each) for each in subnets)
     for each in advertised(*subnets, on=interfaces):
         assert len(encode_advertisement(each)) <= 14 + 1280
+
+
+def test_a_bare_metal_machine_gets_the_answer_at_the_address_that_it_solicits_from() -> None:
+    source = IPv6Address("fe80::5").packed
+    usual, metal = (
+        Port(id="p", name="p", network="n1", mac="02:00:00:00:00:05", is_bare_metal=each)
+        for each in (False, True)
+    )
+    assert answer_destination(metal, source) == source
+    assert answer_destination(metal, bytes(16)) == answer_destination(metal, None) == ALL_NODES
+    assert answer_destination(usual, source) == ALL_NODES

@@ -17,11 +17,16 @@ from plait.agent.punts.dispatch import Punted
 from plait.model.entities import Network, Port
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key, ResolvedEndpoint
-from plait.protocols.router_advertisements import Schedule, advertisements_of, withdrawals
+from plait.protocols.router_advertisements import Schedule, advertisements_of, answer_destination, withdrawals
 from plait.protocols.subnets import as_offered
 from plait.tasks import wait_until
 from plait.wire.openflow.actions import output
-from plait.wire.router_advertisement import Advertisement, decode_solicitation, encode_advertisement
+from plait.wire.router_advertisement import (
+    ALL_NODES,
+    Advertisement,
+    decode_solicitation,
+    encode_advertisement,
+)
 
 log = structlog.get_logger("plait.punts")
 
@@ -46,14 +51,15 @@ class RouterAdvertisements(ConnectionPart):
         self._last: dict[str, dict[Own, tuple[Advertisement, ...]]] = {}
         self._schedules: dict[str, Schedule] = {}
         self._touched: set[str] = set()
-        self._solicitors: set[int] = set()
+        self._solicitors: dict[int, bytes | None] = {}
+        """By the switch's port: the source address of its solicitation, if it has sent one."""
         self._wake = asyncio.Event()
         engine.on_dirty(self._on_dirty, "network", "subnets", "interfaces of network", "room", "station")
 
     def answer(self, punted: Punted) -> None:
         """Answer a solicitation in the next turn; several from one port in a turn get one answer."""
-        decode_solicitation(punted.frame)
-        self._answer_soon(punted.ofport)
+        self._solicitors[punted.ofport] = decode_solicitation(punted.frame).source
+        self._wake.set()
 
     def switch_connected(self) -> None:
         """Send all advertisements to all ports, because the switch has connected."""
@@ -90,12 +96,12 @@ class RouterAdvertisements(ConnectionPart):
             self._wake.set()
 
     def _answer_soon(self, ofport: int) -> None:
-        self._solicitors.add(ofport)
+        self._solicitors.setdefault(ofport, None)
         self._wake.set()
 
     async def _answer_solicitations(self) -> None:
-        solicitors, self._solicitors = self._solicitors, set()
-        for count, ofport in enumerate(solicitors):
+        solicitors, self._solicitors = self._solicitors, {}
+        for count, (ofport, source) in enumerate(solicitors.items()):
             if count % PORTION == PORTION - 1:
                 await asyncio.sleep(0)
             id = self._engine.view.port_at(ofport)
@@ -112,7 +118,7 @@ class RouterAdvertisements(ConnectionPart):
                 # The network's first endpoint gets changes from now on.
                 self._last.setdefault(port.network, {}).setdefault(subnets, advertisements)
                 self._schedules.setdefault(port.network, _started_schedule())
-            await self._send_advertisements(advertisements, [ofport])
+            await self._send_advertisements(advertisements, [ofport], to=answer_destination(port, source))
 
     async def _due_networks(self) -> list[str]:
         """Return the networks whose advertisement has changed, and those whose periodic one is due."""
@@ -167,10 +173,10 @@ class RouterAdvertisements(ConnectionPart):
         return audiences
 
     async def _send_advertisements(
-        self, advertisements: tuple[Advertisement, ...], ofports: list[int]
+        self, advertisements: tuple[Advertisement, ...], ofports: list[int], *, to: bytes = ALL_NODES
     ) -> None:
         for advertisement in advertisements:
-            frame = encode_advertisement(advertisement)
+            frame = encode_advertisement(advertisement, to=to)
             for at in range(0, len(ofports), PORTS_AT_ONCE):
                 await self._send(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
 
