@@ -114,3 +114,13 @@ class TestUnsupported(Followed):
             *(f"network {self.inside}", f"port {fast}", f"port {balancer}", f"trunk {trunk}"),
             *(f"port {booting}", f"router {router}", f"QoS policy {policy}", "BGP VPNs"),
         ]
+
+    def test_ironic_sets_its_options_beside_an_unfit_one_from_before(self) -> None:
+        admin, port = get_admin_context(), self.machine()
+        with db_api.CONTEXT_WRITER.using(admin):
+            admin.session.add(ExtraDhcpOpt(port_id=port, opt_name="odd", opt_value="1", ip_version=4))
+        files = {"tag:!ipxe,67": "snponly.efi", "tag:ipxe,67": "http://10.0.0.9/boot.ipxe"}
+        options = [{"opt_name": name, "opt_value": value} for name, value in files.items()]
+        self.cloud.update("port", port, extra_dhcp_opts=options)
+        assert self.agree() == []
+        assert [each.for_ipxe for each in self.in_plait(port).dhcp_options] == [True, False]

@@ -65,7 +65,7 @@ def _assignment(
     )
     if not serving:
         return None
-    given = options_for(6, *(owner.dhcp_options for owner in (*serving, port)), is_ipxe=is_ipxe)
+    given = options_for(6, *(subnet.dhcp_options for subnet in serving), port.dhcp_options, is_ipxe=is_ipxe)
     refresh_s = int.from_bytes(given.get(Option.REFRESH_TIME, b""), "big")
     leases = {subnet.id: subnet.lease_s for subnet in serving if subnet.ipv6_mode is Ipv6Mode.STATEFUL}
     mac = service_mac(network.id)
