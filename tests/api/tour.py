@@ -92,7 +92,7 @@ BUILD = (
     Step("application create", "", {"name": "app"}, '"services":[]'),
     Step("mirror create", "", {"name": "tap", "ports": ["web"], "to": "db-1"}, '"to":"db-1"'),
 )
-LIMITED = (("network", "net"), ("port", "web"), ("floating", "fip"))
+LIMITED = (("network", "net"), ("port", "web"), ("floating", "fip"), ("router", "rtr"))
 TITLED = (
     ("network", "net"),
     ("subnet", "sub"),

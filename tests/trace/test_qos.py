@@ -1,9 +1,11 @@
 """Limits and packet marks, as flows have them. Rates are measured in the lab."""
 
 from collections.abc import Iterator
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 import msgspec
 import pytest
+from tests.trace import test_gateway_hosts as gateways
 from tests.trace.declared import check
 from tests.trace.scenes import outside_scene as outside
 from tests.trace.scenes.scene import (
@@ -20,19 +22,22 @@ from tests.trace.scenes.scene import (
     switch,
     world,
 )
+from tests.trace.test_outside import address, from_inside, from_outside, out, tcp
 
 from plait.compile import Compiler, compile_all
+from plait.features.fastpath.links import FastPathLinks
 from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.flow import Flow, MeterKey
 from plait.flows.packet import Packet, arp_request, echo_request, udp
 from plait.flows.pipeline import Table
-from plait.flows.trace import Answered, Delivered, Sent, Step
+from plait.flows.trace import Answered, Delivered, End, Sent, Step
 from plait.flows.tracker import Tracker
 from plait.model.entities import LiveHost, Network, Port
-from plait.model.external import FloatingAddress
+from plait.model.external import FloatingAddress, Publication, RouterGateway, V6Egress
 from plait.model.qos import Qos
+from plait.model.routers import Router
 from plait.model.view.numbering import renumber
-from plait.model.view.records import Change
+from plait.model.view.records import Change, Uplinks
 from plait.wire.openflow import parsed
 from plait.wire.openflow.decode import decode_instructions
 
@@ -187,3 +192,133 @@ def test_a_floating_address_is_bounded_where_it_is_translated(version: int) -> N
     trace = hosts.trace(question, outside.UPLINK, tracker=remembered)
     assert rates(compiler, trace.steps) == [("ENTER_FIT", 3000)]
     assert isinstance(trace.arrivals[0], Delivered)
+
+
+OF_ROUTER = Qos(ingress_kbit_s=1000, egress_kbit_s=2000, dscp=10)
+
+
+class Measured(outside.Hosts):
+    """The hosts of `outside_scene` after these changes."""
+
+    def __init__(self, *changes: Change) -> None:
+        # The twin's endpoint has the addresses of `A`, so only one of them may be routed.
+        twin = Router(id="r2", name="r2", vni=1002, gateway=RouterGateway(network="wan", v6=V6Egress.NAT66))
+        more = {
+            host: (Change(Router, twin.id, twin), *changes, *gateways.watching(host))
+            for host in outside.VTEPS
+        }
+        super().__init__(more)
+        self._compilers = {host: compile_all(outside.view_of(host, *more[host])) for host in more}
+        assert not any(compiler.conflicts() for compiler in self._compilers.values())
+
+    def passed(self, host: str, ofport: int | None, packet: Packet) -> tuple[list[tuple[str, int]], End]:
+        """Return the host and the rate of each meter that a packet passes, and its end."""
+        meters, tunnel = [], {}
+        while True:
+            trace = self.switches[host].trace(packet, ofport or 0, tracker=self.trackers[host], **tunnel)
+            meters += [(host, rate) for _, rate in rates(self._compilers[host], trace.steps)]
+            if not isinstance(end := outside.the_end(trace), Sent):
+                return meters, end
+            tunnel = {"tun_id": end.tun_id, "tun_src": int(ip_address(outside.VTEPS[host]))}
+            host, ofport, packet = gateways.OTHER[host], end.ofport, end.packet
+
+    def exchange(self, endpoint: outside.Inside, version: int, by: str) -> tuple[object, ...]:
+        """Return the meters of a request to the outside, its DSCP, and the meters of its reply."""
+        client = outside.of(version, outside.CLIENT)
+        request = from_inside(endpoint, tcp(address(endpoint, version), 4000, client, 80))
+        egress, end = self.passed(endpoint.host, endpoint.ofport, request)
+        left = out(end).fields
+        source = (IPv4Address if version == 4 else IPv6Address)(left[f"ipv{version}_src"])
+        reply = tcp(client, 80, str(source), left["tcp_src"])
+        mac = left["eth_src"].to_bytes(6, "big").hex(":")
+        ingress, end = self.passed(by, outside.UPLINK, from_outside(mac, reply))
+        assert isinstance(end, Delivered)
+        again, end = self.passed(endpoint.host, endpoint.ofport, request)
+        assert (again, out(end).fields.get("ip_dscp")) == (egress, left.get("ip_dscp"))
+        return egress, left.get("ip_dscp", 0), ingress
+
+
+def limited_router(*hosts: str, is_routed: bool = False, qos: Qos | None = OF_ROUTER) -> Change:
+    v6 = V6Egress.ROUTED if is_routed else V6Egress.NAT66
+    router = gateways.router(*hosts, v6=v6, snat=not (is_routed and hosts)).value
+    return Change(Router, "r1", msgspec.structs.replace(router, qos=qos))
+
+
+def changed_floating(version: int, **fields: object) -> Change:
+    before = outside.view_of("h1").get(FloatingAddress, f"f{version}")
+    return Change(FloatingAddress, before.id, msgspec.structs.replace(before, **fields))
+
+
+@versions
+@pytest.mark.parametrize("is_routed", [False, True], ids=["SNAT", "routed"])
+@pytest.mark.parametrize("hosts", [("h2", "h1"), ("h1", "h2"), ()], ids=["elsewhere", "here", "distributed"])
+def test_a_routers_limits_apply_once_on_the_host_that_the_packet_leaves_by(
+    version: int, is_routed: bool, hosts: tuple[str, ...]
+) -> None:
+    world = Measured(limited_router(*hosts, is_routed=is_routed))
+    # Routed IPv6 leaves by the endpoint's own uplink.
+    by = hosts[0] if hosts and not (is_routed and version == 6) else "h1"
+    assert world.exchange(outside.A, version, by) == ([(by, 2000)], 10, [(by, 1000)])
+    assert world.exchange(outside.X, version, "h1") == ([], 0, []), "another router's endpoint"
+
+
+@versions
+@pytest.mark.parametrize(
+    ("own", "egress", "dscp", "ingress"),
+    [
+        (None, [2000], 10, [1000]),
+        (Qos(), [2000], 10, [1000]),
+        (Qos(ingress_kbit_s=3000), [2000], 10, [3000]),
+        (Qos(egress_kbit_s=4000), [4000], 0, [1000]),
+        (Qos(dscp=20), [], 20, [1000]),
+    ],
+)
+def test_a_floating_ip_has_its_routers_limits_in_a_direction_without_its_own(
+    version: int, own: Qos | None, egress: list[int], dscp: int, ingress: list[int]
+) -> None:
+    world = Measured(limited_router("h2"), changed_floating(version, qos=own))
+    wanted = [("h1", rate) for rate in egress], dscp, [("h1", rate) for rate in ingress]
+    assert world.exchange(outside.C, version, "h1") == wanted
+
+
+@pytest.mark.parametrize("gateway", ["h1", "h2"])
+@pytest.mark.parametrize(("own", "inherited"), [(OF_ROUTER, None), (None, OF_ROUTER), (OF_ROUTER, RATES)])
+def test_a_floating_ip_with_published_ports_is_limited_on_the_gateway_host(
+    gateway: str, own: Qos | None, inherited: Qos | None
+) -> None:
+    shared = changed_floating(4, port=None, port_network=None, inside=None, router="r1", qos=own)
+    published = msgspec.structs.replace(outside.PUBLICATIONS[0], floating="f4", inside=(outside.A.ip,))
+    world = Measured(
+        limited_router(gateway, qos=inherited), shared, Change(Publication, published.id, published)
+    )
+    client, floating = outside.CLIENT[0], outside.FLOATING[0]
+    request = from_outside(outside.FLOATING_MAC[4], tcp(client, 4000, floating, 8080))
+    meters, end = world.passed(gateway, outside.UPLINK, request)
+    assert (meters, type(end)) == ([(gateway, 1000)], Delivered)
+    meters, end = world.passed(
+        "h1", outside.A.ofport, from_inside(outside.A, tcp(outside.A.ip, 80, client, 4000))
+    )
+    assert (meters, out(end).fields["ip_dscp"]) == ([(gateway, 2000)], 10)
+
+
+def test_the_fast_path_leaves_out_the_ports_whose_host_measures_a_routers_limit() -> None:
+    def left_out(*changes: Change) -> set[str]:
+        view, (reason,) = outside.view_of("h1", *changes), FastPathLinks.switch_only
+        return {port.id for port in view.all(Port) if reason.applies(view, port)}
+
+    assert left_out() == set()
+    assert left_out(limited_router("h1")) == {"a", "c"}
+    assert left_out(limited_router("h2"), Change(Uplinks, "", Uplinks())) == {"c"}
+    shared = changed_floating(4, port=None, port_network=None, inside=None, router="r1", qos=RATES)
+    assert left_out(limited_router("h1", qos=None), shared) == {"a", "c"}
+
+
+def test_a_routers_limits_change_incrementally_and_leave_no_meter() -> None:
+    view = outside.view_of("h1", limited_router("h1", qos=None))
+    compiler, before = compile_all(view), compile_all(view)
+    for qos in (OF_ROUTER, Qos(egress_kbit_s=5), None):
+        dirty = view.apply([limited_router("h1", qos=qos)])
+        compiler.update({*dirty, *view.apply(renumber(view, dirty))})
+        full = compile_all(view)
+        assert (compiler.flows, compiler.meters) == (full.flows, full.meters)
+        assert (compiler.meters == before.meters) == (qos is None)

@@ -86,6 +86,7 @@ _CORE = (
     Resource("DELETE", _ROUTER + "/peers/{peer:path}", router["peer remove"]),
     Resource("PUT", _ROUTER + "/gateway", router["set-gateway"], without=("yes",)),
     Resource("DELETE", _ROUTER + "/gateway", router["unset-gateway"]),
+    *_qos(_ROUTER, "router"),
     *collection(_FLOATING, floating),
     *_qos(_FLOATING, "floating"),
     Resource("PUT", _FLOATING + "/port", floating["assign"]),

@@ -138,6 +138,7 @@ APPS: tuple[App, ...] = (
     App(191, "cache of domains", "policy", load("domains.flows:cache_narrowing_flows")),
     App(40, "qos", "station", qos.endpoint_flows, is_local=True),
     App(41, "floating qos", "floating", qos.floating_ip_meters),
+    App(97, "router qos", "router", qos.router_meters),
     App(27, "external", "network", external.network_flows),
     App(28, "exit", "exit", snat.host_address_flows),
     App(74, "host uplink", "network", external.host_uplink_flows),

@@ -39,7 +39,7 @@ from plait.apps.ingress import (
     enter_instructions,
     ingress_target,
 )
-from plait.apps.qos import floating_ip_rate_limit
+from plait.apps.qos import floating_ip_qos
 from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.apps.snat import address_responder_flows, egress_flow, shared_address_flows
 from plait.flows.address_numbers import mac_number, packed, prefix_match
@@ -52,7 +52,6 @@ from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
-from plait.model.qos import TrafficDirection
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import apply, ct, goto, instructions, nat, output, resubmit, set_field
@@ -133,7 +132,8 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     )
     dnat = nat("dst", first=packed(fixed_ip))
     in_endpoint_network = NETWORK.is_(target.network.vni)
-    deliver = floating_ip_rate_limit(lens, id, TrafficDirection.INGRESS) + delivery_instructions(target, dnat)
+    qos = floating_ip_qos(lens, id)
+    deliver = qos.ingress + delivery_instructions(target, dnat)
     yield EnterFitTable.FLOATING_IP.flow(match(**in_endpoint_network, **receiver), deliver)
     if _is_routed_ipv6(lens, target, fixed_ip):
         # Commit connections to the endpoint's own address, or their replies would get SNAT as new ones.
@@ -145,16 +145,17 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     yield ExitNewTable.FLOATING_NEW.flow(new_connection, apply(snat))
     sender = {**from_port, **prefix_match(floating.address, "src")}
     yield ExitNewTable.FLOATING_ESTABLISHED.flow(match(**sender), goto(Table.LEAVE))
-    meter = floating_ip_rate_limit(lens, id, TrafficDirection.EGRESS)
     if not relayed_by:
-        yield egress_flow(sender, mac, meter=meter)
+        yield egress_flow(sender, mac, qos=qos)
     for router in relayed_by:
-        to_relay = apply(ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC))
+        to_relay = apply(
+            ROUTER.set(router.vni), set_field("eth_src", mac), set_field("eth_dst", RELAYED_MAC), qos.mark
+        )
         # The first router's relays also take the packets of routers that have no relay.
         is_first = router is relayed_by[0]
         priority = LeaveTable.TO_RELAY if is_first else LeaveTable.TO_RELAY_OF_ROUTER
         by_router = {} if is_first else ROUTER.is_(router.vni)
-        onward = instructions(meter, to_relay, goto(Table.OUTSIDE))
+        onward = instructions(qos.egress, to_relay, goto(Table.OUTSIDE))
         yield priority.flow(match(**sender, **by_router), onward)
 
 
@@ -215,7 +216,9 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if is_active_gateway(lens, floating):
         yield from address_responder_flows(external.vni, floating.address, mac)
     zone = lens.shared_zone(f"router/{floating.router}")
-    yield from shared_address_flows(lens, external, floating.address, mac, zone)
+    yield from shared_address_flows(
+        lens, external, floating.address, mac, zone, qos=floating_ip_qos(lens, id)
+    )
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:

@@ -28,6 +28,7 @@ from typing import NamedTuple
 
 from plait.apps import gateway_routes, nat_exceptions
 from plait.apps.external import hairpin_flow, on_link_hairpin_flows
+from plait.apps.qos import router_qos
 from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.apps.snat import address_responder_flows, egress_flow
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
@@ -307,7 +308,8 @@ def _gateway_host_flows(
     yield from gateway_routes.inward_route_flows(lens, router, external, mac, version)
     if version == 6:
         yield nat_exceptions.egress_too_big_flow(tunnelled)
-    yield egress_flow({**in_external, **prefix_match(address, "src")}, mac)
+    qos = router_qos(lens, router)
+    yield egress_flow({**in_external, **prefix_match(address, "src")}, mac, qos=qos)
     yield hairpin_flow(external, prefix_match(address, "dst"), mac)
     if is_active_gateway_host(lens, gateway, external):
         yield from address_responder_flows(external.vni, address, mac)
@@ -322,7 +324,7 @@ def _gateway_host_flows(
     yield from nat_exceptions.ingress_fragment_flows(to_router, mtu_check)
     reverse_snat = ct(nat(), zone=zone, table=Table.ENTER_BACKEND)
     ingress = apply(dec_ttl(), FROM_TUNNEL.set(0), ROUTER.set(router.vni), reverse_snat)
-    yield EnterFitTable.SNAT_ADDRESS.flow(match(**to_router), ingress)
+    yield EnterFitTable.SNAT_ADDRESS.flow(match(**to_router), qos.ingress + ingress)
     yield from _peer_handoff_flows(lens, router, gateway, external, version, to_router)
 
 

@@ -21,6 +21,7 @@ from functools import partial
 
 from plait.apps.external import hairpin_instructions, on_link_hairpin_flows
 from plait.apps.ingress import delivery_instructions, egress_gateways, enter_actions, ingress_target
+from plait.apps.qos import router_qos
 from plait.apps.route import ecmp_route_flows, route_links
 from plait.apps.router_rules import RoutePriorities
 from plait.flows.actions import LARGEST_MTU_BYTES
@@ -142,7 +143,8 @@ def _routed_prefix_flows(
     """
     in_external, in_router = NETWORK.is_(external.vni), ROUTER.is_(router.vni)
     source, destination = prefix_match(route.prefix, "src"), prefix_match(route.prefix, "dst")
-    egress = instructions(apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
+    qos = router_qos(lens, router)
+    egress = instructions(qos.egress, apply(set_field("eth_src", mac), qos.mark), goto(Table.OUTSIDE))
     yield LeaveTable.ROUTED_PREFIX.flow(match(**in_external, **in_router, **source), egress)
     yield EnterTable.SPOOFED.flow(match(**in_external, eth_dst=mac, **source), b"")
     networks = filter(None, (lens.network(hop.interface.network) for hop in route.hops))
@@ -160,7 +162,7 @@ def _routed_prefix_flows(
         **NETWORK.is_(smallest_mtu_network.vni), eth_dst=mac, eth_type=destination["eth_type"]
     )
     yield EnterFitTable.ROUTED_PREFIX.flow(
-        mtu_checked, instructions(route_actions, goto(Table.ENTER_BACKEND))
+        mtu_checked, instructions(qos.ingress, route_actions, goto(Table.ENTER_BACKEND))
     )
 
 

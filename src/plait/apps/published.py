@@ -69,6 +69,7 @@ from plait.apps.external import CAME_BY_TUNNEL, PUBLISHED_REPLY_MAC, is_forbidde
 from plait.apps.floating_ips import PublicAddress, public_address
 from plait.apps.ingress import delivery_instructions, enter_actions, ingress_target
 from plait.apps.nat_exceptions import fragment_link
+from plait.apps.qos import floating_ip_qos
 from plait.apps.router_rules import NO_PORT
 from plait.apps.service_connections import BALANCED, MARK_ACCEPTED, SYN_ACK
 from plait.flows.actions import tunnel_to
@@ -165,7 +166,7 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
             tunnel_bytes = lens.tunnel_mtu_bytes(external) if endpoint.ofport is None else None
             mtu_check = enter_actions(lens, network, at_most_bytes=tunnel_bytes)
             yield from _port_match_flows(
-                publication, public, mtu_check, forward, external=external, network=network
+                lens, publication, public, mtu_check, forward, external=external, network=network
             )
         is_single_host = local_host is not None and publication.host == local_host.name
         yield from receiver.tunnel_ingress_flows(lens, publication.protocol, only_errors=is_single_host)
@@ -268,6 +269,7 @@ def _to_public(public: PublicAddress) -> dict[str, Value]:
 
 
 def _port_match_flows(
+    lens: Lens,
     publication: Publication,
     public: PublicAddress,
     mtu_check: bytes,
@@ -288,10 +290,11 @@ def _port_match_flows(
     priority = (
         EnterFitTable.PUBLISHED_PORT if publication.service is None else EnterFitTable.PUBLISHED_SERVICE
     )
+    meter = floating_ip_qos(lens, publication.floating).ingress
     for to_port in (l4_port_match(protocol, "dst", number), LINK.is_(fragment_link(protocol.number, number))):
         ingress_match = match(**NETWORK.is_(external.vni), **to_public, **to_port)
         yield EnterTable.PUBLISHED_PORT.flow(
-            ingress_match, instructions(apply(mtu_check), goto(Table.ENTER_FIT))
+            ingress_match, instructions(meter, apply(mtu_check), goto(Table.ENTER_FIT))
         )
         yield priority.flow(match(**NETWORK.is_(network.vni), **to_public, **to_port), forward)
 
@@ -452,7 +455,9 @@ def _ingress_host_flows(lens: Lens, published: _PublishedService, version: int) 
     in_external = NETWORK.is_(external.vni)
     mtu_check = enter_actions(lens, network, at_most_bytes=lens.tunnel_mtu_bytes(external))
     lookup = apply(SERVICE.set(number), LINK.set(0), ct(zone=zone, table=Table.ENTER_BACKEND))
-    yield from _port_match_flows(publication, public, mtu_check, lookup, external=external, network=network)
+    yield from _port_match_flows(
+        lens, publication, public, mtu_check, lookup, external=external, network=network
+    )
     # Replies pass conntrack, too. So do all fragments, because conntrack must see the whole datagram.
     from_port = l4_port_match(publication.protocol, "src", publication.number)
     track_reply = apply(ct(zone=zone, table=Table.LEAVE))

@@ -1,25 +1,32 @@
-"""QoS: the rate limits of ports and floating IPs, and the DSCP marking of a port's packets.
+"""QoS: the rate limits of ports, floating IPs and routers, and the DSCP marking of their packets.
 
     CLASSIFY          from a port              --> its egress meter, and its DSCP value is set
     DELIVER           to a port                --> its ingress meter, then output
     LEAVE, ENTER_FIT  from or to a floating IP --> its meter for that direction (`floating_ips.py`)
+                      by a router's gateway    --> the router's meter (`gateway_hosts.py`, `snat.py`)
+
+Each host has its own meters. So a router's limit is for all its traffic that one host translates or routes.
 
 Excess packets are dropped, not queued: see docs/design/policy-and-services.md.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
+from plait.apps.ingress import Egress, egress_gateways
 from plait.flows.flow import Flow, Meter
 from plait.flows.registers import OUT_PORT
 from plait.flows.tables.output import DeliverTable
-from plait.model.external import uplink_mtu_bytes
+from plait.model.external import FloatingAddress, uplink_mtu_bytes
 from plait.model.qos import MAX_KBIT_S, Limit, Qos, TrafficDirection
+from plait.model.routers import Router
+from plait.model.topology import span
 from plait.model.view.lens import Lens
-from plait.model.view.metering import of_floating, of_port
+from plait.model.view.metering import of_floating, of_port, of_router
 from plait.model.view.records import ResolvedEndpoint
 from plait.wire.internet import ETHERNET_HEADER_BYTES
 from plait.wire.openflow import actions
-from plait.wire.openflow.actions import apply, instructions, output_reg
+from plait.wire.openflow.actions import apply, instructions, output_reg, set_field
 from plait.wire.openflow.mods import MeterFlag, drop_band
 from plait.wire.openflow.oxm import match
 
@@ -33,6 +40,17 @@ credit beyond the burst size. Source: ovs-vswitchd.conf.db(5), ingress_policing_
 """
 _MIN_BURST_FRAMES = 2
 """The smallest burst size of a meter, in frames of full size. A burst below one frame would pass nothing."""
+
+
+class ExternalQos(NamedTuple):
+    """The meter instructions for external traffic, and the action that marks its egress; empty if unset."""
+
+    ingress: bytes = b""
+    egress: bytes = b""
+    mark: bytes = b""
+
+
+NO_QOS = ExternalQos()
 
 
 def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
@@ -54,7 +72,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
 
 
 def floating_ip_meters(lens: Lens, id: str) -> Iterator[Meter]:
-    """Yield the rate limit meters of the floating IP `id`, if its endpoint is local.
+    """Yield the rate limit meters of the floating IP `id`, unless its endpoint is on another host.
 
     The ingress meter is for packets to the floating IP, and the egress meter for packets from it.
     """
@@ -63,19 +81,47 @@ def floating_ip_meters(lens: Lens, id: str) -> Iterator[Meter]:
             yield meter
 
 
+def router_meters(lens: Lens, id: str) -> Iterator[Meter]:
+    """Yield the rate limit meters of the router `id`, if it has a gateway."""
+    if (router := lens.router(id)) is not None:
+        yield from filter(None, (_router_meter(lens, router, direction) for direction in TrafficDirection))
+
+
 def rate_limit(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirection) -> bytes:
     """Return the meter instruction for a local port's rate limit in one direction; empty without a limit.
 
     Ingress means to the endpoint, and egress from it.
     """
-    meter = _port_meter(lens, endpoint, direction)
-    return b"" if meter is None else actions.meter(meter.id)
+    return _instruction(_port_meter(lens, endpoint, direction))
 
 
-def floating_ip_rate_limit(lens: Lens, floating: str, direction: TrafficDirection) -> bytes:
-    """Return the meter instruction for a floating IP's rate limit in one direction; empty without a limit."""
-    meter = _floating_ip_meter(lens, floating, direction)
-    return b"" if meter is None else actions.meter(meter.id)
+def limiting_router(gateways: Iterable[Egress]) -> Router | None:
+    """Return the first router of these that has QoS settings."""
+    return next((egress.router for egress in gateways if egress.router.qos is not None), None)
+
+
+def router_qos(lens: Lens, router: Router | None) -> ExternalQos:
+    """Return the meters and the mark for the traffic through a router's gateway."""
+    if router is None or router.qos is None:
+        return NO_QOS
+    ingress, egress = (_instruction(_router_meter(lens, router, direction)) for direction in TrafficDirection)
+    return ExternalQos(ingress, egress, _marking(router.qos))
+
+
+def floating_ip_qos(lens: Lens, id: str | None) -> ExternalQos:
+    """Return the meters and the mark for the traffic of the floating IP `id`.
+
+    In a direction without settings of its own, it has its router's, as with ML2/OVN.
+    """
+    floating = None if id is None else lens.floating(id)
+    if floating is None:
+        return NO_QOS
+    inherited = router_qos(lens, _router_of(lens, floating))
+    ingress, egress = (_instruction(_floating_ip_meter(lens, floating.id, way)) for way in TrafficDirection)
+    mark = _marking(floating.qos or Qos())
+    if not egress and not mark:
+        egress, mark = inherited.egress, inherited.mark
+    return ExternalQos(ingress or inherited.ingress, egress, mark)
 
 
 def dscp(lens: Lens, endpoint: ResolvedEndpoint) -> int | None:
@@ -101,24 +147,57 @@ def _port_meter(lens: Lens, endpoint: ResolvedEndpoint, direction: TrafficDirect
 
 
 def _floating_ip_meter(lens: Lens, id: str, direction: TrafficDirection) -> Meter | None:
-    """Return the meter for the rate limit of the floating IP `id` in one direction.
+    """Return the meter for the floating IP's own rate limit in one direction.
 
-    Return None if it has no such limit, its endpoint is not on this host, or no meter id is allocated yet.
+    Return None if it has no such limit, its endpoint is on another host, or no meter id is allocated yet.
     """
     floating = lens.floating(id)
-    if floating is None or floating.port_network is None or floating.inside is None or floating.qos is None:
+    if floating is None or floating.qos is None:
         return None
-    limit, endpoint = floating.qos.limit(direction), lens.holder(floating.port_network, floating.inside)
-    external = lens.network(floating.network)
-    if limit is None or external is None or endpoint is None:
+    if floating.router is None and lens.holder(floating.port_network or "", floating.inside or "") is None:
+        return None
+    limit, external = floating.qos.limit(direction), lens.network(floating.network)
+    if limit is None or external is None:
         return None
     return _meter(lens, of_floating(id, direction), limit, uplink_mtu_bytes(external))
+
+
+def _router_meter(lens: Lens, router: Router, direction: TrafficDirection) -> Meter | None:
+    """Return the meter for a router's rate limit in one direction; None without a limit or a meter id."""
+    if router.gateway is None or router.qos is None:
+        return None
+    limit, external = router.qos.limit(direction), lens.network(router.gateway.network)
+    if limit is None or external is None:
+        return None
+    return _meter(lens, of_router(router.id, direction), limit, uplink_mtu_bytes(external))
+
+
+def _router_of(lens: Lens, floating: FloatingAddress) -> Router | None:
+    """Return the router whose QoS settings apply to a floating IP that has none of its own."""
+    if floating.router is not None:
+        return lens.router(floating.router)
+    if floating.port_network is None or floating.inside is None:
+        return None
+    inside = span(floating.inside)
+    return limiting_router(
+        egress
+        for egress in egress_gateways(lens, floating.port_network)
+        if egress.gateway.network == floating.network and span(egress.interface.prefix).covers(inside)
+    )
+
+
+def _instruction(meter: Meter | None) -> bytes:
+    return b"" if meter is None else actions.meter(meter.id)
+
+
+def _marking(qos: Qos) -> bytes:
+    return b"" if qos.dscp is None else set_field("ip_dscp", qos.dscp)
 
 
 def _meter(lens: Lens, owner: str, limit: Limit, mtu_bytes: int | None) -> Meter | None:
     """Return the OpenFlow meter that drops packets above the rate `limit`; None until its id is allocated.
 
-    The id is allocated under the key `owner`, which names a port or floating IP and a direction. The burst
+    The id is allocated under the key `owner`, which names an object and a direction. The burst
     size is the limit's own, or else `BURST_S` seconds of traffic. In both cases it is at least two full
     frames at the MTU `mtu_bytes`, or at 1500 if that is None.
     """

@@ -35,6 +35,7 @@ from plait.apps.ingress import (
     enter_instructions,
     ingress_target,
 )
+from plait.apps.qos import NO_QOS, ExternalQos, limiting_router, router_qos
 from plait.apps.resolve import address_conflict_flow, responder_flow
 from plait.flows.actions import check_mtu, responder_instructions, to_agent
 from plait.flows.address_numbers import ipv4_number, mac_number, packed, prefix_match
@@ -79,13 +80,13 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def shared_address_flows(
-    lens: Lens, external: Network, address: str, mac: int, zone: int | None
+    lens: Lens, external: Network, address: str, mac: int, zone: int | None, *, qos: ExternalQos = NO_QOS
 ) -> Iterator[Flow]:
     """Yield the ingress and egress flows of `address`: a host's SNAT address or a shared floating IP.
 
     Pings of it are answered. Other ingress to it passes conntrack in `zone`, which reverses SNAT, to
     ENTER_BACKEND; while `zone` is None, that step is missing, so replies to SNAT are not admitted. Egress
-    from it leaves with the source `mac`. The DNAT of its published ports is in `published.py`.
+    from it leaves with the source `mac`, within `qos`. The DNAT of its published ports is in `published.py`.
     """
     mtu_bytes = smallest_mtu_bytes(lens, external)
     mtu_check = check_mtu(mtu_bytes)
@@ -113,16 +114,16 @@ def shared_address_flows(
             unknown_error = match(**to_address | error, **INVALID)
             yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown_error, to_agent(Punt.PUBLISHED_ERROR))
     yield ExitNewTable.PUBLISHED_REPLY.flow(match(**from_address, **CT_REPLY), goto(Table.LEAVE))
-    yield egress_flow(from_address, mac)
+    yield egress_flow(from_address, mac, qos=qos)
 
 
-def egress_flow(source: dict[str, Value], mac: int, *, meter: bytes = b"") -> Flow:
+def egress_flow(source: dict[str, Value], mac: int, *, qos: ExternalQos = NO_QOS) -> Flow:
     """Return the flow of LEAVE that gives egress the source MAC `mac`, and sends it to OUTSIDE.
 
     `source` holds the match fields, which include the permitted source address. LEAVE drops egress that no
-    flow matches. `meter` is the instruction that applies a rate limit (`qos.py`), if any.
+    flow matches. `qos` has the rate limit and the DSCP mark, if any.
     """
-    with_mac = instructions(meter, apply(set_field("eth_src", mac)), goto(Table.OUTSIDE))
+    with_mac = instructions(qos.egress, apply(set_field("eth_src", mac), qos.mark), goto(Table.OUTSIDE))
     return LeaveTable.EXTERNAL_SOURCE.flow(match(**source), with_mac)
 
 
@@ -155,15 +156,22 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
         target = ingress_target(lens, endpoint, addresses[0], uplink.network) if addresses else None
         if target is None:
             continue
+        # An endpoint's routers to one external network share some flows, and so the limits of the first.
+        alike = (
+            each
+            for each in gateways
+            if (each.gateway.network, each.interface.version) == (gateway.network, interface.version)
+        )
+        qos = router_qos(lens, limiting_router(alike))
         if interface.version == 6 and gateway.is_routed(interface.prefix):
             has_several_gateways = sum(egress.interface.subnet == interface.subnet for egress in gateways) > 1
             for address in addresses:
                 yield from _routed_ipv6_flows(
-                    lens, uplink, target, address, router if has_several_gateways else None
+                    lens, uplink, target, address, router if has_several_gateways else None, qos=qos
                 )
-            yield from _snat_flows(lens, uplink, target, router, TO_POOL.is_(1))
+            yield from _snat_flows(lens, uplink, target, router, TO_POOL.is_(1), qos=qos)
         elif not gateway.hosts and (interface.version == 6 or gateway.snat):
-            yield from _snat_flows(lens, uplink, target, router)
+            yield from _snat_flows(lens, uplink, target, router, qos=qos)
 
 
 def _snat_flows(
@@ -172,6 +180,8 @@ def _snat_flows(
     target: IngressTarget,
     router: Router,
     extra_match: Mapping[str, Value] = {},
+    *,
+    qos: ExternalQos,
 ) -> Iterator[Flow]:
     """Yield the flows that SNAT the egress of the local port `target` by `router`, and translate the replies.
 
@@ -198,18 +208,24 @@ def _snat_flows(
     eth_type = ETH_TYPES[version]
     new_connection = match(**ROUTER.is_(router.vni), **from_port, **NEW, **extra_match, eth_type=eth_type)
     priority = ExitNewTable.SNAT_TO_POOL if extra_match else ExitNewTable.SNAT_NEW
-    yield priority.flow(new_connection, apply(snat_to_alias, snat_to_host))
+    yield priority.flow(new_connection, qos.egress + apply(qos.mark, snat_to_alias, snat_to_host))
     established = match(**in_external, **from_port, **prefix_match(str(alias), "src"))
-    yield ExitNewTable.SNAT_ESTABLISHED.flow(established, apply(snat_to_host))
+    yield ExitNewTable.SNAT_ESTABLISHED.flow(established, qos.egress + apply(qos.mark, snat_to_host))
     reply = match(**in_external, **prefix_match(str(alias), "dst"))
     # ENTER_FIT has already decremented the reply's TTL.
     yield EnterBackendTable.SNAT_REPLY.flow(
-        reply, delivery_instructions(target, nat(), commit=False, dec=False)
+        reply, qos.ingress + delivery_instructions(target, nat(), commit=False, dec=False)
     )
 
 
 def _routed_ipv6_flows(
-    lens: Lens, uplink: LocalUplink, target: IngressTarget, address: str, only_router: Router | None
+    lens: Lens,
+    uplink: LocalUplink,
+    target: IngressTarget,
+    address: str,
+    only_router: Router | None,
+    *,
+    qos: ExternalQos,
 ) -> Iterator[Flow]:
     """Yield the flows that pass the routed IPv6 `address` of the local port `target` in and out, without NAT.
 
@@ -224,7 +240,7 @@ def _routed_ipv6_flows(
     yield from on_link_hairpin_flows(lens, external, prefix_match(address, "dst"), mac)
     receiver = {"eth_dst": mac, **prefix_match(address, "dst")}
     yield EnterTable.ROUTED_ADDRESS.flow(
-        match(**NETWORK.is_(external.vni), **receiver), enter_instructions(lens, target.network)
+        match(**NETWORK.is_(external.vni), **receiver), qos.ingress + enter_instructions(lens, target.network)
     )
     to_endpoint = {**NETWORK.is_(target.network.vni), **receiver}
     yield EnterFitTable.ROUTED_IPV6.flow(
@@ -239,4 +255,4 @@ def _routed_ipv6_flows(
     sender = {**NETWORK.is_(external.vni), "in_port": target.ofport, **prefix_match(address, "src")}
     for selector in ({},) if only_router is None else (ROUTER.is_(only_router.vni), _ESTABLISHED):
         yield ExitNewTable.ROUTED_IPV6.flow(match(**sender, **selector), goto(Table.LEAVE))
-    yield egress_flow(sender, mac)
+    yield egress_flow(sender, mac, qos=qos)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import TypedDict
 
 from plait.fields import table
-from plait.fields.table import Flag, option, row_of
+from plait.fields.table import Flag, Limits, QosRow, option, qos_row, row_of
 from plait.intent.lookup.names import qualified_name
 from plait.intent.routing.peerings import Peer
 from plait.model.external import RouterGateway
@@ -32,6 +32,7 @@ class RouterFields:
         "Whether it routes multicast between its networks.",
         Flag("--multicast/--no-multicast", set="Route multicast between its networks, or not."),
     )
+    qos: Limits = table.limits("Rate limits of the traffic through its gateway.")
 
 
 class RouteRow(TypedDict):
@@ -93,6 +94,7 @@ class RouterRow(TypedDict):
     export_targets: list[str]
     enabled: bool
     multicast: bool
+    qos: QosRow | None
 
 
 class ListedRouter(RouterRow):
@@ -122,6 +124,7 @@ def router_row(router: Router, networks: Mapping[str, str] | None = None) -> Rou
     return row_of(RouterRow, RouterFields, router) | {
         "routes": [route_row(each, {}) for each in router.routes],
         "gateway": None if router.gateway is None else gateway_row(router.gateway, networks or {}),
+        "qos": qos_row(router.qos),
     }
 
 

@@ -14,6 +14,7 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, MAX_VNI, Entity, Network, Titled
 from plait.model.external import RouterGateway
+from plait.model.qos import Qos
 
 MAX_NEXT_HOPS = 16
 
@@ -59,7 +60,8 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
     `gateway`: its gateway on an external network, for packets that match none of its routes. `import_targets`
     and `export_targets`: route targets in BGP, such as `65000:5000`, of prefixes that it learns and of those
     that it announces; packets between it and external routers have its `vni` then. While it is not `enabled`,
-    it routes nothing. `multicast`: it routes multicast between its own networks.
+    it routes nothing. `multicast`: it routes multicast between its own networks. `qos` applies to the
+    traffic through its gateway.
     """
 
     kind: ClassVar[str] = "router"
@@ -74,6 +76,7 @@ class Router(Titled, frozen=True, kw_only=True, gc=False):
     export_targets: tuple[str, ...] = ()
     enabled: bool = True
     multicast: bool = False
+    qos: Qos | None = None
 
     def __post_init__(self) -> None:
         for target in (*self.import_targets, *self.export_targets):

@@ -160,6 +160,9 @@ def test_limits_are_set_shown_and_taken_away(plait) -> None:
     plait.ok("qos", "set", "floating", "203.0.113.10", "--ingress", "1mbit")
     shown = plait.ok("floating", "show", "203.0.113.10", "-o", "json").json
     assert shown["qos"] == {"ingress_kbit_s": 1_000}
+    plait.ok("router", "create", "limited")
+    plait.ok("qos", "set", "router", "limited", "--dscp", "af11")
+    assert plait.ok("router", "show", "limited", "-o", "json").json["qos"] == {"dscp": 10}
 
 
 @pytest.mark.parametrize(
@@ -208,7 +211,7 @@ def test_bad_outside_command_is_refused_in_one_line(refused, command: str, says:
         ("publish a 80 --service s --network ext", "--service and a NUMBER"),
         ("subnet set web4 --pool 10.0.0.1-10.0.0.2 --no-pool", "--pool and --no-pool exclude each other"),
         ("qos set port a", "nothing to set: give --ingress, --egress or --dscp"),
-        ("qos set host h1 --egress 1mbit", "'host' is not one of 'port', 'network', 'floating'"),
+        ("qos set host h1 --egress 1mbit", "'host' is not one of 'port', 'network', 'floating', 'router'"),
         ("router set-gateway edge ext --v6 tunnel", "'tunnel' is not one of 'routed', 'nat66'"),
     ],
 )

@@ -112,7 +112,7 @@ class _World:
                 for each in self._some("routes", networks, 0.4)
             ]
             routers[name] = {"interfaces": networks, "routes": routes} | self._fields(
-                name, title=("R",), enabled=(True, False), multicast=(True,)
+                name, title=("R",), enabled=(True, False), multicast=(True,), qos=({"egress": "5mbit"},)
             )
         routers["edge"]["gateway"] = {"network": "out", "via-hosts": self._hosts} | self._fields(
             "gateway", v6=("routed", "nat66")
@@ -164,7 +164,7 @@ class _World:
             hostname=("box",),
             multicast=(["239.1.1.1"],),
             address_pairs=(["172.31.0.0/24"],),
-            options=(["67=hex:00ff"],),
+            options=(["67=hex:00ff"], ["ipxe:67=text:a", "no-ipxe:67=text:b", "6/off"]),
             enabled=(True, True, False),
             qos=({"ingress": "1gbit"},),
             metadata=(

@@ -1,21 +1,22 @@
-"""Rate limits and DSCP marks, which Neutron's QoS policies set for networks, ports and floating IPs."""
+"""Rate limits and DSCP marks, which QoS policies set for networks, ports, floating IPs and routers."""
 
 from collections.abc import Collection, Hashable, Iterable
 from typing import Any, ClassVar
 
+from neutron.db.qos.models import QosNetworkPolicyBinding
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 from neutron_lib.plugins import constants, directory
 from neutron_lib.services.qos import constants as qos_constants
 
-from plait.intent import Intent
-from plait.intent.networks.qos import QosChange, QosTarget
-from plait.model.qos import Qos, TrafficDirection
+from plait.model.qos import Qos
 from plait_neutron.sync.kind import Kind, Row, Spec
 
 
 class LimitedKind(Kind[Spec]):
     """A kind that QoS policies apply to. Its rows have the `limits` that follow from their policy.
+
+    They are None without a policy. A policy without rules has empty limits, which replace inherited ones.
 
     `binding` is the table of policies by object, and `bound` the name of its column with the objects' ids.
     """
@@ -46,15 +47,25 @@ class LimitedKind(Kind[Spec]):
         return [{**row, "limits": limits.get(policies.get(row["id"]))} for row in rows]
 
 
-def _limits(context: Context, policies: Collection[str]) -> dict[str | None, Qos | None]:
+def limits_of_networks(context: Context, ids: Collection[str]) -> dict[str, Qos | None]:
+    """Return the limits of those of these networks that have a policy."""
+    binding = QosNetworkPolicyBinding
+    with db_api.CONTEXT_READER.using(context):
+        found = context.session.query(binding.network_id, binding.policy_id)
+        policies = dict(found.filter(binding.network_id.in_(ids)).all())
+    limits = _limits(context, set(policies.values()))
+    return {id: limits.get(policy) for id, policy in policies.items()}
+
+
+def _limits(context: Context, policies: Collection[str]) -> dict[str | None, Qos]:
     """Return the limits of policies, by id."""
-    if not policies:
+    if not policies or (plugin := directory.get_plugin(constants.QOS)) is None:
         return {}
-    found = directory.get_plugin(constants.QOS).get_policies(context, filters={"id": list(policies)})
+    found = plugin.get_policies(context, filters={"id": list(policies)})
     return {policy["id"]: _limits_of(policy["rules"]) for policy in found}
 
 
-def _limits_of(rules: Iterable[Row]) -> Qos | None:
+def _limits_of(rules: Iterable[Row]) -> Qos:
     """Return the limits that QoS rules set. `sync/unsupported.py` names the other rules."""
     fields: dict[str, int | None] = {}
     for rule in rules:
@@ -63,15 +74,4 @@ def _limits_of(rules: Iterable[Row]) -> Qos | None:
             fields[f"{rule['direction']}_burst_kbit"] = rule["max_burst_kbps"] or None
         elif rule["type"] == qos_constants.RULE_TYPE_DSCP_MARKING:
             fields["dscp"] = rule["dscp_mark"]
-    return Qos(**fields) if fields else None
-
-
-async def set_limits(plait: Intent, kind: QosTarget, id: str, qos: Qos | None) -> None:
-    """Replace all limits of an object by these."""
-    wanted = qos or Qos()
-    change = QosChange(
-        ingress=wanted.limit(TrafficDirection.INGRESS),
-        egress=wanted.limit(TrafficDirection.EGRESS),
-        dscp=wanted.dscp,
-    )
-    await plait.limits.set(kind, id, change)
+    return Qos(**fields)

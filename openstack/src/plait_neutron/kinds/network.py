@@ -21,7 +21,7 @@ from plait.model.segments import place_of, segment_of
 from plait_neutron.config import project_types_option
 from plait_neutron.kinds import racks
 from plait_neutron.kinds.entities import changes, named, spec_of, title
-from plait_neutron.kinds.limits import LimitedKind, set_limits
+from plait_neutron.kinds.limits import LimitedKind
 from plait_neutron.sync.kind import Row
 from plait_neutron.sync.parts import Parts
 
@@ -175,7 +175,7 @@ class NetworkKind(LimitedKind[NumberedNetwork]):
                 await plait.networks.set(id, **settings)
         if before.qos != after.qos:
             with parts.one():
-                await set_limits(plait, QosTarget.NETWORK, id, after.qos)
+                await plait.limits.replace(QosTarget.NETWORK, id, after.qos)
         parts.raise_refusal()
 
     async def remove(self, plait: Intent, id: str) -> None:

@@ -33,7 +33,7 @@ from plait_neutron import sync
 from plait_neutron.kinds import bare_metal, claims, logs, subports
 from plait_neutron.kinds.dhcp_options import foreign_addresses, known_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
-from plait_neutron.kinds.limits import LimitedKind, set_limits
+from plait_neutron.kinds.limits import LimitedKind
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.ml2.agents import AGENT_TYPE
 from plait_neutron.sync.kind import Ref, Row
@@ -192,7 +192,7 @@ class PortKind(LimitedKind[PluggedPort]):
                 await _set_in_parts(plait, before, after, parts)
         if before.qos != after.qos:
             with parts.one():
-                await set_limits(plait, QosTarget.PORT, id, after.qos)
+                await plait.limits.replace(QosTarget.PORT, id, after.qos)
         if _machine(before) != _machine(after):
             with parts.one():
                 if after.has_metadata:

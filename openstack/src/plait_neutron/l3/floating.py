@@ -24,7 +24,7 @@ from plait.model.faults import Fault
 from plait.model.qos import Qos
 from plait_neutron import sync
 from plait_neutron.kinds.entities import named, neutron_ids
-from plait_neutron.kinds.limits import LimitedKind, set_limits
+from plait_neutron.kinds.limits import LimitedKind
 from plait_neutron.l3 import load_balancers
 from plait_neutron.l3.gateway_hosts import LOOK_AGAIN_S
 from plait_neutron.l3.indirect import indirect, is_served
@@ -142,6 +142,8 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
         if (before.address, before.mac) != (after.address, after.mac):
             await self.remove(plait, id)  # `settle` creates it again.
             return
+        if before.limits != after.limits:
+            await plait.limits.replace(QosTarget.FLOATING, id, after.limits)
         if before.kept_for != after.kept_for:
             await plait.floating.keep_for(id, after.kept_for)
         if before.kept_for != after.kept_for or after.port is not None:
@@ -151,8 +153,6 @@ class FloatingKind(LimitedKind[FloatingSpec], LeadsIn[FloatingSpec]):
                 await plait.floating.release(id)
             if after.port is not None:
                 await plait.floating.assign(id, after.port, inside=after.inside)
-        if before.limits != after.limits:
-            await set_limits(plait, QosTarget.FLOATING, id, after.limits)
 
     async def remove(self, plait: Intent, id: str) -> None:
         await load_balancers.close(plait, id)

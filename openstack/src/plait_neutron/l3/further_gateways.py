@@ -11,7 +11,7 @@ from neutron_lib.db import api as db_api
 from plait.intent import Intent
 from plait_neutron.kinds.entities import title
 from plait_neutron.l3 import exits
-from plait_neutron.l3.router import RouterKind, RouterSpec, gateway_of, routes
+from plait_neutron.l3.router import RouterKind, RouterSpec, gateway_of, limits_at, routes
 from plait_neutron.sync.kind import Kind, Ref, Row
 
 _ROUTERS = RouterKind()
@@ -48,6 +48,7 @@ class GatewayKind(Kind[RouterSpec]):
             gateway=gateway_of(router, row["id"]),
             enabled=router["admin_state_up"],
             peers=frozenset([router["id"]]),
+            limits=limits_at(router, row["id"]),
         )
 
     def needs(self, row: Row) -> Iterable[Ref]:

@@ -12,6 +12,7 @@ from neutron.db import (
     l3_fip_pools_db,
     l3_fip_port_details,
     l3_fip_qos,
+    l3_gateway_ip_qos,
 )
 from neutron.db.availability_zone import router as router_zones
 from neutron.db.models import l3 as models
@@ -29,6 +30,7 @@ from neutron_lib.api.definitions import (
     l3_ext_gw_multihoming,
     l3_ext_ha_mode,
     qos_fip,
+    qos_gateway_ip,
     router_availability_zone,
 )
 from neutron_lib.api.validators.availability_zone import convert_az_string_to_list
@@ -91,6 +93,7 @@ class PlaitRouterPlugin(
     base.ServicePluginBase,
     _Notifying,
     extraroute_db.ExtraRoute_dbonly_mixin,
+    l3_gateway_ip_qos.L3_gw_ip_qos_dbonly_mixin,
     l3_extra_gws_db.ExtraGatewaysDbOnlyMixin,
     l3_fip_port_details.Fip_port_details_db_mixin,
     l3_fip_pools_db.FloatingIPPoolsMixin,
@@ -114,7 +117,8 @@ class PlaitRouterPlugin(
     @property
     def supported_extension_aliases(self) -> Sequence[str]:
         """Return the API extensions. Neutron reads them after it has loaded all plugins."""
-        return _EXTENSIONS if directory.get_plugin(plugins.QOS) is None else [*_EXTENSIONS, qos_fip.ALIAS]
+        has_qos = directory.get_plugin(plugins.QOS) is not None
+        return [*_EXTENSIONS, qos_fip.ALIAS, qos_gateway_ip.ALIAS] if has_qos else _EXTENSIONS
 
     @property
     def l3_rpc_notifier(self) -> "_NoAgents":

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from neutron.db import models_v2
 from neutron.db.models import l3 as models
+from neutron.db.qos.models import QosRouterGatewayIPPolicyBinding
 from neutron_lib import constants
 from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
@@ -14,19 +15,22 @@ from neutron_lib.plugins import directory
 
 from plait.intent import Intent
 from plait.intent.lookup.router_checks import RouterState, read_router
+from plait.intent.networks.qos import QosTarget
 from plait.model import checks
 from plait.model.entities import Network, Subnet
 from plait.model.external import V6Egress
+from plait.model.qos import Qos
 from plait.model.routers import Router, StaticRoute
 from plait.model.segments import segment_of
 from plait.model.topology import span
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.entities import changes, named, neutron_ids, title
+from plait_neutron.kinds.limits import LimitedKind, limits_of_networks
 from plait_neutron.kinds.subnet import is_routable
 from plait_neutron.l3 import exits
 from plait_neutron.l3.gateway_hosts import gateway_hosts, read_turns, read_uplinks
 from plait_neutron.l3.routes import Links, Routes, routes_of
-from plait_neutron.sync.kind import Kind, Ref, Row
+from plait_neutron.sync.kind import Ref, Row
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.parts import Parts
 
@@ -69,22 +73,26 @@ class RouterSpec(NamedTuple):
     gateway: Gateway | None = None
     enabled: bool = True
     peers: frozenset[str] = frozenset()
+    limits: Qos | None = None
 
 
-class RouterKind(Kind[RouterSpec]):
+class RouterKind(LimitedKind[RouterSpec]):
     """Routers: on all hosts, with the addresses and MACs that Neutron gives them."""
 
     name = "router"
     plugin = plugins.L3
     model = models.Router
+    binding = QosRouterGatewayIPPolicyBinding
+    bound = "router_id"
 
     def versions(self, context: Context) -> dict[str, Hashable]:
         """Return a new version each time: a router depends on hosts, ports, subnets and other routers."""
         return {id: object() for id in super().versions(context)}
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return routers, each with its `ports`, its `gateway_hosts` by network, the `subnets` of its ports'
-        networks by id, and the subnet and address of each next hop that is a router (`router_hops`)."""
+        """Return routers, each with its `ports`, its `gateway_hosts` and `inherited_limits` by network, the
+        `subnets` of its ports' networks by id, and the subnet and address of each next hop that is a router
+        (`router_hops`)."""
         routers = list(super().read(context, ids))
         ports = _ports(context, ids)
         core = directory.get_plugin()
@@ -104,6 +112,7 @@ class RouterKind(Kind[RouterSpec]):
         }
         uplinks = read_uplinks(context) if outside else ()
         turns = read_turns(context, len(uplinks))
+        common = {"router_hops": hops, "inherited_limits": limits_of_networks(context, outside)}
         rows = []
         for router in routers:
             zones = router.get("availability_zone_hints") or ()
@@ -119,9 +128,7 @@ class RouterKind(Kind[RouterSpec]):
                 for id in (port["network_id"] for port in exits.gateway_ports(own))
             }
             near = {each["id"]: each for port in own for each in subnets.get(port["network_id"], ())}
-            rows.append(
-                {**router, "ports": own, "gateway_hosts": hosts, "subnets": near, "router_hops": hops}
-            )
+            rows.append({**router, "ports": own, "gateway_hosts": hosts, "subnets": near, **common})
         return rows
 
     def wanted(self, row: Row) -> RouterSpec:
@@ -132,6 +139,7 @@ class RouterKind(Kind[RouterSpec]):
             gateway=gateway_of(row, row["gw_port_id"]),
             enabled=row["admin_state_up"],
             peers=frozenset(exits.name_of(each["id"]) for each in exits.further_ports(row)),
+            limits=limits_at(row, row["gw_port_id"]),
         )
 
     def left_out(self, row: Row) -> Iterable[str]:
@@ -172,6 +180,9 @@ class RouterKind(Kind[RouterSpec]):
         if (before.title, before.enabled) != (after.title, after.enabled):
             with parts.one():
                 await plait.routers.set(id, **changes(before, after, ("title", "enabled")))
+        if before.limits != after.limits:
+            with parts.one():
+                await plait.limits.replace(QosTarget.ROUTER, id, after.limits)
         if before.gateway is not None and not before.gateway.can_become(after.gateway):
             with parts.one():
                 await plait.gateways.unset(id)
@@ -235,6 +246,19 @@ def gateway_of(row: Row, port_id: str | None) -> Gateway | None:
     of_versions = {":" in each["ip_address"]: each["ip_address"] for each in reversed(port["fixed_ips"])}
     addresses = tuple(sorted(of_versions.values()))
     return Gateway(network, hosts, addresses, port["mac_address"], out["enable_snat"])
+
+
+def limits_at(row: Row, port_id: str | None) -> Qos | None:
+    """Return the limits of the gateway at one of a router's ports: its own, or else its network's.
+
+    As with ML2/OVN, only the first gateway has a policy of its own.
+    """
+    if port_id == row["gw_port_id"] and row["limits"] is not None:
+        own: Qos = row["limits"]
+        return own
+    networks = (each["network_id"] for each in exits.gateway_ports(row["ports"]) if each["id"] == port_id)
+    inherited: Qos | None = row["inherited_limits"].get(next(networks, None))
+    return inherited
 
 
 def _ports(context: Context, routers: Collection[str]) -> dict[str, list[Row]]:
@@ -323,6 +347,7 @@ def _spec(
         gateway,
         router.enabled,
         frozenset(peers.get(id, id) for id in state.asked),
+        router.qos,
     )
 
 

@@ -28,7 +28,7 @@ from plait_neutron.ml2.agents import AGENT_TYPE, report_hosts, uplinks_of
 from plait_neutron.ml2.port_statuses import follow_port_statuses
 from plait_neutron.ml2.zones import offer_zones
 from plait_neutron.services.logging import PlaitLoggingDriver
-from plait_neutron.services.qos import PlaitQosDriver
+from plait_neutron.services.qos import PlaitQosDriver, network_policy_changed
 from plait_neutron.services.trunk import PlaitTrunkDriver
 
 log = logging.getLogger(__name__)
@@ -80,7 +80,12 @@ class PlaitMechanismDriver(api.MechanismDriver):
     def create_network_postcommit(self, context: api.NetworkContext) -> None:
         sync.changed("network", context.current["id"])
 
-    update_network_postcommit = delete_network_postcommit = create_network_postcommit
+    delete_network_postcommit = create_network_postcommit
+
+    def update_network_postcommit(self, context: api.NetworkContext) -> None:
+        self.create_network_postcommit(context)
+        if context.current.get("qos_policy_id") != (context.original or {}).get("qos_policy_id"):
+            network_policy_changed(context.current["id"])
 
     def create_subnet_precommit(self, context: api.SubnetContext) -> None:
         network, segment = context.network.current, context.current.get("segment_id")

@@ -2,14 +2,17 @@
 
 from typing import Any
 
+from neutron.db.models.l3 import FloatingIP
 from neutron_lib import constants
 from neutron_lib.api.definitions import portbindings
-from neutron_lib.context import Context
+from neutron_lib.context import Context, get_admin_context
+from neutron_lib.db import api as db_api
 from neutron_lib.db import constants as db_constants
 from neutron_lib.services.qos import base
 from neutron_lib.services.qos import constants as qos
 
 from plait_neutron import sync
+from plait_neutron.ml2.external import routers_to
 
 _RATE = {"type:range": [1, db_constants.DB_INTEGER_MAX_VALUE]}
 _BURST = {"type:range": [0, db_constants.DB_INTEGER_MAX_VALUE]}
@@ -23,7 +26,7 @@ bandwidth to placement."""
 
 
 class PlaitQosDriver(base.DriverBase):
-    """Reports networks, ports and floating IPs whose policy changed. Their kinds have the rest."""
+    """Reports networks, ports, floating IPs and routers whose policy changed. Their kinds have the rest."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -34,6 +37,18 @@ class PlaitQosDriver(base.DriverBase):
         )
 
     def update_policy(self, context: Context, policy: Any) -> None:
-        sync.changed("network", *policy.get_bound_networks())
+        for network in policy.get_bound_networks():
+            network_policy_changed(network)
         sync.changed("port", *policy.get_bound_ports())
         sync.changed("floatingip", *policy.get_bound_floatingips())
+        sync.changed("router", *policy.get_bound_routers())
+
+
+def network_policy_changed(network: str) -> None:
+    """Queue a network, and the floating IPs and routers that inherit its policy. Its ports do so in Plait."""
+    admin = get_admin_context()
+    with db_api.CONTEXT_READER.using(admin):
+        floating = [id for (id,) in admin.session.query(FloatingIP.id).filter_by(floating_network_id=network)]
+    sync.changed("network", network)
+    sync.changed("floatingip", *floating)
+    sync.changed("router", *routers_to(admin, network))

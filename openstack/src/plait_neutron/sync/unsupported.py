@@ -162,8 +162,6 @@ def _routers(session: Any) -> Iterator[str]:
     shares = RouterExtraAttributes.enable_default_route_ecmp | RouterExtraAttributes.enable_default_route_bfd
     for (id,) in gateways.filter(shares).group_by(RouterPort.router_id).having(sqlalchemy.func.count() > 1):
         yield f"router {id}: its default route uses only its first external gateway, without ECMP or BFD"
-    for (id,) in session.query(qos.QosRouterGatewayIPPolicyBinding.router_id):
-        yield f"router {id}: Plait does not enforce the QoS policy of its gateway"
     if directory.get_plugin("bgp") is not None:
         for (id,) in session.query(RouterExtraAttributes.router_id).filter_by(distributed=True):
             yield f"router {id}: BGP speakers look for the DVR agents of its floating IPs: create it anew"
@@ -195,7 +193,10 @@ def _routed_vlans(context: Context) -> Iterator[str]:
 
 
 def _policies(session: Any) -> Iterator[str]:
-    bindings = qos.QosNetworkPolicyBinding, qos.QosPortPolicyBinding, qos.QosFIPPolicyBinding
+    bindings = (
+        *(qos.QosNetworkPolicyBinding, qos.QosPortPolicyBinding),
+        *(qos.QosFIPPolicyBinding, qos.QosRouterGatewayIPPolicyBinding),
+    )
     used = {id for binding in bindings for (id,) in session.query(binding.policy_id).distinct()}
     for rule, what in _RULES.items():
         for id in sorted(used.intersection(id for (id,) in session.query(rule.qos_policy_id))):

@@ -21,6 +21,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart, SwitchOnly
+from plait.apps.ingress import egress_gateways
 from plait.apps.qos import dscp, rate_limit
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
@@ -30,7 +31,7 @@ from plait.model.external import FloatingAddress
 from plait.model.faults import FaultKind
 from plait.model.segments import place_of
 from plait.model.view.lens import Lens
-from plait.model.view.metering import FLOATING
+from plait.model.view.metering import FLOATING, ROUTERS
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
@@ -55,11 +56,27 @@ UNCONNECTED = FaultKind(
 
 
 def _is_limited(view: View, port: Port) -> bool:
-    """Whether the switch measures a rate limit of a port, or of its floating IP."""
+    """Whether the switch measures a rate limit of a port, of its floating IP, or of its router."""
     endpoint, floating = view.endpoint(port.id), view.members(*FLOATING).values()
     if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.TrafficDirection):
         return True
-    return any(isinstance(each, FloatingAddress) and each.port == port.id for each in floating)
+    limited = [each for each in floating if isinstance(each, FloatingAddress)]
+    if any(each.port == port.id for each in limited):
+        return True
+    of_shared = {each.router for each in limited if each.router}
+    if not of_shared and not view.members(*ROUTERS):
+        return False
+    lens = Lens(view)
+    # Without an uplink and a floating IP, the port's external traffic is measured on a gateway host.
+    has_floating = any(
+        isinstance(each, FloatingAddress) and each.inside in (*port.ips, *port.shared_ips)
+        for each in view.members("floating of network", port.network).values()
+    )
+    return any(
+        has_floating or ((external := lens.network(gateway.network)) and lens.uplink(external) is not None)
+        for _, router, gateway in egress_gateways(lens, port.network)
+        if router.qos is not None or router.id in of_shared
+    )
 
 
 def _linkable(devices: Iterable[str]) -> dict[str, LinkState]:
@@ -76,7 +93,7 @@ class FastPathLinks(DevicePart):
     parts. `on_device` gets a port (id) and the index of its own device, or None when the link is removed.
     """
 
-    switch_only = (SwitchOnly(_is_limited, ("limited",)),)
+    switch_only = (SwitchOnly(_is_limited, ("limited", "floating", "router", "interface")),)
 
     def __init__(
         self,

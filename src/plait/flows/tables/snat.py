@@ -159,7 +159,7 @@ class LeaveTable(TableDeclaration, table=Table.LEAVE):
     first relaying router, and goes to OUTSIDE."""
     EXTERNAL_SOURCE = Priority(100)
     """A packet from a SNAT address, a floating IP or a routed address of this host gets that address's MAC,
-    passes a floating IP's rate limit, and goes to OUTSIDE."""
+    passes the rate limit of its floating IP or router, and goes to OUTSIDE."""
     FLOATING_HAIRPIN = Priority(95)
     """On a gateway host of a router without SNAT, an IPv4 packet to a floating IP behind the same router gets
     SNAT after all, so that its reply returns here, and goes to OUTSIDE."""

@@ -1,4 +1,4 @@
-"""Rate limits and DSCP marks of ports, networks and floating IPs."""
+"""Rate limits and DSCP marks of ports, networks, floating IPs and routers."""
 
 from collections.abc import Callable
 from enum import StrEnum
@@ -9,24 +9,25 @@ from msgspec import UNSET, UnsetType
 
 from plait import former_names
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
-from plait.intent.errors import IntentError
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.objects import InProject
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos
+from plait.model.routers import Router
 from plait.store.api import Revision
 
-Limited = Port | Network | FloatingAddress
+Limited = Port | Network | FloatingAddress | Router
 
 
 class QosTarget(StrEnum):
-    """Objects with rate limits: a port, all ports of a network without limits of their own, or the traffic of
-    a floating IP."""
+    """Objects with rate limits: a port, all ports of a network without limits of their own, the traffic of a
+    floating IP, or that through a router's gateway."""
 
     PORT = "port"
     NETWORK = "network"
     FLOATING = "floating"
+    ROUTER = "router"
 
 
 class QosChange(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,16 +53,20 @@ class Limits(InProject):
     """The rate limits and DSCP marks of the objects of one project."""
 
     async def set(self, kind: QosTarget, ref: str, change: QosChange) -> Limited:
-        """Change the limits of a port, network or floating IP, given by name, id or the floating IP's
-        address.
+        """Change the limits of a port, network, floating IP or router, given by name, id or the floating
+        IP's address.
 
         Raises NotFound, Invalid.
         """
         return await self._change(kind, ref, change.of)
 
+    async def replace(self, kind: QosTarget, ref: str, qos: Qos | None) -> Limited:
+        """Replace all limits. A port with an empty `Qos` is free of its network's. Raises NotFound."""
+        return await self._change(kind, ref, lambda _: qos)
+
     async def unset(self, kind: QosTarget, ref: str) -> Limited:
         """Remove all limits. Raises NotFound."""
-        return await self._change(kind, ref, lambda _: None)
+        return await self.replace(kind, ref, None)
 
     async def get(self, kind: QosTarget, ref: str) -> Limited:
         """Raises NotFound."""
@@ -70,12 +75,7 @@ class Limits(InProject):
     async def _change(self, kind: QosTarget, ref: str, change: Callable[[Qos | None], Qos | None]) -> Limited:
         async def make(failed: Failed) -> Plan[Limited]:
             before, revision = await self._find(kind, ref)
-            qos = change(before.qos)
-            if isinstance(before, FloatingAddress) and qos is not None and qos.dscp is not None:
-                raise IntentError(
-                    f"floating IP {before.address} can't set a DSCP", "set the DSCP of the port itself"
-                )
-            return plan_change(before, msgspec.structs.replace(before, qos=qos), revision)
+            return plan_change(before, msgspec.structs.replace(before, qos=change(before.qos)), revision)
 
         return await carry_out(self.store, make, f"limits of {kind} {ref!r}")
 
@@ -85,6 +85,8 @@ class Limits(InProject):
                 return await self._resolve(Port, ref)
             case QosTarget.NETWORK:
                 return await self._resolve(Network, ref)
+            case QosTarget.ROUTER:
+                return await self._resolve(Router, ref)
             case QosTarget.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)
 

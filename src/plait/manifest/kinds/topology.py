@@ -190,6 +190,8 @@ class RouterObject(RouterFields, NumberedObject):
     async def update(self, intent: Intent, before: Self) -> None:
         if changes := self._changes(before):
             await intent.routers.set(self.name, **changes)
+        if self.qos != before.qos:
+            await intent.limits.set(QosTarget.ROUTER, self.name, qos_change(self.qos))
 
 
 @dataclass(frozen=True, kw_only=True)

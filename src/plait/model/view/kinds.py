@@ -181,6 +181,8 @@ def _of_entry(entry: AddressEntry) -> Iterator[Key]:
 def _of_router(router: Router) -> Iterator[Key]:
     if router.gateway is not None:
         yield Key("gateways to", router.gateway.network)
+        if router.qos is not None:
+            yield Key("limited", "router")
     if router.speaks_bgp:
         yield Key("shared routers", "")
 
@@ -188,10 +190,10 @@ def _of_router(router: Router) -> Iterator[Key]:
 def _of_floating(floating: FloatingAddress) -> Iterator[Key]:
     if floating.port_network is not None:
         yield Key("floating of network", floating.port_network)
-        if floating.qos is not None:
-            yield Key("limited", "floating")
     elif floating.router is not None:
         yield Key("floating of network", floating.network)
+    if floating.qos is not None and (floating.port_network or floating.router):
+        yield Key("limited", "floating")
 
 
 def _of_publication(publication: Publication) -> Iterator[Key]:

@@ -3,6 +3,8 @@
 a local port with rate limits                                 --> "port/<port>/<direction>"
 a local port without them, in a network that has them         --> "port/<port>/<direction>"
 a floating IP with rate limits whose endpoint is local        --> "floating/<id>/<direction>"
+a floating IP with rate limits and published ports            --> "floating/<id>/<direction>"
+a router with rate limits and a gateway                       --> "router/<id>/<direction>"
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,13 +13,16 @@ from typing import Final
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
 from plait.model.qos import Qos, TrafficDirection
+from plait.model.routers import Router
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key
 from plait.model.view.view import View
 
 LIMITED: Final = "limited"
-"""The kind of the sets of local ports, networks and floating IPs that have a QoS of their own."""
-PORTS, NETWORKS, FLOATING = (Key(LIMITED, each) for each in ("port", "network", "floating"))
+"""The kind of the sets of local ports, networks, floating IPs and routers that have a QoS of their own."""
+PORTS, NETWORKS, FLOATING, ROUTERS = (
+    Key(LIMITED, each) for each in ("port", "network", "floating", "router")
+)
 
 
 def of_port(port: str, way: TrafficDirection) -> str:
@@ -28,6 +33,11 @@ def of_port(port: str, way: TrafficDirection) -> str:
 def of_floating(floating: str, way: TrafficDirection) -> str:
     """The owner of a floating IP's meter."""
     return f"floating/{floating}/{way}"
+
+
+def of_router(router: str, way: TrafficDirection) -> str:
+    """The owner of a router's meter."""
+    return f"router/{router}/{way}"
 
 
 def meters_wanted(view: View) -> Iterator[str]:
@@ -45,10 +55,13 @@ def meters_wanted(view: View) -> Iterator[str]:
             if isinstance(port, Port) and port.qos is None:
                 yield from (of_port(port.id, way) for way in ways)
     for floating in view.members(*FLOATING).values():
-        if not isinstance(floating, FloatingAddress) or floating.qos is None or floating.inside is None:
+        if not isinstance(floating, FloatingAddress) or floating.qos is None:
             continue
-        if view.holder(floating.port_network or "", floating.inside) is not None:
+        if floating.router or view.holder(floating.port_network or "", floating.inside or "") is not None:
             yield from (of_floating(floating.id, way) for way in _limited(floating.qos))
+    for router in view.members(*ROUTERS).values():
+        if isinstance(router, Router) and router.qos is not None:
+            yield from (of_router(router.id, way) for way in _limited(router.qos))
 
 
 def may_differ(view: View, dirty: Iterable[Key]) -> bool:

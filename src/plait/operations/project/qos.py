@@ -10,7 +10,9 @@ from plait.fields.table import NamedRow
 from plait.intent.networks.qos import Limited, QosChange, QosTarget
 from plait.model import spelling
 from plait.model.entities import Network, Port
+from plait.model.external import FloatingAddress
 from plait.model.qos import Qos, TrafficDirection
+from plait.model.routers import Router
 from plait.operations.operation import Context, Operations, UsageError, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.project.other_ports import warn_of_other_ports
@@ -29,7 +31,7 @@ class LimitCounters(TypedDict, total=False):
 
 
 class LimitsRow(NamedRow, LimitCounters):
-    """The rate limits of a port, network or floating IP; rates are like 10mbit."""
+    """The rate limits of a port, network, floating IP or router; rates are like 10mbit."""
 
     ingress: str | None
     ingress_burst: str | None
@@ -49,6 +51,7 @@ qos = Operations("qos", "Manage rate limits and DSCP marks.", "NAME is a name or
     "set",
     "plait qos set port web-1 --egress 10mbit --ingress 100mbit/2mbit",
     "plait qos set network voice --dscp ef",
+    "plait qos set router edge --ingress 100mbit",
 )
 @click.argument("kind", type=KINDS)
 @click.argument("name", shell_complete=_name)
@@ -66,10 +69,11 @@ qos = Operations("qos", "Manage rate limits and DSCP marks.", "NAME is a name or
 async def set_(
     context: Context, kind: str, name: str, ingress: str | None, egress: str | None, dscp: str | None
 ) -> Result[LimitsRow]:
-    """Set the rate limits or the DSCP mark of a port, a network or a floating IP.
+    """Set the rate limits or the DSCP mark of a port, a network, a floating IP or a router.
 
-    A network's limits apply to each of its ports that has none of its own. Limits that are not given stay as
-    they are. BURST is the number of bits that may pass at once.
+    A network's limits apply to each of its ports that has none of its own. A router's apply to the traffic
+    through its gateway, on each host. Limits that are not given stay as they are. BURST is the number of bits
+    that may pass at once.
     """
     if ingress is None and egress is None and dscp is None:
         raise UsageError("nothing to set", "give --ingress, --egress or --dscp")
@@ -109,7 +113,7 @@ async def unset(
     help="Add the packets on this host since the limits changed, and how many were dropped.",
 )
 async def show(context: Context, kind: str, name: str, counters: bool) -> Result[LimitsRow]:
-    """Show the rate limits of a port, a network or a floating IP."""
+    """Show the rate limits of a port, a network, a floating IP or a router."""
     thing = await context.intent.limits.get(QosTarget(kind), (await _refs(context, kind, name))[0])
     if not counters:
         return detailed(_row(thing))
@@ -155,12 +159,13 @@ async def _counters(context: Context, things: Sequence[Limited]) -> LimitCounter
 
     Raises ClickException when no agent answers.
     """
-    from plait.model.view.metering import of_floating, of_port
+    from plait.model.view.metering import of_floating, of_port, of_router
 
+    owner_of = {Port.kind: of_port, FloatingAddress.kind: of_floating, Router.kind: of_router}
     limits = (await context.ask("limit_counters"))["limits"]
 
     def total(way: TrafficDirection, what: str) -> int | None:
-        owners = [(of_port if isinstance(each, Port) else of_floating)(each.id, way) for each in things]
+        owners = [owner_of[each.kind](each.id, way) for each in things]
         counts = [limits[owner][what] for owner in owners if owner in limits]
         return sum(counts) if counts else None
 

@@ -54,7 +54,7 @@ LIST = ListOf(
     Columns(
         ("name", "id", "vni", "interfaces", "routes"),
         if_any=("gateway",),
-        wide=("enabled", "multicast", "import_targets", "export_targets"),
+        wide=("enabled", "multicast", "import_targets", "export_targets", "qos"),
         spare=("id", "vni"),
     ),
     filters={"address": ("interfaces",)},

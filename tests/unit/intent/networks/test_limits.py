@@ -2,7 +2,7 @@
 
 from tests.unit.intent.outside import routed_out
 
-from plait.intent import Intent, IntentError, NotFound
+from plait.intent import Intent, NotFound
 from plait.intent.networks.qos import QosChange, QosTarget
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -41,11 +41,12 @@ async def test_networks_and_floating_addresses_are_limited_too(intent: Intent, r
     await intent.ports.delete("a")
     assert (await intent.floating.get("f")).qos == Qos(egress_kbit_s=1_000)
     assert (await limits.set(QosTarget.NETWORK, "ext", slow)).qos == Qos(egress_kbit_s=1_000)
-    await refused(
-        limits.set(QosTarget.FLOATING, "f", QosChange(dscp=1)),
-        IntentError,
-        "203.0.113.2 can't set a DSCP: set the DSCP",
+    assert (await limits.set(QosTarget.FLOATING, "f", QosChange(dscp=1))).qos == Qos(
+        egress_kbit_s=1000, dscp=1
     )
+    (router,) = await intent.routers.list()
+    await limits.set(QosTarget.ROUTER, router.name, slow)
+    assert (await intent.routers.set(router.id, title="kept")).qos == Qos(egress_kbit_s=1_000)
     await refused(limits.set(QosTarget.PORT, "nope", slow), NotFound, "there is no port 'nope'")
     await refused(limits.unset(QosTarget.FLOATING, "nope"), NotFound, "there is no floating IP 'nope'")
     for wrong in ((0, None), (1, 0), (MAX_KBIT_S + 1, None)):
