@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 from tests.trace import declared
 from tests.trace.scenes.scene import ENDPOINTS, TUNNELS, A, B, D, SceneEndpoint, U, switch, world
+from tests.trace.test_assignment import dhcp
 
 from plait.compile import compile_all
 from plait.flows import packet as packets
@@ -11,7 +12,8 @@ from plait.flows.address_numbers import mac_number, multicast_mac
 from plait.flows.flow import Flow
 from plait.flows.packet import Packet
 from plait.flows.trace import Answered, Delivered, Sent, Switch
-from plait.model.entities import AddressPair, Port, Subnet, Transport
+from plait.model.dhcp_options import turned_off
+from plait.model.entities import AddressPair, DhcpOption, FixedAddress, Port, Subnet, Transport
 from plait.model.flooding import FRAMES, RESERVED, is_within_pair
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change
@@ -108,3 +110,18 @@ def test_a_prefix_pair_takes_only_usable_addresses_of_subnets(address: str, is_t
     assert is_within_pair(asking, subnets, address, A.mac) is is_taken
     assert not is_within_pair(asking, subnets, address, B.mac)
     assert not is_within_pair(port, subnets, address, A.mac)
+
+
+@pytest.mark.parametrize(("options", "servers"), [((), []), ((turned_off(4),), [OTHER.ofport])])
+def test_an_open_port_whose_dhcp_is_off_asks_other_servers(
+    options: tuple[DhcpOption, ...], servers: list[int]
+) -> None:
+    view = world((*ENDPOINTS, OPEN, OTHER))
+    subnet = Subnet(id="leasing", name="leasing", network="red", prefix="10.0.0.0/24")
+    changes = [Change(Subnet, subnet.id, subnet)]
+    for end in (OPEN, OTHER):
+        fields = {"addresses": (FixedAddress(subnet.id, end.ip),), "dhcp_options": options}
+        port = replace(view.get(Port, end.name), has_unknown_addresses=True, **fields)
+        changes.append(Change(Port, port.id, port))
+    view.apply(renumber(view, view.apply(changes)))
+    assert reached(switch(compile_all(view)), OPEN.ofport, dhcp(OPEN)) == servers

@@ -46,7 +46,7 @@ from plait.flows.registers import NETWORK, OUT_PORT, POLICY
 from plait.flows.tables.admission import PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.tables.switching import CopiesTable, L2Table
-from plait.model.dhcp_options import turned_off
+from plait.model.dhcp_options import is_served
 from plait.model.entities import Network
 from plait.model.flooding import FRAMES, REQUESTS
 from plait.model.qos import TrafficDirection
@@ -192,12 +192,10 @@ def _dhcp_flows(lens: Lens, endpoint: ResolvedEndpoint, ofport: int) -> Iterator
     a second flow sends the requests from the port's own MAC to the agent instead.
     """
     yield ResolveTable.FLOODED_DHCP.flow(match(in_port=ofport, **TO_DHCP_SERVER), goto(Table.SERVICE))
-    dhcp_subnets = {
-        subnet.id for subnet in lens.subnets(endpoint.network) if subnet.dhcp and subnet.version == 4
-    }
     port = lens.port(endpoint.id)
-    if port is None or turned_off(4) in port.dhcp_options:
+    if port is None:
         return
+    dhcp_subnets = {subnet.id for subnet in lens.subnets(endpoint.network) if is_served(port, subnet)}
     if any(address.subnet in dhcp_subnets for address in port.addresses):
         from_port_mac = match(in_port=ofport, eth_src=mac_number(endpoint.mac), **TO_DHCP_SERVER)
         yield ResolveTable.OPEN_PORT_DHCP.flow(from_port_mac, to_agent(Punt.DHCP, DHCP_REQUEST_BYTES))

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from plait.model.entities import DhcpOption
+from plait.model.entities import DhcpOption, Port, Subnet
 
 SERVER_ID = {4: 54, 6: 2}
 """By IP version. Without a server's identifier there is no answer, so an empty one turns DHCP off."""
@@ -22,6 +22,12 @@ def turned_off(version: int) -> DhcpOption:
 
 def is_turned_off(option: DhcpOption) -> bool:
     return option.code == SERVER_ID[option.version] and not option.data
+
+
+def is_served(port: Port, subnet: Subnet) -> bool:
+    """Return whether Plait answers a port's DHCP requests for its IPv4 addresses in a subnet."""
+    is_off = turned_off(4) in (*subnet.dhcp_options, *port.dhcp_options)
+    return subnet.dhcp and subnet.version == 4 and not is_off
 
 
 def has_valid_size(option: DhcpOption) -> bool:

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 
 import msgspec
 
-from plait.model.dhcp_options import options_for, turned_off
+from plait.model.dhcp_options import is_served, options_for
 from plait.model.entities import Network, Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.routers import RouterInterface
@@ -105,12 +105,6 @@ def leases_of(
     if for_ipxe == leases:
         return usual
     return msgspec.structs.replace(usual, for_ipxe=msgspec.structs.replace(usual, leases=for_ipxe))
-
-
-def is_served(port: Port, subnet: Subnet) -> bool:
-    """Return whether Plait answers a port's DHCP requests for its IPv4 addresses in a subnet."""
-    is_off = turned_off(4) in (*subnet.dhcp_options, *port.dhcp_options)
-    return subnet.dhcp and subnet.version == 4 and not is_off
 
 
 def default_router(subnet: Subnet, interfaces: Iterable[RouterInterface]) -> str | None:
