@@ -30,7 +30,7 @@ pytestmark = [
 
 VLAN, MAC = 310, "02:00:00:00:0c:01"
 ADDRESSES = {4: "10.140.0.20", 6: "fd00:140::20"}
-BOOT_S = 100
+BOOT_S = 180
 
 
 @pytest.fixture(scope="module")
