@@ -49,7 +49,7 @@ QUESTIONS = (
 )
 _NEED_AN_AGENT = ("trace --live", "observe", "traffic")
 _COUNTED_IDS = Path(__file__).parent / "counted_ids"
-_ONLY_METERS = {"meters of the border", "floating qos", "meters of logs"}
+_ONLY_METERS = {"meters of the border", "floating qos", "router qos", "meters of logs"}
 _RANDOM = re.compile(r"\b(?:[0-9a-f]{8}){1,2}\b|\b02(?::[0-9a-f]{2}){5}\b")
 """Ids, and the MACs that follow from them: they depend on how many were drawn before."""
 
