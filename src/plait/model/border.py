@@ -30,7 +30,10 @@ class ForeignVtep(msgspec.Struct, frozen=True, gc=False):
 
 
 class ForeignMac(msgspec.Struct, frozen=True, gc=False):
-    """A machine in a shared network. `is_withdrawn`: `vtep` is only its last known place."""
+    """A machine in a shared network. `is_withdrawn`: `vtep` is only its last known place.
+
+    `sequence`: that of MAC mobility, which also decides between two machines with one address.
+    """
 
     segment: str
     mac: str
@@ -38,6 +41,7 @@ class ForeignMac(msgspec.Struct, frozen=True, gc=False):
     ips: tuple[str, ...] = ()
     targets: tuple[str, ...] = ()
     is_withdrawn: bool = False
+    sequence: int = 0
 
     @property
     def id(self) -> str:

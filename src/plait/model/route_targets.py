@@ -10,6 +10,11 @@ MAX_TARGETS = 500
 """More exported targets fit into no BGP message of 4,096 bytes, at 8 bytes each (RFC 4271, section 4)."""
 _PRIVATE_AS, _PRIVATE_NUMBERS = "65535", 1 << 31
 """No router has this AS (RFC 7300). The numbers are above all VNIs, because FRR imports *:VNI of any AS."""
+ANNOUNCES_ALL = f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS}"
+"""On a type 3 route: BGP has all addresses that this VTEP answers for, so it needs no ARP or ND request.
+
+It looks like a private target, which reflectors pass on, and which no router or older agent imports.
+"""
 
 
 def private_target(id: str) -> str:

@@ -14,6 +14,7 @@ from plait.lab.answering import TCP_PORT, Answering
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
+from plait.model.entities import AddressPair
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +70,48 @@ def test_equal_numbers_merge_nothing_until_both_share_and_then_addresses_stay_ap
     for side in (site, site._replace(lab=other)):
         side.wait_for("status", "in network 'both' is also behind VTEP")
     twin.delete()
+
+
+def shared(site: Site, other: Lab, number: int) -> str:
+    """Create a network in both clusters, with VNI `number`00 and the subnet 10.`number`.0.0/24."""
+    name = f"net{number}"
+    for side, pool in ((site.lab, "2-{0}.49"), (other, "50-{0}.99")):
+        prefix = f"10.{number}.0"
+        do(
+            side,
+            f"network create {name} --vni {number}00",
+            f"subnet create {prefix}.0/24 --network {name} --pool {prefix}.{pool.format(prefix)}",
+            f"network share {name} --target 65000:{number}00",
+        )
+    return name
+
+
+def test_a_request_finds_an_unknown_address_in_the_other_cluster(site: Site, other: Lab) -> None:
+    network = shared(site, other, 6)
+    ours = site.lab.endpoint("asker", network=network, host="h1")
+    theirs = other.endpoint("open", network=network, host="h3", address_pairs=(AddressPair("10.6.0.128/25"),))
+    wait_reaches(ours, theirs)
+    do(other, "port set open --unknown-addresses")
+    theirs.exec("ip", "address", "add", "10.6.0.200/32", "dev", "eth0")
+    eventually(partial(ours.reaches, "10.6.0.200"), "the address is found")
+
+
+def test_a_virtual_ip_moves_between_the_clusters_and_back(site: Site, other: Lab) -> None:
+    network, vip = shared(site, other, 7), "10.7.0.200"
+    pairs = (AddressPair(f"{vip}/32"),)
+    ours = site.lab.endpoint("primary", network=network, host="h1", address_pairs=pairs)
+    theirs = other.endpoint("standby", network=network, host="h3", address_pairs=pairs)
+    clients = (
+        site.lab.endpoint("near", network=network, host="h2"),
+        other.endpoint("far-off", network=network, host="h3"),
+    )
+    wait_reaches(*clients)
+    for owner in (ours, theirs, ours):
+        owner.exec("ip", "address", "add", f"{vip}/32", "dev", "eth0")
+        owner.exec("busybox", "arping", "-U", "-c", "1", "-I", "eth0", vip)
+        for client in clients:
+            eventually(partial(client.reaches, vip), f"{client.name} reaches {owner.name}")
+        owner.exec("ip", "address", "delete", f"{vip}/32", "dev", "eth0")
 
 
 def routed(lab: Lab, host: str, number: int) -> Endpoint:

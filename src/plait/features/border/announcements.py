@@ -3,22 +3,33 @@
 this host announces a new route of an address --> the foreign VTEPs, twice (RFC 5227, section 2.3)
 a foreign machine announces itself --> the guards in BORDER --> the agent --> this host's endpoints
 BGP gives a foreign address another MAC --> the same, from BORDER on
+an address moves into the cluster, or out of it --> this host's endpoints
 """
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
+from plait.agent.punts.endpoint_announcements import holder_of
 from plait.agent.punts.router_advertisements import PORTS_AT_ONCE, Send
 from plait.features.border.flows import foreign_flood_actions
-from plait.features.border.view import HOLDERS, foreign_holders, network_with_vni, own_addresses
+from plait.features.border.model import Border
+from plait.features.border.moves import foreign_owner
+from plait.features.border.view import (
+    HOLDERS,
+    foreign_holders,
+    network_with_vni,
+    own_addresses,
+    shared_network,
+)
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
+from plait.model.route_targets import has_private_target
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -29,7 +40,7 @@ from plait.wire.openflow.actions import output, resubmit
 
 _REPEAT_AFTER_S = 1.0
 _REMEMBERED = 20_000
-"""The foreign addresses whose last MAC is kept, and the packets that may wait."""
+"""The addresses whose last MAC is kept, and the packets that may wait."""
 
 
 class BorderAnnouncements(Part):
@@ -42,7 +53,7 @@ class BorderAnnouncements(Part):
         self._repeats: deque[tuple[float, int, set[str]]] = deque()
         self._last_macs: OrderedDict[str, str] = OrderedDict()
         self._wake = asyncio.Event()
-        engine.on_dirty(self._on_dirty, HOLDERS)
+        engine.on_dirty(self._on_dirty, HOLDERS, "station", "service")
 
     def punts(self) -> Mapping[Punt, PuntService]:
         return {Punt.FOREIGN_CLAIM: self._pass_inward}
@@ -70,7 +81,8 @@ class BorderAnnouncements(Part):
         if network is None or not (copies := foreign_flood_actions(lens, network.id)):
             return
         for own in own_addresses(view, network.id):
-            if own.ip in addresses and not foreign_holders(lens, network.id, own.ip):
+            rivals = foreign_holders(lens, network.id, own.ip)
+            if own.ip in addresses and all(has_private_target(rival.targets) for rival in rivals):
                 self._queue(encode_announcement(Announcement(own.mac, own.ip)), copies)
 
     def _pass_inward(self, punted: Punted) -> None:
@@ -82,27 +94,61 @@ class BorderAnnouncements(Part):
         if network is None or punted.table != Table.BORDER:
             return
         if any(span(subnet.prefix).covers(span(address)) for subnet in lens.subnets(network.id)):
-            ofports = lens.ofports_on(network.id)
-            for at in range(0, len(ofports), PORTS_AT_ONCE):
-                self._queue(punted.frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
+            self._send_inward(punted.frame, lens.ofports_on(network.id))
+
+    def _send_inward(self, frame: bytes, ofports: Sequence[int]) -> None:
+        for at in range(0, len(ofports), PORTS_AT_ONCE):
+            self._queue(frame, b"".join(map(output, ofports[at : at + PORTS_AT_ONCE])))
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         self._follow_bgp(key.id for key in dirty if key.kind == HOLDERS)
+        border = self._engine.view.get(Border, "")
+        if border is None or border.is_of_plane:  # There, foreign machines are endpoints like all others.
+            return
+        for key in dirty:
+            if key.kind == "lost":
+                self._follow_departure(*key.id.split("/"))
+        for key in dirty:
+            self._follow_arrival(key)
+
+    def _follow_departure(self, network: str, address: str, mac: str) -> None:
+        """Announce the foreign owner of an address that the cluster has lost, now or once BGP has one."""
+        view = self._engine.view
+        lens = Lens(view)
+        if shared_network(lens, network) is None or view.endpoint_at(network, address) is not None:
+            return
+        owner = foreign_owner(lens, network, address)
+        if owner is not None and owner.mac != mac:
+            # Not by BORDER, whose guard for this address may still be in the switch.
+            self._send_inward(encode_announcement(Announcement(owner.mac, address)), lens.ofports_on(network))
+        self._remember(f"{network}/{address}", mac if owner is None else owner.mac)
+
+    def _follow_arrival(self, key: Key) -> None:
+        """Announce the addresses of an endpoint or a service that last had another MAC."""
+        view = self._engine.view
+        if (holder := holder_of(view, key)) is None:
+            return
+        for address, mac in holder.macs.items():
+            if self._last_macs.pop(f"{holder.network}/{address}", mac) != mac:
+                others = [at for at in Lens(view).ofports_on(holder.network) if view.port_at(at) != key.id]
+                self._send_inward(encode_announcement(Announcement(mac, address)), others)
 
     def _follow_bgp(self, places: Iterable[str]) -> None:
         lens = Lens(self._engine.view)
         for place in places:
             id, address = place.split("/")
-            holders = foreign_holders(lens, id, address)
-            if len(holders) != 1:
+            if (owner := foreign_owner(lens, id, address)) is None:
                 continue
-            mac = holders[0].mac
+            mac = owner.mac
             if self._last_macs.pop(place, mac) != mac and (network := lens.network(id)) is not None:
                 as_foreign = NETWORK.set(network.vni) + resubmit(Table.BORDER)
                 self._queue(encode_announcement(Announcement(mac, address)), as_foreign)
-            self._last_macs[place] = mac
-            if len(self._last_macs) > _REMEMBERED:
-                self._last_macs.popitem(last=False)
+            self._remember(place, mac)
+
+    def _remember(self, place: str, mac: str) -> None:
+        self._last_macs[place] = mac
+        if len(self._last_macs) > _REMEMBERED:
+            self._last_macs.popitem(last=False)
 
     def _queue(self, frame: bytes, actions: bytes) -> None:
         self._packets.append((frame, actions))

@@ -16,14 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from plait.features.border.endings import Ending, endings_in
-from plait.features.border.model import BgpNeighbour
+from plait.features.border.model import HOLD_S, BgpNeighbour
 from plait.model.border import BGP_PORT
 from plait.model.messages import PlaitError
 from plait.net import programs, reexec, sockets
 from plait.net.files import read_secret, write_secret
 from plait.net.process_id import ProcessId
 
-HOLD_S = 9
 _STOP_S = 5.0
 
 

@@ -3,10 +3,15 @@
 They have only MACs and addresses: names and security groups stay inside the cluster.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
-from plait.features.border.view import own_addresses
+from plait.features.border.moves import outranking_sequence
+from plait.features.border.view import OwnAddress, own_addresses, stretching_routers
+from plait.model.flooding import REQUESTS
+from plait.model.route_targets import ANNOUNCES_ALL
 from plait.model.routers import router_mac
+from plait.model.view.lens import Lens
+from plait.model.view.records import ResolvedEndpoint
 from plait.model.view.view import View
 from plait.reach.evpn.routes import Distinguishers, FloodRoute, MacRoute, PrefixRoute, Route, Segment
 
@@ -21,8 +26,11 @@ def own_routes(
         addresses = [*own_addresses(view, id)]
         if segment.is_open and addresses:
             rd, vni, targets = distinguishers.of(segment.vni), segment.vni, segment.exports
-            yield FloodRoute(rd=rd, vni=vni, vtep=vtep, targets=targets)
-            for _, mac, ip, sequence in addresses:
+            marks = frozenset(() if _needs_requests(view, id) else (ANNOUNCES_ALL,))
+            yield FloodRoute(rd=rd, vni=vni, vtep=vtep, targets=targets | marks)
+            sequences = _sequences(Lens(view), id, addresses)
+            for _, mac, ip, _ in addresses:
+                sequence = sequences[mac]
                 yield MacRoute(rd=rd, vni=vni, vtep=vtep, targets=targets, mac=mac, ip=ip, sequence=sequence)
         for subnet in segment.routed:
             for prefix in {prefix for own in addresses if own.ip for prefix in subnet.prefixes(own.ip)}:
@@ -34,3 +42,22 @@ def own_routes(
                     prefix=prefix,
                     mac=router_mac(vtep),
                 )
+
+
+def _needs_requests(view: View, network: str) -> bool:
+    """Whether this host may answer for an address that it does not announce.
+
+    That is an address of a port with unknown addresses, or the gateway of a shared router.
+    """
+    endpoints = view.members("plugged in", network).values()
+    return bool(stretching_routers(Lens(view), network)) or any(
+        isinstance(endpoint, ResolvedEndpoint) and REQUESTS in endpoint.multicast for endpoint in endpoints
+    )
+
+
+def _sequences(lens: Lens, network: str, addresses: Iterable[OwnAddress]) -> dict[str, int]:
+    """Return one sequence for each MAC, because GoBGP refuses a route below another one of its MAC."""
+    sequences: dict[str, int] = {}
+    for _, mac, ip, sequence in addresses:
+        sequences[mac] = max(sequences.get(mac, 0), sequence, outranking_sequence(lens, network, ip))
+    return sequences

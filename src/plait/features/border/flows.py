@@ -7,6 +7,7 @@ cluster announces to its BGP neighbours. A host without a BGP neighbour has none
     BORDER        from a MAC or an address of this cluster --> drop
                   an ARP or ND request for an address on this host --> ANSWER
                   gratuitous ARP or an unsolicited neighbour advertisement --> the agent
+                  any other request --> L2, which copies it to the ports with unknown addresses
                   IP; ARP and ND replies from a MAC that BGP has announced --> BORDER_TO
     BORDER_TO     to a local endpoint --> L2 and its ingress rules; an ARP or ND reply --> DELIVER
                   to a shared router's own subnets --> ROUTE
@@ -31,6 +32,7 @@ from plait.apps.route import ecmp_route_flows
 from plait.apps.router_rules import QUOTED_BYTES, route_priorities
 from plait.apps.switch import ROUTER_ONLY_MATCHES
 from plait.features.border.model import Border
+from plait.features.border.moves import foreign_owner
 from plait.features.border.priorities import (
     InBorder,
     InBorderFlood,
@@ -69,6 +71,7 @@ from plait.flows.matches import (
     ARP_REPLY,
     ARP_REQUEST,
     IP_TYPES,
+    MULTICAST,
     SOLICITATION,
     Fields,
     from_vtep,
@@ -91,6 +94,7 @@ from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.entities import Network
 from plait.model.flooding import REQUESTS
 from plait.model.host_address import resolver_of
+from plait.model.route_targets import ANNOUNCES_ALL, has_private_target
 from plait.model.routers import router_mac, segment_between
 from plait.model.topology import span
 from plait.model.view.lens import Lens
@@ -146,6 +150,11 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     yield InBorder.OTHER_REQUEST.flow(match(**in_network, **ARP_REQUEST), report)
     yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ARP_REPLY, eth_dst=BROADCAST_MAC), report)
     yield InBorder.ANNOUNCEMENT.flow(match(**in_network, **ADVERTISEMENT, eth_dst=ALL_NODES_MAC), report)
+    if lens.group_number(id, REQUESTS) is not None:
+        for request, first in ((ARP_REQUEST, report), (SOLICITATION, b"")):
+            yield InBorder.FLOODED_REQUEST.flow(
+                match(**in_network, **request, **MULTICAST), instructions(first, goto(Table.L2))
+            )
 
 
 def router_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -242,7 +251,18 @@ def foreign_flood_actions(lens: Lens, id: str) -> bytes:
     Each VTEP with an EVPN type 3 (inclusive multicast) route gets a copy. Without such a VTEP, the result is
     empty.
     """
-    vteps = [foreign.vtep for foreign in foreign_vteps(lens, id) if foreign.floods]
+    return _copy_actions(lens, id, [foreign.vtep for foreign in foreign_vteps(lens, id) if foreign.floods])
+
+
+def request_flood_actions(lens: Lens, id: str) -> bytes:
+    """Return the same for an ARP or ND request, without the VTEPs that have announced all their addresses."""
+    if (border := lens.get(Border, "")) is not None and border.is_of_plane:
+        return foreign_flood_actions(lens, id)
+    vteps = (foreign for foreign in foreign_vteps(lens, id) if ANNOUNCES_ALL not in foreign.targets)
+    return _copy_actions(lens, id, [foreign.vtep for foreign in vteps if foreign.floods])
+
+
+def _copy_actions(lens: Lens, id: str, vteps: list[str]) -> bytes:
     if not vteps or (shared := shared_network(lens, id)) is None:
         return b""
     border, network = shared
@@ -328,7 +348,7 @@ def _request_flood_flows(lens: Lens, endpoint: ResolvedEndpoint) -> Iterator[Flo
     The flooding is rate limited. The agent gets a copy of each request, and so do the network's ports with
     unknown addresses.
     """
-    flood = foreign_flood_actions(lens, endpoint.network)
+    flood = request_flood_actions(lens, endpoint.network)
     if not flood or endpoint.ofport is None:
         return
     request_meter = meter_of_asker(endpoint.ofport)
@@ -363,7 +383,12 @@ def foreign_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
         apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT)
     )
     yield InL2.FOREIGN_MAC.flow(match(**in_network, eth_dst=mac), to_vtep)
-    for address in foreign.ips:
+    addresses = [address for address in foreign.ips if foreign_owner(lens, network.id, address) == foreign]
+    if has_private_target(foreign.targets) and any(":" in address for address in foreign.ips):
+        # Another cluster answers for this address without announcing it, and may get no request.
+        link_local = link_local_address(foreign.mac)
+        yield responder_flow(network.vni, link_local, responder_instructions(mac), InResolve.FOREIGN_ADDRESS)
+    for address in addresses:
         yield responder_flow(network.vni, address, responder_instructions(mac), InResolve.FOREIGN_ADDRESS)
         yield from foreign_next_hop_flows(
             lens, network.id, address, mac=foreign.mac, priority=InNeighbour.ANNOUNCED

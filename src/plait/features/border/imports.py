@@ -292,7 +292,7 @@ def _mac(segment: str, rivals: Collection[MacRoute], targets: tuple[str, ...]) -
     """A sticky route wins, then the highest sequence, then the lowest VTEP (RFC 7432, section 15)."""
     best = max(rivals, key=lambda route: (route.is_sticky, route.sequence, -int(ip_address(route.vtep))))
     ips = {route.ip for route in rivals if route.ip and route.vtep == best.vtep}
-    return ForeignMac(segment, best.mac, best.vtep, tuple(sorted(ips)), targets)
+    return ForeignMac(segment, best.mac, best.vtep, tuple(sorted(ips)), targets, sequence=best.sequence)
 
 
 def _prefix(segment: str, rivals: Collection[PrefixRoute], targets: tuple[str, ...]) -> ForeignPrefix:

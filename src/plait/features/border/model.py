@@ -9,6 +9,8 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Entity
 
+HOLD_S = 9
+"""A BGP session ends after so long without a message, and with it the neighbour's routes."""
 _LAST_ASN = 0xFFFFFFFE
 _RESERVED_ASNS = (23456, 65535)
 """Source: RFC 6793, section 9; RFC 7300."""

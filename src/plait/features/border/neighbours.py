@@ -15,7 +15,7 @@ from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.agent.punts.dispatch import Punted, PuntService
 from plait.agent.punts.router_advertisements import Send
-from plait.features.border.flows import foreign_flood_actions, link_local_address
+from plait.features.border.flows import link_local_address, request_flood_actions
 from plait.features.border.model import ForeignNeighbour
 from plait.features.border.view import network_with_vni, probe_mac, stretching_routers
 from plait.flows.address_numbers import mac_number
@@ -95,7 +95,7 @@ class ForeignNeighbours(Part):
             case SendQuery(mac=mac) if network is not None:
                 probe = encode_question(self._prober(where), where.address, to_mac=mac)
                 await self._send(
-                    probe, _to_mac(network.vni, mac) if mac else foreign_flood_actions(lens, network.id)
+                    probe, _to_mac(network.vni, mac) if mac else request_flood_actions(lens, network.id)
                 )
             case Pass(mac=mac, frame=frame) if network is not None:
                 await self._send(frame, _to_mac(network.vni, mac))

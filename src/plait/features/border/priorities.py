@@ -23,6 +23,9 @@ class InBorder(Priorities, table=Table.BORDER):
     """An ARP or ND request for a local endpoint, service or gateway gets its MAC, and goes to ANSWER."""
     FOREIGN_REPLY = Priority(300)
     """An ARP or ND reply from a MAC that BGP has announced goes to BORDER_TO."""
+    FLOODED_REQUEST = Priority(260)
+    """If the network has a port with unknown addresses, any other broadcast ARP or ND request goes to L2,
+    which copies it to such ports on this host. The agent gets a copy of ARP, as with `OTHER_REQUEST`."""
     OTHER_REQUEST = Priority(250)
     """Any other ARP request goes to the agent, which passes a gratuitous one to the network's local ports,
     and ignores ordinary ones."""
@@ -85,7 +88,7 @@ class InBorderSlot(Priorities, table=Table.BORDER_SLOT):
 class InBorderFlood(Priorities, table=Table.BORDER_FLOOD):
     REQUEST = Priority(100)
     """A local port's request passes the port's meter, and is copied to each foreign VTEP with an EVPN type 3
-    route."""
+    route, unless that VTEP has announced all its addresses."""
 
 
 class InExit(Priorities, table=Table.EXIT):

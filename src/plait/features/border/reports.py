@@ -46,7 +46,11 @@ def reports(view: View) -> dict[str, bytes]:
             segment=segment,
             host=view.host,
             vteps=tuple(foreign.vtep for foreign in foreign_vteps(lens, segment)),
-            macs=tuple(replace(machine, targets=()) for machine in macs if isinstance(machine, ForeignMac)),
+            macs=tuple(
+                replace(machine, targets=(), sequence=0)
+                for machine in macs
+                if isinstance(machine, ForeignMac)
+            ),
             prefixes=tuple(
                 replace(prefix, targets=())
                 for prefix in prefixes

@@ -136,6 +136,11 @@ class Session:
                 self._ledger.lost(route.key)
         return [route for route in announce if route.key in self._ledger.announced]
 
+    def sequence_of(self, mac: str, address: str) -> int | None:
+        """Return the highest sequence of this host's routes of a MAC; None unless one has the address."""
+        own = [route for route in self.table.of_mac(mac) if self.senders[route.key] in NAMELESS]
+        return max(route.sequence for route in own) if any(route.ip == address for route in own) else None
+
     def _outranking(self, route: Route) -> Route:
         if not isinstance(route, MacRoute):
             return route

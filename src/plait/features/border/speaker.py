@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
 from itertools import islice
-from time import process_time
+from time import monotonic, process_time
 from typing import Any
 
 from plait.agent.api.calls import NotNow
@@ -18,10 +18,11 @@ from plait.agent.driver import Driver
 from plait.agent.evpn_segments import network_segments, open_by_derived_target
 from plait.features.border import faults
 from plait.features.border.announcements import BorderAnnouncements
-from plait.features.border.daemon import HOLD_S, Daemon, DaemonUnusable
+from plait.features.border.daemon import Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
 from plait.features.border.imports import Imports, Scope, Underlay
-from plait.features.border.model import BgpNeighbour
+from plait.features.border.model import HOLD_S, BgpNeighbour
+from plait.features.border.moves import LastingDuplicates, given_up
 from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
@@ -41,7 +42,7 @@ from plait.retry import Retry
 from plait.store import keys
 from plait.store.follow import Changes, Full, follow
 from plait.store.kinds import object_at
-from plait.tasks import next_tick, until_one_ends
+from plait.tasks import next_tick, until_one_ends, wait_until
 
 MAX_LISTED = 2000
 """The routes of each neighbour that `plait bgp routes` reads beside the imported ones."""
@@ -77,6 +78,7 @@ class Speaker:
         self._imports = Imports(Scope({}, {}, Underlay("")), ())
         self._imported_from: Session | None = None
         self._overlaps: faults.Overlaps | None = None
+        self._duplicates = LastingDuplicates()
 
     async def run(self) -> None:
         """Run until cancelled. GoBGP goes on afterwards."""
@@ -160,7 +162,8 @@ class Speaker:
                 self._changed.set()
 
     async def _exchange(self, session: Session) -> None:
-        while await self._changed.wait():
+        while True:
+            await wait_until(self._changed, self._duplicates.deadline if session.has_table else None)
             self._changed.clear()
             if not session.has_table:
                 continue
@@ -211,13 +214,15 @@ class Speaker:
             is_complete=session is not None and session.is_complete, members=macs
         )
         self._engine.change(changes)
+        if session is not None:
+            self._engine.change(given_up(view, session.sequence_of))
         if self._overlaps is None or self._subnets_changed.is_set():
             self._subnets_changed.clear()
             self._overlaps = faults.Overlaps(view)
         self._overlaps.update(change.id for change in changes if change.type is ForeignPrefix)
         kinds = (
             self._unused_routes(),
-            faults.duplicates(view),
+            iter(self._duplicates.filter(faults.duplicates(view), monotonic())),
             faults.hidden_gateways(view),
             faults.doubtful_gateways(view),
             faults.other_default_routes(view),

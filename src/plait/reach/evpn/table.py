@@ -156,14 +156,17 @@ class Table:
         """Return the VTEPs that announce a MAC with one of `targets`."""
         return frozenset(vtep for target in targets for vtep in self._vteps.get(target, ()))
 
+    def of_mac(self, mac: str) -> Iterable[MacRoute]:
+        """Return the routes of a MAC, in all networks."""
+        return self._by_mac.get(mac, {}).values()
+
     def next_sequence(self, mac: str, vtep: str) -> int:
         """Return the sequence by which `vtep` takes over `mac` from any owner (RFC 7432, 15).
 
         GoBGP refuses a sequence lower than the highest that it has received, in any network: so all networks
         count.
         """
-        routes = self._by_mac.get(mac, {}).values()
-        return max((route.sequence + (route.vtep != vtep) for route in routes), default=0)
+        return max((route.sequence + (route.vtep != vtep) for route in self.of_mac(mac)), default=0)
 
     def endpoints(self, network: str, segment: Segment, mac: str, vteps: Vteps) -> tuple[Endpoint, ...]:
         """Return the owner of `mac` in `network`: one port, on one host or, while it moves, on several."""

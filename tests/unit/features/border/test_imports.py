@@ -117,7 +117,9 @@ def test_routes_of_another_vrf_get_one_notice_and_a_wrong_vni_stays_a_fault(
 
 def test_a_mac_is_behind_the_vtep_with_the_highest_sequence() -> None:
     moved = replace(OF_RACK, rd="2:1", vtep="192.0.2.51", sequence=1, ip="")
-    assert machines(imported(OF_RACK, moved))[0] == ForeignMac("web", MAC, moved.vtep, (), (*TARGET,))
+    assert machines(imported(OF_RACK, moved))[0] == ForeignMac(
+        "web", MAC, moved.vtep, (), (*TARGET,), sequence=1
+    )
 
 
 def test_a_withdrawn_mac_keeps_its_place_until_its_vtep_leaves_or_a_member_has_it() -> None:
