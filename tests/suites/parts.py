@@ -140,6 +140,7 @@ def machines() -> Iterator[Part]:
             "controllers",
             "relays",
             "direct",
+            "bgp",
             "openstack",
             "containers",
             "shapes",
