@@ -25,7 +25,7 @@ from plait.operations.operation import examples
 from plait.operations.results import Columns, tabulated
 
 LAB_VARIABLE = "PLAIT_LAB"
-_DEMOS = ("compose", "controllers", "evpn", "swarm")
+_DEMOS = ("bgp", "compose", "controllers", "evpn", "swarm")
 """The demo NAME has a module `plait.lab.demo.demo_NAME` with `main(lab_name)`, and a row in scripts/demo."""
 
 _which = click.option(

@@ -1,4 +1,4 @@
-"""The demo of EVPN, and its lab."""
+"""The demos of EVPN, and their lab."""
 
 import pytest
 from tests.lab.border.conftest import wait_reaches
@@ -11,8 +11,9 @@ from plait.lab.lab import Lab
 pytestmark = pytest.mark.slow
 
 
-def test_all_claims_of_the_demo_hold() -> None:
-    assert run(["lab", "demo", "evpn", "--name", lab_name()]) == 0
+@pytest.mark.parametrize("topic", ["evpn", "bgp"])
+def test_all_claims_of_the_demo_hold(topic: str) -> None:
+    assert run(["lab", "demo", topic, "--name", lab_name()]) == 0
 
 
 def test_lab_up_builds_a_rack_that_a_user_can_join() -> None:
