@@ -49,8 +49,8 @@ watch_api() { # $1: hosts, whose clients ping the address of the service api unt
 report_move() { # $1: the new host of api, $2: the hosts of watch_api
     local host started first_reply
     started=$(on "$1" <<<"date -d \$(docker inspect -f '{{.State.StartedAt}}' shop-api-1) +%s.%N")
-    first_reply="awk -F '[][]' '/bytes from/ { if (\$2 < $started) { last = \$2; next }
-        printf \"%.2f s after its start, and %.1f s after the last reply\", \$2 - $started, \$2 - last; exit }' api"
+    first_reply="awk -F '[][]' '/bytes from/ { if (last && \$2 - last > gap) gap = \$2 - last; last = \$2 }
+        last > $started { printf \"%.2f s after its start, and had no reply for %.1f s\", last - $started, gap; exit }' api"
     for host in $2; do
         eventually "$host" "$first_reply | grep ."
         say "the client on $host reached api on $1 $(on "$host" <<<"systemctl stop api; $first_reply")"
