@@ -7,6 +7,9 @@ CONFIRM               REPLY: Success, or NotOnLink unless all are the port's own
 RELEASE, DECLINE      REPLY: Success
 INFORMATION-REQUEST   REPLY with options
 for another server, or with what must not be in it (section 16): nothing
+
+Section 16 has a server discard what names another server. But a RENEW, RELEASE or DECLINE of the port's own
+address is answered whichever server it names, because Plait has replaced the server that leased the address.
 """
 
 import ipaddress
@@ -74,7 +77,7 @@ def answer(assignment: Assignment, message: Message, *, mac: bytes, source: byte
         Datagram(assignment.server_mac, mac, assignment.server, source, SERVER_PORT, CLIENT_PORT, payload)
     )
     return Dhcpv6Outcome(
-        frame, _declined(assignment, message) if message.kind == Dhcpv6MessageType.DECLINE else ()
+        frame, _own_addresses(assignment, message) if message.kind == Dhcpv6MessageType.DECLINE else ()
     )
 
 
@@ -92,7 +95,9 @@ def _is_valid(assignment: Assignment, message: Message) -> bool:
     if message.kind in _WITHOUT_SERVER:
         return message.client_id is not None and message.server_id is None
     if message.kind in _WITH_SERVER:
-        return message.client_id is not None and message.server_id == assignment.duid
+        is_inherited = message.kind != Dhcpv6MessageType.REQUEST and _own_addresses(assignment, message)
+        is_ours = message.server_id == assignment.duid or (message.server_id is not None and is_inherited)
+        return message.client_id is not None and bool(is_ours)
     if message.kind == Dhcpv6MessageType.INFORMATION_REQUEST:
         return message.server_id in (None, assignment.duid) and not message.associations
     return False
@@ -180,7 +185,8 @@ def _unbound(assignment: Assignment, message: Message) -> Iterator[bytes]:
             yield encode_association(association, encode_status(Status.NO_BINDING))
 
 
-def _declined(assignment: Assignment, message: Message) -> tuple[bytes, ...]:
+def _own_addresses(assignment: Assignment, message: Message) -> tuple[bytes, ...]:
+    """Return the port's addresses that the message names."""
     requested = {address for each in message.associations for address in each.addresses}
     return tuple(each.address for each in assignment.addresses if each.address in requested)
 

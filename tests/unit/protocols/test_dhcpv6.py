@@ -110,6 +110,7 @@ def status(options: bytes) -> Status | None:
         (asked(Dhcpv6MessageType.REQUEST, na(OWN), server=SERVER), Dhcpv6MessageType.REPLY),
         (asked(Dhcpv6MessageType.REQUEST, na(STALE), server=SERVER), Dhcpv6MessageType.REPLY),
         (asked(Dhcpv6MessageType.RENEW, na(OWN), server=SERVER), Dhcpv6MessageType.REPLY),
+        (asked(Dhcpv6MessageType.RENEW, na(OWN), server=b"a former server"), Dhcpv6MessageType.REPLY),
         (asked(Dhcpv6MessageType.REBIND, na(OWN, SECOND)), Dhcpv6MessageType.REPLY),
     ],
     ids=[
@@ -120,6 +121,7 @@ def status(options: bytes) -> Status | None:
         "request one",
         "request another",
         "renew",
+        "renew with a former server",
         "rebind",
     ],
 )
@@ -240,6 +242,8 @@ def test_dhcpv6_information_request_gets_the_requested_options() -> None:
         asked(Dhcpv6MessageType.SOLICIT, na(), client_id=None),
         asked(Dhcpv6MessageType.REQUEST, na()),
         asked(Dhcpv6MessageType.REQUEST, na(), server=b"somebody else"),
+        asked(Dhcpv6MessageType.REQUEST, na(OWN), server=b"somebody else"),
+        asked(Dhcpv6MessageType.RENEW, na(STALE), server=b"somebody else"),
         asked(Dhcpv6MessageType.RENEW, na(OWN)),
         asked(Dhcpv6MessageType.REBIND, na(OWN), server=SERVER),
         asked(Dhcpv6MessageType.CONFIRM, na(OWN), server=SERVER),
