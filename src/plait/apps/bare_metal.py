@@ -63,7 +63,8 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     for request in _REQUESTS:
         yield ClassifyTable.BARE_METAL_REQUEST.flow(match(**from_machine, **request), copy_to_port)
     router_macs = (interface.mac for interface in lens.interfaces_on(network.id))
-    for local_mac in sorted({SERVICES_MAC, dhcp_server_mac(network.id), *router_macs}):
+    former_macs = (server.mac for subnet in lens.subnets(network.id) for server in subnet.former_servers)
+    for local_mac in sorted({SERVICES_MAC, dhcp_server_mac(network.id), *router_macs, *former_macs}):
         real_mac, alias_mac = mac_number(local_mac), mac_number(mac_of(f"{id}/{local_mac}"))
         # Router advertisements name the real MAC, and so does a cache from before the machine had its port.
         for destination_mac in (alias_mac, real_mac):

@@ -3,6 +3,8 @@
 This applies to guests that have a tenant (`Port.tenant`), such as a cloud's VMs, except for bare-metal
 machines. The resolver answers queries for the names of other ports, and hands all other queries back to the
 switch. It knows a guest by its alias, and receives the intercepted queries at the UDP port `DETOUR_PORT`.
+While a subnet without DNS servers has a former metadata server, as after OVN, the queries to all servers are
+intercepted, because guests' leases name servers that Plait does not know.
 
     RESOLVE   a UDP query to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
     HOST      a response, from UDP port 53 --> the guest, like any other response (`host_services.py`)
@@ -13,7 +15,7 @@ agent. While the resolver has a query, the label of a conntrack entry stores the
 UDP ports of that entry are `DETOUR_PORT`, so a guest causes only one entry for each server.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from plait.apps.host_services import aliases, dns_meter_id, to_services_actions
 from plait.flows.actions import set_address
@@ -27,6 +29,7 @@ from plait.flows.tables.admission import HostTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.flows.zones import nat_zone
 from plait.model import checks
+from plait.model.entities import FormerRole, Subnet
 from plait.model.policy import Protocol
 from plait.model.view.lens import Lens
 from plait.wire.openflow.actions import (
@@ -44,6 +47,8 @@ from plait.wire.openflow.actions import (
 from plait.wire.openflow.oxm import match
 
 _DNS_PORT = 53
+_ANY_SERVER = ("0.0.0.0/1", "128.0.0.0/2", "192.0.0.0/3", "2000::/3", "fc00::/7")
+"""All addresses except those for multicast, the broadcast, and the link-local ones of IPv6."""
 _IS_DETOURED = 1 << 16
 """The flag in the register DETOURED for an intercepted DNS query that the host's resolver did not answer.
 
@@ -55,9 +60,8 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that intercept the DNS queries of the local guest `id` for the host's resolver.
 
     The port must have a tenant, and not be a bare-metal machine. The flows match unfragmented UDP queries to
-    the DNS servers that are configured for the network's subnets. The resolver answers for the names of other
-    ports, and hands all other queries back. Further flows restore those and send them to their original
-    server.
+    the network's DNS servers. The resolver answers for the names of other ports, and hands all other queries
+    back. Further flows restore those and send them to their original server.
     """
     port = lens.port(id)
     if port is None or port.tenant is None or port.is_bare_metal:
@@ -65,8 +69,7 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     guest, services = lens.endpoint(id), lens.host_services()
     if guest is None or guest.ofport is None or not (services and services.ofport and services.has_names):
         return
-    configured_servers = {server for subnet in lens.subnets(port.network) for server in subnet.dns}
-    servers = sorted(filter(_can_answer_as, configured_servers))
+    servers = _intercepted_servers(lens.subnets(port.network))
     save_next_hop = ct(move("eth_dst", "ct_label", 48), commit=True, zone=nat_zone(guest.ofport))
     for address, alias in aliases(guest):
         if not (
@@ -90,6 +93,13 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
             )
             yield ResolveTable.GUEST_DNS_QUERY.flow(query_match, to_resolver)
         yield from _returned_query_flows(guest.ofport, guest.mac_of(address), address, alias)
+
+
+def _intercepted_servers(subnets: Sequence[Subnet]) -> Sequence[str]:
+    """Return the addresses or prefixes of the DNS servers whose queries pass the host's resolver first."""
+    if any(subnet.former_addresses(FormerRole.METADATA) and not subnet.dns for subnet in subnets):
+        return _ANY_SERVER
+    return sorted(filter(_can_answer_as, {server for subnet in subnets for server in subnet.dns}))
 
 
 def _can_answer_as(server: str) -> bool:

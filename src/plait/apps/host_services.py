@@ -44,7 +44,7 @@ from plait.flows.registers import NETWORK, OUT_PORT
 from plait.flows.tables.admission import ClassifyTable, HostTable, PortSecurityTable
 from plait.flows.tables.local_replies import ResolveTable
 from plait.model.entities import Network
-from plait.model.host_address import RESOLVERS, checked_from, link_local, resolver_of
+from plait.model.host_address import RESOLVERS, checked_from, dns_addresses, link_local, resolver_of
 from plait.model.host_uplink import DNS_CLIENT, GATEWAY_MAC, PHYSICAL
 from plait.model.policy import Protocol
 from plait.model.services import Backend, HealthCheck, Service
@@ -104,20 +104,19 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows that answer ARP, ND and pings for the host services' addresses in the network `id`.
 
     Each subnet has one such address: its resolver address, which is usually the gateway address. A subnet
-    without a resolver address uses the host's link-local address instead. The flows exist while the network
-    has a local port, even if it has no router. ARP and ND requests from an uplink are dropped.
+    without a resolver address uses the host's link-local address instead. The addresses of former servers
+    are answered, too, each with that server's MAC. The flows exist while the network has a local port, even
+    if it has no router. ARP and ND requests from an uplink are dropped.
     """
     network = lens.network(id) if lens.takes_part(id) else None
     services = lens.host_services() if network is not None else None
     if services is None or network is None:
         return
     subnets = lens.subnets(id)
-    addresses = {resolver for subnet in subnets if (resolver := resolver_of(network, subnet)) is not None}
-    addresses |= {
-        link_local(version=subnet.version) for subnet in subnets if resolver_of(network, subnet) is None
-    }
-    mac = mac_number(services.mac)
-    for address in sorted(addresses):
+    macs = {server.address: mac_number(server.mac) for subnet in subnets for server in subnet.former_servers}
+    for subnet in subnets:
+        macs[resolver_of(network, subnet) or link_local(version=subnet.version)] = mac_number(services.mac)
+    for address, mac in sorted(macs.items()):
         yield responder_flow(
             network.vni, address, responder_instructions(mac), ResolveTable.HOST_SERVICES_ADDRESS
         )
@@ -351,16 +350,14 @@ def _dns_query_flows(
     """Yield the flows that apply `query_instructions` to an endpoint's queries to the host's DNS resolver.
 
     The queries have the source `address`, and one of the UDP or TCP matches in `protocols`. Their destination
-    is the resolver address of any subnet of the endpoint's network, or an address that the resolver has in
-    all networks: one of `RESOLVERS`, or the host's IPv6 link-local address.
+    is the resolver address or a former server of any subnet of the endpoint's network, or an address that the
+    resolver has in all networks: one of `RESOLVERS`, or the host's IPv6 link-local address.
     """
     assert endpoint.ofport is not None
     network = lens.network(endpoint.network)
-    resolvers = (
-        [] if network is None else [resolver_of(network, subnet) for subnet in lens.subnets(network.id)]
-    )
+    resolvers = [] if network is None else list(dns_addresses(network, lens.subnets(network.id)))
     resolvers += (link_local(version=6), *RESOLVERS)
-    for resolver in sorted({ip for ip in resolvers if ip and version_of(ip) == version_of(address)}):
+    for resolver in sorted({ip for ip in resolvers if version_of(ip) == version_of(address)}):
         query_match = {**_source_match(endpoint.ofport, address), **prefix_match(resolver, "dst")}
         for protocol in protocols:
             yield ResolveTable.DNS_QUERY.flow(match(**query_match, **protocol), query_instructions)

@@ -317,6 +317,31 @@ class HostRoute(msgspec.Struct, frozen=True, gc=False):
             raise Invalid(f"next hop {self.next_hop} and route {self.destination} have different IP versions")
 
 
+class FormerRole(StrEnum):
+    """The service that endpoints expect at the address of a former server."""
+
+    DNS = "dns"
+    """DHCP, DNS and perhaps the metadata, as from dnsmasq."""
+    METADATA = "metadata"
+    """Only the metadata, while the switch answered for neighbours' names at any DNS server, as with OVN."""
+
+
+class FormerServer(msgspec.Struct, frozen=True, gc=False):
+    """A DHCP, DNS or metadata server that Plait has replaced, and that endpoints' leases still name.
+
+    Each host answers at its `address` with its `mac`, so endpoints' neighbour caches stay valid.
+    Plait's own leases also work with that server, so it can return.
+    """
+
+    address: str
+    mac: str
+    role: FormerRole
+
+    def __post_init__(self) -> None:
+        checks.address(self.address, "former server")
+        checks.mac(self.mac)
+
+
 class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     """A prefix of a network. `gateway` is reserved, and may lie outside `prefix`.
 
@@ -327,7 +352,8 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     host answers DNS queries; None: the gateway's, if there is one. `pool`: the first and last address of the
     range from which ports get free addresses; None: the whole prefix. `physical`: the only physical network
     of several that carries the prefix, so that external routers route between them; None: all. `ipam`:
-    another system that assigns its addresses, such as Neutron. Plait then chooses none itself.
+    another system that assigns its addresses, such as Neutron. Plait then chooses none itself. That system
+    also reserves the addresses of `former_servers`.
     """
 
     kind: ClassVar[str] = "subnet"
@@ -352,6 +378,7 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     physical: str | None = None
     ipam: str | None = None
     has_gateway_port: bool = False
+    former_servers: tuple[FormerServer, ...] = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -388,6 +415,10 @@ class Subnet(Titled, frozen=True, kw_only=True, gc=False):
     def needs_schema(self) -> int:
         """An agent that does not know `has_gateway_port` would answer at that port's address."""
         return 5 if self.has_gateway_port else 1
+
+    def former_addresses(self, role: FormerRole) -> tuple[str, ...]:
+        """Return the addresses of the former servers that have this role."""
+        return tuple(server.address for server in self.former_servers if server.role is role)
 
     @property
     def port_gateway(self) -> str | None:

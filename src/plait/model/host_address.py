@@ -1,6 +1,6 @@
 """The address at which endpoints reach their own host, which serves DNS and sends health checks there."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Subnet
@@ -48,6 +48,14 @@ def resolver_of(network: Network, subnet: Subnet) -> str | None:
     """
     is_ours = network.physical is None and not subnet.has_gateway_port
     return subnet.resolver or (subnet.gateway if is_ours else None)
+
+
+def dns_addresses(network: Network, subnets: Iterable[Subnet]) -> Iterator[str]:
+    """Yield the addresses of a network at which the host answers DNS: resolvers' and former servers'."""
+    for subnet in subnets:
+        if (resolver := resolver_of(network, subnet)) is not None:
+            yield resolver
+        yield from (server.address for server in subnet.former_servers)
 
 
 def checked_from(address: str, network: Network, subnets: Iterable[Subnet], service: Service | None) -> str:

@@ -8,7 +8,7 @@ from ipaddress import IPv4Network
 import msgspec
 
 from plait.model.dhcp_options import is_served, options_for
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import FormerRole, Network, Port, Subnet
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.routers import RouterInterface
 from plait.protocols.identity import FALLBACK_SERVER, service_mac
@@ -145,7 +145,8 @@ def _lease(
         of_host = router, *(dns for dns in subnet.dns if dns in (LINK_LOCAL_V4, subnet.resolver))
         far = (own for own in of_host if ipaddress.IPv4Address(own) not in IPv4Network(subnet.prefix))
         router, on_link = None, (*on_link, *far)
-    elif router is not None:
+    elif router is not None and not subnet.former_addresses(FormerRole.METADATA):
+        # If a former metadata server returns, it answers on the link, and not behind the router.
         on_link = ()
     if LINK_LOCAL_V4 in subnet.dns and (subnet.has_gateway_port or port.tenant is not None):
         on_link = (*on_link, LINK_LOCAL_V4)

@@ -2,9 +2,12 @@
 
 import msgspec
 
-from plait.model.entities import Network, Subnet
+from plait.model.entities import FormerRole, Network, Subnet
 from plait.model.host_address import any_resolver, resolver_of
 from plait.model.view.lens import Lens
+
+_MAX_RESOLVERS = 3
+"""glibc and musl use no more servers than these."""
 
 
 def with_resolvers(lens: Lens, network: Network, *, for_guest: bool = False) -> tuple[Subnet, ...]:
@@ -17,8 +20,8 @@ def with_resolvers(lens: Lens, network: Network, *, for_guest: bool = False) -> 
     if services is None or not services.has_names or (network.physical is not None and not for_guest):
         return subnets
     return tuple(
-        msgspec.structs.replace(subnet, dns=(resolver,))
-        if not subnet.dns and (resolver := _resolver(network, subnet)) is not None
+        msgspec.structs.replace(subnet, dns=resolvers)
+        if not subnet.dns and (resolvers := _resolvers(network, subnet))
         else subnet
         for subnet in subnets
     )
@@ -42,6 +45,12 @@ def as_offered(lens: Lens, network: Network, *, for_guest: bool = False) -> tupl
         else subnet
         for subnet in with_resolvers(lens, network, for_guest=for_guest)
     )
+
+
+def _resolvers(network: Network, subnet: Subnet) -> tuple[str, ...]:
+    """Return the host's own address, and then those of former DNS servers, which work if these return."""
+    addresses = _resolver(network, subnet), *subnet.former_addresses(FormerRole.DNS)
+    return tuple(filter(None, addresses))[:_MAX_RESOLVERS]
 
 
 def _resolver(network: Network, subnet: Subnet) -> str | None:

@@ -168,7 +168,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines.add("lacks_host_uplink")
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
-    of_engines |= {"tenant"}  # Of Neutron's ports.
+    of_engines |= {"tenant", "former_servers"}  # Of Neutron's ports and subnets.
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
     of_engines |= {
         "is_retired",

@@ -93,7 +93,7 @@ from plait.flows.registers import (
 from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.entities import Network
 from plait.model.flooding import REQUESTS
-from plait.model.host_address import resolver_of
+from plait.model.host_address import dns_addresses
 from plait.model.route_targets import ANNOUNCES_ALL, has_private_target
 from plait.model.routers import router_mac, segment_between
 from plait.model.topology import span
@@ -141,8 +141,7 @@ def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield from spoofing_guard_flows(
             lens, network, [interface.mac], [interface.address, link_local_address(interface.mac)]
         )
-    resolvers = (resolver_of(network, subnet) for subnet in lens.subnets(id))
-    yield from spoofing_guard_flows(lens, network, [], filter(None, resolvers))
+    yield from spoofing_guard_flows(lens, network, [], dns_addresses(network, lens.subnets(id)))
     in_network = NETWORK.is_(network.vni)
     for marker in _MARKER_MACS:
         yield InBorder.FORGED.flow(match(**in_network, eth_src=marker), b"")

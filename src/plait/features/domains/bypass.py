@@ -9,7 +9,7 @@ from plait.model.dhcp_options import options_for
 from plait.model.docker import is_of_docker
 from plait.model.entities import Port, Subnet
 from plait.model.faults import Fault, FaultKind
-from plait.model.host_address import LINK_LOCAL_V6, RESOLVERS, resolver_of
+from plait.model.host_address import LINK_LOCAL_V6, RESOLVERS, dns_addresses
 from plait.model.view.lens import Lens
 
 KINDS = frozenset({"domain rules", "ports of group", "port", "subnet"})
@@ -44,7 +44,7 @@ def _causes(lens: Lens, port: Port) -> Iterator[tuple[str, str]]:
     if (network := lens.network(port.network)) is None:
         return
     subnets, own = lens.subnets(network.id), {each.subnet for each in port.addresses}
-    ours = {*RESOLVERS, LINK_LOCAL_V6, *(resolver_of(network, each) for each in subnets)}
+    ours = {*RESOLVERS, LINK_LOCAL_V6, *dns_addresses(network, subnets)}
     for subnet in (each for each in subnets if each.id in own):
         server, setting = _first_server(port, subnet)
         if server is not None and server not in ours:

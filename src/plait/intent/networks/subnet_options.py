@@ -6,12 +6,14 @@ from plait.intent.ports.dhcp_options import check_options
 from plait.model import checks, spelling
 from plait.model.addresses import is_reserved
 from plait.model.checks import Invalid
-from plait.model.entities import DhcpOption, HostRoute, Ipv6Mode, Subnet
+from plait.model.entities import DhcpOption, FormerServer, HostRoute, Ipv6Mode, Subnet
 
 MAX_SERVERS = 8
 MAX_SEARCH = 16
 MAX_ROUTES = 24
 """So that all of it fits into a packet."""
+MAX_FORMER_SERVERS = 16
+"""Each costs every local endpoint of the network two flows."""
 FIRST_ADDRESS = "first"
 """As a gateway: the first address of the prefix, where it is large enough to spare one."""
 
@@ -30,6 +32,7 @@ class EndpointSettings(TypedDict, total=False):
     dhcp_options: tuple[DhcpOption, ...]
     resolver: str | None
     has_gateway_port: bool
+    former_servers: tuple[FormerServer, ...]
 
 
 def fields(settings: EndpointSettings) -> dict[str, Any]:
@@ -61,6 +64,10 @@ def check(subnet: Subnet) -> None:
     checks.at_most(MAX_SERVERS, subnet.ntp, "NTP servers", owner)
     checks.at_most(MAX_SEARCH, subnet.search, "search domains", owner)
     checks.at_most(MAX_ROUTES, subnet.routes, "routes", owner)
+    checks.at_most(MAX_FORMER_SERVERS, subnet.former_servers, "former servers", owner)
+    for server in subnet.former_servers:
+        if checks.ip(server.address) not in checks.prefix(subnet.prefix):
+            raise Invalid(f"former server {server.address} lies outside {subnet.prefix}", "leave it out")
     way_out = f"name it in a subnet of IPv{10 - subnet.version}"
     for address in (*subnet.dns, *subnet.ntp):
         if checks.ip(address).version != subnet.version:
