@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 from neutron import manager, server
 from neutron.common import config as neutron_config
+from neutron_lib.context import get_admin_context
 from oslo_config import cfg
 
 from plait.cluster.member_store import MemberStore
@@ -16,12 +17,21 @@ from plait.store.api import StoreError
 from plait_neutron import sync
 from plait_neutron.l3.floating import unserved_warnings
 from plait_neutron.sync.audit import Audit
+from plait_neutron.sync.former_leases import former_ports
 from plait_neutron.sync.neutron import Neutron
 from plait_neutron.sync.report import differences, reason
 from plait_neutron.sync.unsupported import unsupported
 
 DIFFERS = 1
 """Exit code: Neutron and Plait differ."""
+
+_config_files = click.option(
+    "--config-file",
+    "files",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Neutron's configuration; repeatable [default: as neutron-server].",
+)
 
 
 @click.group()
@@ -32,26 +42,36 @@ def main() -> None:
 @main.command("sync")
 @click.option("--check", is_flag=True, help="List the differences and change nothing.")
 @click.option("--strict", is_flag=True, help="Also fail for warnings: objects that Plait does not carry out.")
-@click.option(
-    "--config-file",
-    "files",
-    multiple=True,
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Neutron's configuration; repeatable [default: as neutron-server].",
-)
+@_config_files
 def sync_command(*, check: bool, strict: bool, files: tuple[Path, ...]) -> None:
     """Synchronize Plait's store with Neutron's database. The API servers also do this every few minutes."""
+    _load_neutron(files)
+    try:
+        remaining = asyncio.run(_sync(check=check, strict=strict))
+    except StoreError as error:
+        raise click.ClickException(str(error)) from None
+    sys.exit(DIFFERS if remaining else 0)
+
+
+@main.command("former-ports")
+@_config_files
+def former_ports_command(*, files: tuple[Path, ...]) -> None:
+    """List the DHCP and metadata ports of the former back end that only old leases need.
+
+    You can delete them once every guest has renewed its lease. Ports that have to stay are reported apart.
+    """
+    _load_neutron(files)
+    for id, use in former_ports(get_admin_context()).items():
+        click.echo(id if use is None else f"keep port {id}: {use}", err=use is not None)
+
+
+def _load_neutron(files: tuple[Path, ...]) -> None:
     neutron_config.register_common_config_options()
     neutron_config.init([], default_config_files=[str(file) for file in files] or server._get_config_files())
     logging.disable(logging.WARNING)
     manager.init()
     if "network" not in sync.worker.kinds:
         raise click.UsageError("Neutron does not use Plait: set [ml2] mechanism_drivers = plait")
-    try:
-        remaining = asyncio.run(_sync(check=check, strict=strict))
-    except StoreError as error:
-        raise click.ClickException(str(error)) from None
-    sys.exit(DIFFERS if remaining else 0)
 
 
 async def _sync(*, check: bool, strict: bool) -> int:

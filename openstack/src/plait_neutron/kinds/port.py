@@ -22,7 +22,13 @@ from plait.intent.closing import closed_group
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs
-from plait.intent.ports.port_spec import MAX_POLICY_GROUPS, PortSettings, check_counts, check_policy
+from plait.intent.ports.port_spec import (
+    MAX_ALIASES,
+    MAX_POLICY_GROUPS,
+    PortSettings,
+    check_counts,
+    check_policy,
+)
 from plait.intent.ports.port_status import port_statuses
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -248,6 +254,7 @@ def port_of(row: Row) -> PluggedPort:
     groups = row["security_groups"] or [CLOSED]
     if row.get("log_group") and len(groups) < MAX_POLICY_GROUPS:
         groups = [*groups, row["log_group"]]
+    names = _host_names(row)
     port = PluggedPort(
         id=row["id"],
         name=row["id"],
@@ -271,7 +278,8 @@ def port_of(row: Row) -> PluggedPort:
         # As with ML2/OVN, where such ports answer ARP and ND themselves.
         has_unknown_addresses=not served_by
         and (not is_secured or any(each.address is None for each in asked)),
-        hostname=_hostname(row),
+        hostname=names[0] if names else None,
+        aliases=names[1 : 1 + MAX_ALIASES],
         dhcp_options=known_options(row.get("extra_dhcp_opts") or ()),
         qos=row.get("limits"),
         enabled=row["admin_state_up"],
@@ -419,14 +427,15 @@ def _device(row: Row) -> str | None:
     return f"{constants.TAP_DEVICE_PREFIX}{row['id']}"[:length]
 
 
-def _hostname(row: Row) -> str | None:
-    """Return the host name for DHCP: the port's own, or one like `host-10-0-0-5`."""
-    for assigned in row.get("dns_assignment") or ():
-        return str(assigned["hostname"])
-    for fixed in row["fixed_ips"]:
-        address = str(fixed["ip_address"])
-        return "host-" + address.replace(".", "-").replace(":", "-")
-    return None
+def _host_names(row: Row) -> tuple[str, ...]:
+    """Return the port's own DNS name, or else one like `host-10-0-0-5` for each address, as dnsmasq has.
+
+    The first is the host name of DHCP, so IPv4 comes first. An address that ends in `::` gives no valid name.
+    """
+    assigned = {each["ip_address"]: each["hostname"] for each in row.get("dns_assignment") or ()}
+    addresses = sorted((each["ip_address"] for each in row["fixed_ips"]), key=lambda each: ":" in each)
+    names = (assigned.get(each) or "host-" + each.replace(".", "-").replace(":", "-") for each in addresses)
+    return tuple(name for name in dict.fromkeys(names) if not name.endswith("-"))
 
 
 def _ordered(addresses: Iterable[FixedAddress]) -> tuple[FixedAddress, ...]:

@@ -19,7 +19,7 @@ from plait.intent.networks.subnets import make_subnet
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DhcpOption, HostRoute, Ipv6Mode, Network, Subnet
-from plait_neutron.kinds import claims
+from plait_neutron.kinds import claims, former_servers
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
 from plait_neutron.kinds.network import NOT_OUTSIDE, NetworkKind
@@ -45,29 +45,34 @@ class SubnetKind(Kind[Subnet]):
     depends_on = ("network",)
 
     def versions(self, context: Context) -> dict[str, Hashable]:
-        """Return versions with that of the network, and with whether a machine is the gateway."""
+        """Return versions with the network's, whether a machine is the gateway, and the former ports."""
         networks, of_machines = NetworkKind().versions(context), claims.gateways_of_machines(context)
         with db_api.CONTEXT_READER.using(context):
             of = dict(context.session.query(self.model.id, self.model.network_id).all())
-        own = super().versions(context)
-        return {id: (each, networks.get(of.get(id, "")), id in of_machines) for id, each in own.items()}
+        former = former_servers.read(context)
+        return {
+            id: (own, networks.get(of.get(id, "")), id in of_machines, former.get(id))
+            for id, own in super().versions(context).items()
+        }
 
     def depending(self, context: Context, kind: str, rows: Mapping[str, Row]) -> Iterable[str]:
         return [id for row in rows.values() for id in row["subnets"]]
 
     def read(self, context: Context, ids: Collection[str]) -> Iterable[Row]:
-        """Return subnets, each with its `network`, the `physical` one that its segment is on, and whether
-        it `has_machine_as_gateway`."""
+        """Return subnets, each with its `network`, the `physical` one that its segment is on, whether it
+        `has_machine_as_gateway`, and its `former_ports`."""
         subnets = list(super().read(context, ids))
         of = {"id": list({subnet["network_id"] for subnet in subnets})}
         networks = {each["id"]: each for each in directory.get_plugin().get_networks(context, filters=of)}
         physicals = physicals_of(context, networks)
         inside = [id for id, each in networks.items() if not each.get("router:external")]
         of_machines = claims.gateways_of_machines(context, inside)
+        former = former_servers.read(context, ids)
         return [
             {
                 **subnet,
                 "has_machine_as_gateway": subnet["id"] in of_machines,
+                "former_ports": former.get(subnet["id"], ()),
                 "network": networks[subnet["network_id"]],
                 "physical": physicals.get(subnet.get("segment_id")),
             }
@@ -87,6 +92,9 @@ class SubnetKind(Kind[Subnet]):
         return msgspec.structs.replace(
             subnet, id=row["id"], title=title(row), physical=row["physical"], ipam=IPAM
         )
+
+    def left_out(self, row: Row) -> Iterable[str]:
+        return former_servers.left_out(row)
 
     def needs(self, row: Row) -> Iterable[Ref]:
         return [Ref("network", row["network_id"])]
@@ -163,6 +171,7 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
     settings = EndpointSettings(
         domain=cfg.CONF.dns_domain.rstrip(".") or None,
         dns=tuple(each for each in dns if checks.ip(each).version == version),
+        former_servers=former_servers.servers_of(row),
         routes=tuple(
             HostRoute(each["destination"], each["nexthop"])
             for each in row["host_routes"]
@@ -194,7 +203,7 @@ def _own_domain(network: Row) -> str | None:
 
 def _ipv6_mode(row: Row, network: Network) -> Ipv6Mode:
     """Return how endpoints get their address. On a physical network another router may advertise it."""
-    mode = row["ipv6_ra_mode"]
+    mode = row["ipv6_ra_mode"] or former_servers.dhcpv6_mode(row)
     if network.physical is not None:
         mode = mode or row["ipv6_address_mode"]
     return _IPV6_MODES.get(mode, Ipv6Mode.OFF) if row["enable_dhcp"] else Ipv6Mode.OFF

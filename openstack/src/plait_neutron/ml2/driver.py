@@ -16,7 +16,7 @@ from oslo_config import cfg
 
 from plait.model.segments import segment_of
 from plait_neutron import config, sync
-from plait_neutron.kinds import bare_metal, claims, racks
+from plait_neutron.kinds import bare_metal, claims, former_servers, racks
 from plait_neutron.kinds.address_group import AddressGroupKind
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.network import NOT_ROUTED, TUNNELS, NetworkKind
@@ -136,6 +136,8 @@ class PlaitMechanismDriver(api.MechanismDriver):
         trunk = context.current.get("trunk_details") or {"sub_ports": ()}
         sync.changed("port", context.current["id"], *(each["port_id"] for each in trunk["sub_ports"]))
         states = [each for each in (context.current, context.original) if each]
+        for former in (each for each in states if each["device_owner"] in former_servers.ROLES):
+            sync.changed("subnet", *(each["subnet_id"] for each in former["fixed_ips"]))
         if len({_claim(each) for each in states}) == len(states):
             values = {value for each in states for value in claims.values_of(each)}
             claims.changed(get_admin_context(), context.current["network_id"], values)
