@@ -92,7 +92,8 @@ class ResolveTable(TableDeclaration, table=Table.RESOLVE):
     """A request from the uplink for an address of the host services is dropped, because every host would
     answer it."""
     HOST_SERVICES_ADDRESS = Priority(95)
-    """A request for an address of the host services gets their MAC, and goes to ANSWER."""
+    """A request for an address of the host services gets their MAC, or that of the former server whose
+    address it is, and goes to ANSWER."""
     ADDRESS_CONFLICT = Priority(90)
     """On a physical network, another machine's ARP request from one of this host's addresses, unless a higher
     flow answers it, goes to the agent, which withholds the address."""
