@@ -143,14 +143,16 @@ def not_started(name: str) -> Iterator[Neutron]:
 
 
 @contextmanager
-def running_on_ovn(name: str, *, hosts: int = 2) -> Iterator[tuple[Cloud, LabOvn]]:
+def running_on_ovn(
+    name: str, *, hosts: int = 2, with_metadata: bool = False
+) -> Iterator[tuple[Cloud, LabOvn]]:
     """Yield a cloud as `running` does, on OVN. No host has an agent of Plait."""
     with _parts(name, hosts) as (lab, database, ear):
         ovn = LabOvn(lab, without_uplink=[COMPUTE])
         neutron = Neutron(
             lab.directory, lab.journal, neutron_options(lab, database, ear.url, _without_users(lab))
         )
-        neutron.override(on_ovn(ovn))
+        neutron.override(on_ovn(ovn, with_metadata=with_metadata))
         neutron.migrate()
         neutron.run()
         yield Cloud(lab, database, neutron, ear, neutron.connect()), ovn
@@ -176,7 +178,7 @@ def running_with_users(name: str, first: Options | None = None) -> Iterator[tupl
 def _parts(name: str, hosts: int = 2) -> Iterator[tuple[Lab, Database, nova.Nova]]:
     with ExitStack() as stack:
         lab = stack.enter_context(Lab.up(name, hosts=hosts, store="etcd", outside=True))
-        ear = stack.enter_context(nova.running(lab.host("h1")))
+        ear = stack.enter_context(nova.running(lab.host(COMPUTE if hosts > 2 else "h1")))
         database = Database(lab.directory, lab.journal)
         database.start()
         stack.callback(keep_logs, lab.directory)

@@ -56,6 +56,12 @@ class Database:
             connection.cursor().execute(f"CREATE DATABASE {name} CHARACTER SET utf8mb4")
         return f"mysql+pymysql://root@localhost/{name}?charset=utf8mb4&unix_socket={self._socket}"
 
+    def execute(self, name: str, statement: str) -> None:
+        """Run a statement in the database `name`."""
+        with pymysql.connect(unix_socket=str(self._socket), user="root", database=name) as connection:
+            connection.cursor().execute(statement)
+            connection.commit()
+
     def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
         process = self._journal.process(_NAME)
         if process is None:

@@ -50,9 +50,13 @@ class Neutron(ApiServer):
         files = {"OS_NEUTRON_CONFIG_FILES": ";".join(self._files)}
         self.start({"OS_NEUTRON_CONFIG_DIR": str(self.directory), **files})
 
-    def check(self) -> None:
+    def check(self, *options: str) -> None:
         """Compare all of Neutron with all of Plait. Raises CommandError that names what differs."""
-        run([str(BIN / "plait-neutron"), "sync", "--check", *self.config])
+        run([str(BIN / "plait-neutron"), "sync", "--check", *options, *self.config])
+
+    def former_ports(self) -> list[str]:
+        """Return the ids of the former back end's ports that can be deleted."""
+        return run([str(BIN / "plait-neutron"), "former-ports", *self.config]).split()
 
     def connect(self) -> Proxy:
         """Return a client that may do everything, for a Neutron without Keystone."""

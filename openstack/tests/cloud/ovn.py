@@ -5,7 +5,7 @@ from tests.cloud.api_server import Options
 from tests.support.daemons.ovn import LabOvn
 
 
-def on_ovn(ovn: LabOvn) -> Options:
+def on_ovn(ovn: LabOvn, *, with_metadata: bool = False) -> Options:
     return {
         "DEFAULT": {"service_plugins": "ovn-router,port_forwarding,qos,trunk"},
         "ml2": {
@@ -19,5 +19,6 @@ def on_ovn(ovn: LabOvn) -> Options:
             "ovn_nb_connection": f"unix:{ovn.north}",
             "ovn_sb_connection": f"unix:{ovn.south}",
             "dns_servers": FAR_V4,
+            "ovn_metadata_enabled": with_metadata,
         },
     }
