@@ -84,6 +84,22 @@ def test_dhclient_renews_rebinds_and_releases(
 
 
 @pytest.mark.slow
+def test_dhclient_renews_the_lease_of_a_former_server(
+    network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
+) -> None:
+    client = endpoint(network(), "h1")
+    bare(client)
+    with dhclient(client, tmp_path, "-6") as running:
+        ours = running.until("BOUND6")["new_dhcp6_server_id"]
+    former = "0:3:0:1:fa:16:3e:0:0:2"
+    lease = re.sub(r"renew \d+;", "renew 2;", (tmp_path / "leases").read_text().replace(ours, former))
+    (again := tmp_path / "again").mkdir()
+    with dhclient(client, again, "-6", lease=lease) as running:
+        renewed = running.until("RENEW6")
+    assert (renewed["old_dhcp6_server_id"], renewed["new_dhcp6_server_id"]) == (former, ours)
+
+
+@pytest.mark.slow
 def test_dhcpcd_does_what_the_advertisement_says(
     network: MakeNetwork, endpoint: MakeEndpoint, tmp_path: Path
 ) -> None:
