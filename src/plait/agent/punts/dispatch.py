@@ -40,7 +40,7 @@ class Punted(msgspec.Struct, frozen=True, gc=False):
     `next_hop_v6`: its next hop, as a number. `icmp_mtu_bytes`: the MTU noted from an error
     (`apps/nat_exceptions.py`). `ct_mark`: the mark of its connection. `question`: the register
     QUESTION of a packet that waits. `vtep`: the far end of the tunnel that it came from, if any.
-    `registers`: the name and value of each register that is not 0.
+    `registers`: the name and value of each register that is not 0, and of the tunnel's key.
     """
 
     ofport: int
@@ -166,7 +166,8 @@ def _decode_punt(packet: PacketIn) -> Punted:
 
 
 def _is_register(name: str) -> bool:
-    return name.startswith("reg") or name == ICMP_MTU.field
+    """The tunnel's key counts, because later tables drop packets from the border by it."""
+    return name.startswith("reg") or name in (ICMP_MTU.field, "tun_id")
 
 
 def _vtep(metadata: Mapping[str, object]) -> str:

@@ -8,6 +8,8 @@
 The second kind needs no packet. So it also finds a further next hop of an ECMP route, and one that only
 packets from an external network need.
 
+In a network that is shared by EVPN, the border asks its own neighbours meanwhile, and sends the error.
+
 A packet goes on in NEIGHBOUR with the registers that it had, so it is neither counted nor translated twice,
 and the receiver's security groups judge it as any other. A packet of over 1,232 bytes is lost,
 because the agent gets only as much as an ICMP error quotes.
@@ -16,9 +18,10 @@ Source: RFC 1812, section 3.3.2; RFC 4861, section 7.2.2.
 """
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from time import monotonic
 from typing import NamedTuple
@@ -66,15 +69,26 @@ class _Target(NamedTuple):
     address: str
 
 
+_Answer = bytes | Onward | None
+
+
+class _Held(NamedTuple):
+    """`actions`: those that the packet still needs before NEIGHBOUR. `error` returns the sender's error."""
+
+    punted: Punted
+    actions: bytes
+    error: Callable[[], _Answer]
+
+
 @dataclass(slots=True)
 class _Resolution:
-    """An address that is requested. Each packet has the actions that it still needs before NEIGHBOUR."""
+    """An address that is requested."""
 
     interface: RouterInterface
     ofport: int
     due_at: float
     requests_left: int = REQUESTS_FOR_PACKET
-    packets: list[tuple[Punted, bytes]] = field(default_factory=list)
+    packets: list[_Held] = field(default_factory=list)
 
 
 class NextHops(ConnectionPart):
@@ -88,23 +102,29 @@ class NextHops(ConnectionPart):
         self._wake = asyncio.Event()
         engine.on_dirty(lambda dirty: self._check_routes(), "routes", "next hop", "ofport", "port")
 
-    def answer(self, punted: Punted) -> bytes | Onward | None:
+    def answer(self, punted: Punted) -> _Answer:
         """Hold a packet whose next hop a port may hold, or return its ICMP error. Raises MalformedMessage."""
-        view = self._engine.view
-        hop, actions = _missing_hop(view, punted)
+        return self._hold(punted, partial(answer_with, self._engine.view, IcmpError.NO_HOST, punted))
+
+    def answer_without_error(self, punted: Punted) -> _Answer:
+        """As `answer`, for a packet whose next hop may also be a foreign machine."""
+        return self._hold(punted, lambda: None)
+
+    def _hold(self, punted: Punted, error: Callable[[], _Answer]) -> _Answer:
+        hop, actions = _missing_hop(self._engine.view, punted)
         if hop is None or hop.address is None:
-            return answer_with(view, IcmpError.NO_HOST, punted)
+            return error()
         target = _Target(hop.interface.network, hop.address)
         if self._is_resolved(target):
             return _onward(punted, actions)
         if target not in self._resolutions:
             of_port = sum(other.ofport == punted.ofport for other in self._resolutions.values())
             if of_port >= MAX_OF_PORT or len(self._resolutions) >= MAX_ADDRESSES:
-                return answer_with(view, IcmpError.NO_HOST, punted)
+                return error()
             self._resolutions[target] = _Resolution(hop.interface, punted.ofport, due_at=0.0)
             self._wake.set()
         packets = self._resolutions[target].packets
-        packets[:] = [*packets, (punted, actions)][-MAX_PACKETS:]
+        packets[:] = [*packets, _Held(punted, actions, error)][-MAX_PACKETS:]
         return None
 
     def answerable(self) -> list[Onward]:
@@ -112,7 +132,8 @@ class NextHops(ConnectionPart):
         resolved = [
             self._resolutions.pop(each) for each in list(self._resolutions) if self._is_resolved(each)
         ]
-        return [onward for each in resolved for packet in each.packets if (onward := _onward(*packet))]
+        packets = (held for each in resolved for held in each.packets)
+        return [onward for held in packets if (onward := _onward(held.punted, held.actions))]
 
     def switch_connected(self) -> None:
         self._check_routes()
@@ -140,8 +161,8 @@ class NextHops(ConnectionPart):
                 )
                 yield request, NETWORK.set(network.vni) + resubmit(Table.L2)
             else:
-                for punted, _ in self._resolutions.pop(target).packets:
-                    yield from _error(view, punted)
+                for held in self._resolutions.pop(target).packets:
+                    yield from _error(held)
         if self._routes_due_at is not None and now >= self._routes_due_at:
             requests = list(_route_requests(view))
             self._routes_due_at = now + ROUTE_PAUSE_S if requests else None
@@ -250,13 +271,13 @@ def _onward(punted: Punted, actions: bytes) -> Onward | None:
     return Onward(punted.frame, registers + actions + resubmit(Table.NEIGHBOUR), punted.ofport or CONTROLLER)
 
 
-def _error(view: View, punted: Punted) -> Iterator[tuple[bytes, bytes]]:
+def _error(held: _Held) -> Iterator[tuple[bytes, bytes]]:
     with suppress(MalformedMessage):
-        error = answer_with(view, IcmpError.NO_HOST, punted)
+        error = held.error()
         if isinstance(error, Onward):
             yield error.frame, error.actions
         elif error:
-            yield error, reply_actions(Punt.NO_HOST, error, punted.ofport)
+            yield error, reply_actions(Punt.NO_HOST, error, held.punted.ofport)
 
 
 def _is_v6(punted: Punted) -> bool:

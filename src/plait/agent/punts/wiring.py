@@ -88,6 +88,7 @@ class PacketServices(Part):
             Punt.TTL_EXPIRED: partial(answer_with, engine.view, IcmpError.TIME_EXCEEDED),
             Punt.NO_ROUTE: partial(answer_with, engine.view, IcmpError.NO_ROUTE),
             Punt.NO_HOST: self._next_hops.answer,
+            Punt.FOREIGN_HOP: self._next_hops.answer_without_error,
             Punt.NO_PORT: partial(answer_with, engine.view, IcmpError.NO_PORT),
             Punt.MEMBERSHIP: after_learning(reported),
             Punt.DHCP: dhcp.answer_v4,

@@ -99,7 +99,8 @@ class ForeignNeighbours(Part):
                 )
             case Pass(mac=mac, frame=frame) if network is not None:
                 await self._send(frame, _to_mac(network.vni, mac))
-            case Unreachable(frame=frame):
+            # If an endpoint has replied instead, `agent/punts/next_hops.py` has delivered the packet.
+            case Unreachable(frame=frame) if self._engine.view.endpoint_at(*where) is None:
                 with suppress(MalformedMessage):
                     await self._send_error(lens, where, frame)
 
