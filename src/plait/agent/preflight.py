@@ -14,7 +14,7 @@ from plait.model.messages import Message
 from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.stream import Unreachable
 from plait.store import keys
-from plait.store.api import StoreError
+from plait.store.api import StoreError, split_notices
 from plait.store.open import open_store, split_url, without_password
 from plait.tasks import closed_after
 from plait.wire.ovsdb.operations import OvsdbError
@@ -63,7 +63,8 @@ async def _check_store(url: str) -> str:
         if url.startswith("sqlite:") and not _has_file(url):
             return f"{url} will be created"
         await store.get([keys.STORE_IDENTITY])
-        if problems := await store.problems():
+        problems, _ = split_notices(await store.problems())
+        if problems:
             raise _Problem("; ".join(problems))
     return f"{without_password(url).partition('?')[0]} answers"
 

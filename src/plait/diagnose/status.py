@@ -54,7 +54,7 @@ from plait.model.entities import KERNEL_FORWARDS, Host, PortState, Problem
 from plait.model.faults import Fault
 from plait.model.membership import Admission
 from plait.store import keys, screened
-from plait.store.api import Store
+from plait.store.api import Store, split_notices
 from plait.store.follow import reread
 from plait.store.identity import HeldHost
 from plait.store.reads import readable
@@ -338,7 +338,12 @@ async def overview(store: Store) -> Overview:
         *await floating_problems(store, floating.items, known, held.keys()),
         *publication_problems(published.items, known, ports, held.keys()),
     )
-    notices = (*ports.notices, *await pool_notices(store, pool))
+    store_problems, store_limits = split_notices(await store.problems())
+    notices = (
+        *(fault_kinds.STORE_LIMIT.quoting(line).of("store", "") for line in store_limits),
+        *ports.notices,
+        *await pool_notices(store, pool),
+    )
     is_split = any(problem.code == fault_kinds.SPLIT.code for problem in reported)
     hosts = (_host_overview(states[name], held.get(name), ports) for name in sorted(states))
     newest_copy = _host_to_recover_on(holding, members)
@@ -347,7 +352,7 @@ async def overview(store: Store) -> Overview:
             replace(host, is_split=is_split, newest_copy=newest_copy, acceptances=acceptances)
             for host in hosts
         ),
-        problems=await store.problems(),
+        problems=store_problems,
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),

@@ -14,6 +14,12 @@ HOST_FAILURES = ("host-unreachable", "host-dead", "agent-down")
 STORE = FaultKind(
     "store-degraded", "the store reports a problem, such as a lost member", "see docs/how-to/etcd.md"
 )
+STORE_LIMIT = FaultKind(
+    "store-limit",
+    "the store's driver reports a limit of its database, such as that it can lose data at a restart",
+    "see docs/reference/stores.md",
+    is_notice=True,
+)
 NO_HOST = FaultKind("no-host", "no host is known", "start an agent, or 'plait lab up' to try things out")
 UNREADABLE_ADMISSION = FaultKind(
     "admission-unreadable",

@@ -105,6 +105,13 @@ class Batch(msgspec.Struct, frozen=True):
     changes: tuple[Change, ...]
 
 
+class Notice(str):
+    """A line of `Store.problems` that names a limit of the database, which no setting removes.
+
+    `plait status` lists it, and the cluster still counts as healthy.
+    """
+
+
 class StoreError(PlaitError):
     """The store or its configuration has a problem; the message names the remedy."""
 
@@ -205,12 +212,21 @@ class Store(Reader, Protocol):
         ...
 
     async def problems(self) -> tuple[str, ...]:
-        """Return the problems to solve before writes fail: one line each, with the remedy."""
+        """Return the problems to solve before writes fail: one line each, with the remedy.
+
+        A line may be a `Notice`.
+        """
         ...
 
     async def close(self) -> None:
         """Close connections and files; watches end. Leases are left to expire."""
         ...
+
+
+def split_notices(lines: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the problems and the notices among the lines of `Store.problems`."""
+    problems = tuple(line for line in lines if not isinstance(line, Notice))
+    return problems, tuple(str(line) for line in lines if isinstance(line, Notice))
 
 
 class Driver(Store, Protocol):

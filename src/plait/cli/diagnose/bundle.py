@@ -27,7 +27,7 @@ from plait.diagnose.bundle.redaction import Redactor
 from plait.input_file import read_text
 from plait.net import programs
 from plait.store import keys
-from plait.store.api import Snapshot, StoreError
+from plait.store.api import Snapshot, StoreError, split_notices
 from plait.store.open import split_url
 from plait.store.url import PASSWORD_VARIABLE
 
@@ -95,6 +95,7 @@ class _BundleParts:
         self._session = session
         self._stored: Snapshot | None = None
         self._problems: Sequence[str] = ()
+        self._notices: Sequence[str] = ()
         self._documents: dict[str, Any] = {}
         self._texts: dict[str, str] = {}
         self._missing: dict[str, str] = {}
@@ -127,6 +128,7 @@ class _BundleParts:
                 revision=self._stored.revision,
                 records=kept,
                 problems=tuple(map(redactor.text, self._problems)),
+                notices=tuple(map(redactor.text, self._notices)),
                 left_out=left_out,
             )
         members = {
@@ -141,7 +143,8 @@ class _BundleParts:
             store = self._session.open_store()
             try:
                 async with asyncio.timeout(PATIENCE_S):
-                    self._problems = tuple(map(str, await store.problems()))
+                    problems, self._notices = split_notices(await store.problems())
+                    self._problems = tuple(map(str, problems))
                     self._stored = await store.snapshot(keys.ROOT)
             finally:
                 await store.close()

@@ -22,7 +22,7 @@ import msgspec
 
 from plait.model import formats
 from plait.model.messages import Message
-from plait.store.api import Compare, Revision, Store, StoreError, Write
+from plait.store.api import Compare, Notice, Revision, Store, StoreError, Write
 from plait.store.memory import MemoryStore
 
 T = TypeVar("T")
@@ -47,11 +47,12 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoreCopy(msgspec.Struct, frozen=True, kw_only=True):
-    """A store's records and `problems`. `left_out`: the number of its other records, by kind."""
+    """A store's records, `problems` and `notices`. `left_out`: the number of its other records, by kind."""
 
     revision: int
     records: dict[str, str]
     problems: tuple[str, ...] = ()
+    notices: tuple[str, ...] = ()
     left_out: dict[str, int] = {}
 
 
@@ -142,7 +143,8 @@ class Recording:
 class _RecordedStore(MemoryStore):
     def __init__(self, stored: StoreCopy) -> None:
         super().__init__()
-        self._problems, revision = stored.problems, Revision(max(1, stored.revision))
+        self._problems = (*stored.problems, *map(Notice, stored.notices))
+        revision = Revision(max(1, stored.revision))
         self._contents.restore(
             revision, ((key, text.encode(), revision, None) for key, text in stored.records.items())
         )

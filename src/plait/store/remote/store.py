@@ -29,11 +29,13 @@ from plait.store.api import (
     Driver,
     LeaseId,
     LeaseLost,
+    Notice,
     Revision,
     Snapshot,
     StoreError,
     StoreUnavailable,
     Write,
+    split_notices,
 )
 from plait.store.interest import Watch
 from plait.store.limits import check_commit, check_get, check_ttl
@@ -139,7 +141,12 @@ class RemoteStore(Driver):
 
     async def problems(self) -> tuple[str, ...]:
         async def named(connection: Connection) -> list[str]:
-            return [f"{connection.name}: {problem}" for problem in await connection.problems()]
+            problems, notices = split_notices(await connection.problems())
+            name = connection.name
+            return [
+                *(f"{name}: {line}" for line in problems),
+                *(Notice(f"{name}: {line}") for line in notices),
+            ]
 
         return (*await self._ask(named), *await unreachable(self._servers))
 
