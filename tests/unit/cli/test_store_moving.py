@@ -1,5 +1,8 @@
 """`plait store dump`, `load`, `copy` and `reopen`."""
 
+import sqlite3
+from contextlib import closing
+
 import pytest
 
 
@@ -25,6 +28,33 @@ def test_a_dump_is_private_and_loads_only_whole_and_into_an_empty_store(plait, r
     plait.ok("store", "load", str(file), "--store", new)
     assert plait.ok("port", "list", "--store", new).out == plait.ok("port", "list").out
     plait.ok("audit", "--store", new)
+
+
+def test_no_rollback_replaces_a_dump_only_by_a_later_one_of_the_same_store(plait, refused, new, tmp_path):
+    file, older = tmp_path / "backup", tmp_path / "older.db"
+    dump = ("store", "dump", "--no-rollback", str(file))
+    plait.ok("store", "dump", str(tmp_path / "first"))
+    plait.ok("store", "load", str(tmp_path / "first"), "--store", new)  # That gives it an identity.
+    plait.ok(*dump, "--store", new)
+    plait.ok(*dump, "--store", new)
+    with closing(sqlite3.connect(tmp_path / "new.db")) as source, closing(sqlite3.connect(older)) as target:
+        source.backup(target)
+    plait.ok("port", "delete", "web-1", "--store", new)
+    plait.ok(*dump, "--store", new)
+    good = file.read_text()
+    assert "web-1" not in good
+    refused(*dump, "--store", f"sqlite://{older}", says="has gone back from revision")
+    for number in range(9):  # The other store is further than the dump.
+        plait.ok("group", "create", f"group{number}")
+    refused(*dump, says="was emptied, restored or replaced")
+    assert file.read_text() == good
+    plait.ok("store", "dump", str(file))
+
+
+def test_no_rollback_needs_a_file_that_is_absent_or_a_dump(plait, refused, new):
+    for file in ("-", "/dev/null"):
+        refused("store", "dump", "--no-rollback", file, code=2, says="name a regular file")
+    refused("store", "dump", "--no-rollback", str(plait.file), says="is not a dump")
 
 
 def test_a_copied_store_refuses_writes_until_it_is_reopened(plait, refused, new):

@@ -43,14 +43,29 @@ class Reopened(TypedDict):
 
 @local_command("plait store dump plait.dump")
 @click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True))
-def dump(session: Session, file: str) -> None:
+@click.option(
+    "--no-rollback",
+    "refuses_rollback",
+    is_flag=True,
+    help="Fail, and keep FILE, if the store was emptied, restored or replaced since FILE was written.",
+)
+def dump(session: Session, file: str, refuses_rollback: bool) -> None:
     """Write a backup of all projects to FILE [default: standard output].
 
     The backup is a consistent snapshot of a running store, and can be loaded into any database. It contains
     keys and the user data of guests, so only its owner may read the file.
     """
+    if refuses_rollback and (file == "-" or (Path(file).exists() and not Path(file).is_file())):
+        raise click.UsageError(f"--no-rollback can't read an earlier dump from {file!r}: name a regular file")
     session.refuse_missing_store()
+    # The file is read first, because another command may write a later dump meanwhile.
+    earlier = _earlier_dump(file) if refuses_rollback else None
     backup = _with_stores(session, transfer.dump, session.store_url)
+    if earlier is not None and (reason := backup.rollback_from(earlier)):
+        raise click.ClickException(
+            f"{file!r} is kept, because the store {reason} since that dump: "
+            "load the file into an empty store, or rename it if the store is right"
+        )
     if file == "-":
         click.echo(dump_file.encode(backup), nl=False)
         return
@@ -151,6 +166,16 @@ def _with_stores(session: Session, work: Callable[..., Awaitable[R]], *urls: str
             return await work(*stores)
 
     return session.wait(call())
+
+
+def _earlier_dump(file: str) -> dump_file.Dump | None:
+    """Return the dump in a file; None if there is no file. Raises StoreError if it is no whole dump."""
+    try:
+        return dump_file.decode(Path(file).read_bytes(), repr(file))
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise click.ClickException(f"{file!r} can't be read, {error.strerror}: name another file") from None
 
 
 def _replace(path: Path, content: bytes) -> None:

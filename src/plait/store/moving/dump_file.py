@@ -1,6 +1,6 @@
 """A backup as JSON lines: a header, then one record a line, sorted by key.
 
-    {"plait_dump":1,"store":"<identity>","records":2,"sha256":"…"}
+    {"plait_dump":1,"store":"<identity>","records":2,"sha256":"…","revision":17}
     {"key":"plait/v1/…","text":"…"}
     {"key":"plait/v1/…","base64":"…"}
 
@@ -24,10 +24,19 @@ T = TypeVar("T")
 
 
 class Dump(NamedTuple):
-    """The portable records of the store that has the identity `store`."""
+    """The portable records of the store that has the identity `store`, as of `revision` (0: unknown)."""
 
     store: str | None
     records: Records
+    revision: int = 0
+
+    def rollback_from(self, earlier: "Dump") -> str | None:
+        """Return why this is no later state of the store that `earlier` was taken from; None if it is."""
+        if earlier.store not in (None, self.store):
+            return "was emptied, restored or replaced"
+        if self.revision < earlier.revision:
+            return f"has gone back from revision {earlier.revision} to {self.revision}"
+        return None
 
 
 class _Header(msgspec.Struct):
@@ -35,6 +44,7 @@ class _Header(msgspec.Struct):
     store: str | None = None
     records: int = 0
     sha256: str = ""
+    revision: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class _Line(msgspec.Struct, omit_defaults=True):
@@ -44,7 +54,8 @@ class _Line(msgspec.Struct, omit_defaults=True):
 
 
 def encode(dump: Dump) -> bytes:
-    header = _Header(VERSION, dump.store, len(dump.records), digest_of(dump.records))
+    revision = dump.revision or msgspec.UNSET
+    header = _Header(VERSION, dump.store, len(dump.records), digest_of(dump.records), revision)
     return msgspec.json.Encoder().encode_lines(
         [header, *(_line(*each) for each in sorted(dump.records.items()))]
     )
@@ -74,7 +85,7 @@ def decode(data: bytes, name: str) -> Dump:
     for key, value in records.items():
         if not _can_be_loaded(key, value):
             raise refusal(f"has the foreign record {key[:100]!r}")
-    return Dump(header.store, records)
+    return Dump(header.store, records, header.revision or 0)
 
 
 def _can_be_loaded(key: str, value: bytes) -> bool:

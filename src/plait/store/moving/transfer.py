@@ -47,7 +47,7 @@ async def dump(store: Store) -> Dump:
     if _seal_of(found) == FILLING:
         raise StoreError(FILLING)
     identity = identity_in(found)
-    return Dump(identity.id if identity else None, portable(found))
+    return Dump(identity.id if identity else None, portable(found), found.revision)
 
 
 async def load(store: Store, backup: Dump) -> None:
