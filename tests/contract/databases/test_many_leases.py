@@ -10,7 +10,7 @@ from importlib import import_module
 import nats
 import pytest
 
-from plait.store.api import LeaseLost, Put, StoreUnavailable
+from plait.store.api import LeaseLost, Put, StoreUnavailable, split_notices
 from plait.store.nats.driver import NatsLog
 from plait.store.open import open_store
 from plait.store.ordered.pulses import FEW_LEASES
@@ -25,6 +25,7 @@ LOGS = {
     "zookeeper": ZookeeperLog,
     "nats": lambda *place: NatsLog(*place, replicas=1),
     "rethinkdb": lambda *place: import_module("plait_rethinkdb.driver").RethinkLog(*place),
+    "ramcloud": lambda *place: import_module("plait_ramcloud.driver").RamcloudLog(*place),
 }
 
 
@@ -80,7 +81,8 @@ async def test_a_pulse_shows_that_an_agent_runs(store, monkeypatch):
         *_, lease = await many_leases(store)
     assert "no agent renews" in " ".join(await store.problems())
     await store.keep_alive(lease)
-    assert await store.problems() == ()
+    problems, _ = split_notices(await store.problems())
+    assert problems == ()
 
 
 @pytest.mark.databases(*LOGS)

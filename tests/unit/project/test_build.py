@@ -16,7 +16,8 @@ ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.parametrize(
-    "folder", ["", "kubernetes", "openstack", "openstack/plait-octavia", "stores/rethinkdb"]
+    "folder",
+    ["", "kubernetes", "openstack", "openstack/plait-octavia", "stores/ramcloud", "stores/rethinkdb"],
 )
 def test_all_packages_have_one_version(folder):
     assert tomllib.loads((ROOT / folder / "pyproject.toml").read_text())["project"]["version"] == __version__

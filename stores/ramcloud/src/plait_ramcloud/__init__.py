@@ -1,0 +1,1 @@
+"""RAMCloud as Plait's store, on the `Log` interface."""
