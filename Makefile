@@ -103,7 +103,7 @@ coverage: ## Measure which lines the tests without root run; fails below the flo
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, virtual, podman, kubeadm or arm64: one kind)
+machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, virtual, podman, stores, kubeadm or arm64: one kind)
 	$(AS_ROOT) env KEEP=$(KEEP) RECORD=$(RECORD) $(if $(KIND),KIND=$(KIND) scripts/machines,$(call SUITE,machines))
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
@@ -175,7 +175,7 @@ stores:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env SUITES="$(SUITES)" scripts/stores $(PYTEST_ARGS)
 
-# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one; also rethinkdb).
+# etcd, Redis, Valkey, PostgreSQL, OVSDB, ZooKeeper and NATS as stores (DATABASES=nats: one; also rethinkdb or ramcloud).
 databases:
 	@scripts/setup $(LAB_TESTS)
 	@$(AS_ROOT) env $(IN_MEMORY) DATABASES="$(DATABASES)" scripts/databases $(PYTEST_ARGS)

@@ -137,6 +137,7 @@ def machines() -> Iterator[Part]:
             "evpn",
             "swarm",
             "podman",
+            "stores",
             "controllers",
             "relays",
             "direct",
