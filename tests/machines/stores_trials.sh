@@ -41,7 +41,7 @@ for n in 1 2; do ip netns add web-$n; plait port plug web-$n --network web --net
 END
     follow docs/how-to/ramcloud.md '^## Take a dump every minute'
     on h1 <<<'plait network create later'
-    within 120 "the timer takes a dump" quietly on h1 <<<"grep later $dump"
+    within 120 "the timer takes a dump" grep -q later "$place/h1$dump"
 
     say "the store is emptied"
     pings_begin h1 'ip netns exec web-1 ping -i 0.1 10.0.0.12'
