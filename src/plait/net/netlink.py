@@ -12,6 +12,7 @@ import sys
 from contextlib import suppress
 
 from plait.net.netlink_messages import ACKNOWLEDGE, DUMP, ask, attribute, attributes, join
+from plait.net.routing import next_hop_devices
 
 _GENERIC = struct.Struct("=BBH")  # genlmsghdr: command, version, reserved
 _DATAPATH = struct.Struct("=i")  # ovs_header: interface index, 0 where a name follows
@@ -27,7 +28,7 @@ _RTM_NEWADDR, _RTM_GETADDR = 20, 22
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 _UNSTABLE = 0x01 | 0x08 | 0x20  # IFA_F_SECONDARY or IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
 _IP, _LOOPBACK = (socket.AF_INET, socket.AF_INET6), 1
-_RTM_GETROUTE, _RTA_DST, _RTA_OIF, _RTA_METRICS, _RTAX_MTU, _AS_CONFIGURED = 26, 1, 4, 8, 2, 0x2000
+_RTM_GETROUTE, _RTA_DST, _RTA_SRC, _RTA_METRICS, _RTAX_MTU, _AS_CONFIGURED = 26, 1, 2, 8, 2, 0x2000
 _SIOCGIFMTU = 0x8921
 _LINKS, _V4_ROUTES, _V4_RULES, _V6_ROUTES, _V6_RULES = 1, 7, 8, 11, 19  # RTNLGRP_*
 _V4_ADDRESSES, _V6_ADDRESSES = 5, 9
@@ -118,21 +119,26 @@ def device_mtu_bytes(device: str) -> int:
     return int(struct.unpack_from("i", answer, 16)[0])
 
 
-def route_mtu_bytes(address: str) -> int:
-    """The MTU of the route to an address, or else of its device. Raises OSError without a route.
+def route_mtu_bytes(address: str, source: str | None = None) -> int:
+    """The MTU of the route to an address, or else of its smallest device. Raises OSError without a route.
 
     It is as configured: the kernel may know that packets have to be smaller for the moment, by an ICMP error.
     """
     to = ipaddress.ip_address(address)
     family = socket.AF_INET if to.version == 4 else socket.AF_INET6
-    question = _ROUTE.pack(family, to.max_prefixlen, 0, 0, 0, 0, 0, 0, _AS_CONFIGURED)
+    source_bits = 0 if source is None else to.max_prefixlen
+    question = _ROUTE.pack(family, to.max_prefixlen, source_bits, 0, 0, 0, 0, 0, _AS_CONFIGURED)
     question += attribute(_RTA_DST, to.packed)
+    if source is not None:
+        question += attribute(_RTA_SRC, ipaddress.ip_address(source).packed)
     found = [body for _, body in ask(socket.NETLINK_ROUTE, _RTM_GETROUTE, ACKNOWLEDGE, question)]
     fields = dict(attributes(found[0][_ROUTE.size :]))
     metrics = dict(attributes(fields.get(_RTA_METRICS, b"")))
     if _RTAX_MTU in metrics:
         return int.from_bytes(metrics[_RTAX_MTU], sys.byteorder)
-    return device_mtu_bytes(socket.if_indextoname(int.from_bytes(fields[_RTA_OIF], sys.byteorder)))
+    if not (devices := [*next_hop_devices(fields)]):
+        raise OSError(f"the route to {address} names no device")
+    return min(device_mtu_bytes(socket.if_indextoname(index)) for index in devices)
 
 
 def subscribe() -> socket.socket:

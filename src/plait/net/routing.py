@@ -66,7 +66,7 @@ def routes(*, only_default: bool = False) -> Iterator[DeviceRoute]:
         first = ip_address(fields.get(_RTA_DST, bytes(4 if family == socket.AF_INET else 16)))
         mtu_bytes = _number(dict(attributes(fields.get(_RTA_METRICS, b""))), _RTAX_MTU)
         source = str(ip_address(fields[_RTA_PREFSRC])) if _RTA_PREFSRC in fields else ""
-        for device in _devices(fields):
+        for device in next_hop_devices(fields):
             yield DeviceRoute(device, f"{first}/{bits}", _number(fields, _RTA_PRIORITY), mtu_bytes, source)
 
 
@@ -113,7 +113,8 @@ def _number(fields: dict[int, bytes], kind: int) -> int:
     return int(_NUMBER.unpack(fields[kind])[0]) if kind in fields else 0
 
 
-def _devices(fields: dict[int, bytes]) -> Iterator[int]:
+def next_hop_devices(fields: dict[int, bytes]) -> Iterator[int]:
+    """Yield the device of each next hop in a route's attributes."""
     if _RTA_OIF in fields:
         yield _number(fields, _RTA_OIF)
     hops = fields.get(_RTA_MULTIPATH, b"")
