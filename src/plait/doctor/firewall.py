@@ -26,7 +26,7 @@ from plait.model.faults import Fault
 from plait.model.host_uplink import version_of
 from plait.model.mesh import FIRST_RELAY_PORT, LAST_RELAY_PORT, QUESTIONS_PORT, Encryption
 from plait.model.tunnels import Tunnel, own_ports
-from plait.net import own_addresses
+from plait.net import links, own_addresses
 from plait.net.firewall import listing
 from plait.net.firewall.matches import Packet
 from plait.net.firewall.openings import Block, Needs, Opening, blocks, commands
@@ -84,9 +84,18 @@ def on_underlay(config: Config, ports: Iterable[Opening]) -> Needs:
         own = () if config.encryption is Encryption.OFF else filter(device_with_address, more)
         ways = list(dict.fromkeys((device_with_address(each), version_of(each)) for each in (first, *own)))
     return {
-        each: [Packet(each.protocol, each.port, by, version=version) for by, version in ways]
+        each: [
+            Packet(each.protocol, each.port, by, version=version)
+            for by, version in ([_arrival_at(each.address)] if each.address else ways)
+        ]
         for each in ports
     }
+
+
+def _arrival_at(address: str) -> tuple[str | None, int]:
+    """Return the device and the IP version of packets to a local address. A loopback's come by any device."""
+    device = device_with_address(address)
+    return None if device is None or links.is_loopback(device) else device, version_of(address)
 
 
 def _plain(config: Config, living: Collection[LiveHost]) -> list[Opening]:

@@ -31,7 +31,7 @@ DEVICE = "plait-host"
 """The host's end of the private link."""
 
 RESERVED_V4 = IPv4Network("198.19.64.0/19")
-"""All IPv4 addresses of the host uplink."""
+"""All IPv4 addresses of the host uplink, and of the border's link to a tunnel device."""
 SUBNETS = {4: "198.19.64.0/20", 6: "fd70:6c61:6974:2::/64"}
 """No network routes 198.18.0.0/15 (RFC 2544). Routers drop link-local addresses, and Tailscale drops
 100.64.0.0/10."""

@@ -338,6 +338,11 @@ def _alias_in(body: bytes) -> str:
     return dict(attributes(body[_LINK.size :])).get(_IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace")
 
 
+def is_loopback(device: str) -> bool:
+    """Return whether a device only holds addresses, whose packets pass other devices. Raises OSError."""
+    return device == "lo" or ((found := state(device)) is not None and found.kind == "dummy")
+
+
 def mac(device: str) -> str:
     """Return the MAC of a device here; "" if it has none. Raises OSError."""
     (_, body), *_ = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, ACKNOWLEDGE, _named(device))

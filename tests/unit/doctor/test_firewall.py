@@ -32,3 +32,13 @@ async def test_the_remedy_for_lost_tunnels_also_opens_the_closed_ports_of_a_mana
         facts, FaultKind("lost", "tunnels fail", "ask the provider")(), Opening("udp", 7948)
     )
     assert finding.remedy.startswith(allowed)
+
+
+def test_a_port_at_another_address_is_judged_at_that_address_s_device(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(firewall, "device_with_address", {"10.99.0.1": "sites", "fd00::1": "lo"}.get)
+    for address, arrival in (("10.99.0.1", ("sites", 4)), ("fd00::1", (None, 6)), ("10.99.0.2", (None, 4))):
+        opening = Opening("tcp", 179, address=address)
+        (packet,) = firewall.on_underlay(Config(host="h1", underlay_address="192.0.2.1"), [opening])[opening]
+        assert (packet.device, packet.version) == arrival

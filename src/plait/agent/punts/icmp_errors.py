@@ -145,6 +145,8 @@ def _is_tunnel(view: View, ofport: int) -> bool:
 def _mtu_bytes(view: View, network: Network, punted: Punted) -> int | None:
     """Return the MTU: the external network's for packets to an uplink, else the one that all hosts carry."""
     tunnel_bytes, uplink_bytes = view.tunnel_mtu_bytes(network), uplink_mtu_bytes(network)
+    if punted.note:  # The flow names a smaller MTU of its own path.
+        return int.from_bytes(punted.note, "big")
     if punted.table != Table.EXIT:
         return tunnel_bytes
     is_tunnelled = any(router.vni == punted.router and gateway_hosts(router) for router in view.all(Router))

@@ -1,6 +1,7 @@
 """The cluster's border: BGP EVPN and plain VXLAN to racks and other clusters (docs/design/border.md).
 
     plait bgp add --intent.py--> store --> view --> daemon.py runs GoBGP, and port.py keeps the tunnel port
+                                                                             --> tunnel_device.py
     own endpoints --exports.py--> routes --session.py--> GoBGP --> neighbours
     neighbours --> GoBGP --session.py--> routes --imports.py--> view --> flows.py, service_flows.py
                                                                      --> reports.py --> store

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.daemon import Daemon
 from plait.features.border.model import BgpNeighbour, Border
 from plait.features.border.neighbours import ForeignNeighbours
+from plait.features.border.options import BorderOptions
 from plait.features.border.port import BorderPort
 from plait.features.border.reports import BorderReports
 from plait.features.border.unlearned import UnlearnedNetworks
@@ -56,16 +58,19 @@ class HostBorder(Part):
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self._engine = engine = driver.engine
-        self._vtep = driver.vtep.outside
         self._plane = driver.planes.evpn
+        chosen = driver.config.of(BorderOptions).address
+        self._vtep = chosen if chosen and self._plane is None else driver.vtep.outside
         self._speaker: Speaker | None = None
         self._neighbours: list[BgpNeighbour] = []
         self._neighbours_changed = engine.wakes_on(NEIGHBOUR, "confinement")
         self._view_changed = engine.wakes_on(
             *("host", "network", "subnet", "router", "interface", "routes", "station"),
-            *("service", "backend", "backend health"),
+            *("service", "backend", "backend health", BORDER),
         )
         self._subnets_changed = engine.wakes_on("network", "subnet", "router", "interface", "routes")
+        if chosen and chosen != self._vtep:
+            engine.faults.set("border option", faults.ADDRESS_UNUSED(address=chosen))
         if self._plane is not None:
             engine.on_dirty(self._report_wildcards, "network", "router")
             self._report_wildcards(set())
@@ -118,13 +123,20 @@ class HostBorder(Part):
         self._engine.faults.set("bgp neighbors", *unusable)
 
     def _objection(self, address: str, *, is_confined: bool) -> Fault | None:
-        remedy = "name only other hosts with 'plait bgp add --host'"
+        config, remedy = self._driver.config, "name only other hosts with 'plait bgp add --host'"
         if self._plane is not None:
             reason, remedy = "its reach plane evpn has another GoBGP", "remove evpn from option reach"
         elif is_confined:
             reason = "it is confined"
         elif (":" in address) != (":" in self._vtep):
             reason = f"its own address {self._vtep} has another IP version"
+            remedy = f"set option border_address to one of that version, or {remedy}"
+        elif address == self._vtep:
+            reason = "that is its own address at the border"
+            remedy = "correct option border_address, or the neighbor"
+        elif config.encryption is not Encryption.OFF and ip_address(self._vtep) in config.mesh:
+            reason = f"its own address {self._vtep} lies in this cluster's mesh {config.mesh}"
+            remedy = "set option border_address to an address outside of the mesh"
         else:
             return None
         return faults.UNUSED_NEIGHBOUR(address=address, reason=reason, remedy=remedy)
@@ -132,10 +144,12 @@ class HostBorder(Part):
     async def _speak(self) -> None:
         from plait.features.border.speaker import Speaker
 
-        former = self._engine.view.get(Border, "")
-        self._set_border(Border(self._vtep, BORDER_OFPORT, swarm_port=former.swarm_port if former else 0))
+        border = Border(self._vtep, BORDER_OFPORT)
+        if (former := self._engine.view.get(Border, "")) is not None:
+            border = replace(border, swarm_port=former.swarm_port, mtu_bytes=former.mtu_bytes)
+        self._set_border(border)
         self._speaker = Speaker(
-            self._driver, lambda: self._neighbours, self._view_changed, self._subnets_changed
+            self._driver, self._vtep, lambda: self._neighbours, self._view_changed, self._subnets_changed
         )
         try:
             await self._speaker.run()
@@ -185,7 +199,7 @@ def parts(driver: Driver) -> Iterator[Part]:
     """A controller has none, because it can't run GoBGP on its hosts."""
     if driver.rundir is not None:
         yield HostBorder(driver)
-        yield BorderPort(driver.engine, driver.vtep, driver.config.docker_engine)
+        yield BorderPort(driver.engine, driver.vtep, driver.config)
         yield BorderReports(driver.engine, driver.store)
         yield BorderAnnouncements(driver.engine, driver.switch.put_out)
         yield ForeignNeighbours(driver.engine, driver.switch.put_out)

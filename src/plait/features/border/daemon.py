@@ -4,6 +4,7 @@ Its API is a Unix socket in a folder that only root may enter, because any clien
 Source: the format of gobgpd.conf, as GoBGP 3.10 reads it.
 """
 
+import errno
 import json
 import re
 import shutil
@@ -88,7 +89,8 @@ class Daemon:
         except OSError as error:
             reason, _ = sockets.refusal("tcp", BGP_PORT, error.errno or 0, address)
             problem = f"GoBGP can't listen at TCP port {BGP_PORT} of {address}, because {reason}"
-            raise DaemonUnusable(problem, "free that port") from None
+            is_missing = error.errno == errno.EADDRNOTAVAIL
+            raise DaemonUnusable(problem, "add that address" if is_missing else "free that port") from None
         self.folder.mkdir(mode=0o700)
         write_secret(self._config, json.dumps(config).encode())
         options = ["--config-type=json", f"--config-file={self._config}", f"--api-hosts={self.api}"]

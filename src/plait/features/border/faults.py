@@ -6,7 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from plait.features.border.endings import Ending
-from plait.features.border.model import BgpNeighbour
+from plait.features.border.model import BgpNeighbour, Border
 from plait.features.border.view import (
     MACS,
     VTEPS,
@@ -21,9 +21,10 @@ from plait.features.border.view import (
 from plait.intent.lookup.additions import own_router
 from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.containers import Egress, egress_of, takes_default_route
-from plait.model.entities import Network, Port
+from plait.model.entities import LiveHost, Network, Port, Subnet
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
+from plait.model.ipv6_mtu import MIN_MTU_BYTES
 from plait.model.route_targets import has_private_target, is_wildcard
 from plait.model.routers import Router
 from plait.model.view.lens import Lens
@@ -32,12 +33,45 @@ from plait.model.view.view import View
 if TYPE_CHECKING:
     from plait.features.border.imports import Refusal
 
+ADDRESS_MISSING = FaultKind(
+    "border-address-missing",
+    "no device has its border address {address}",
+    "start that device, or correct option border_address and restart the agent",
+    subject="{address}",
+)
+ADDRESS_SHARED = FaultKind(
+    "border-address-shared",
+    "host {other!r} has the same border address {address}",
+    "give each host its own in option border_address",
+    subject="{other}",
+)
+ADDRESS_UNUSED = FaultKind(
+    "border-address-unused",
+    "option border_address = {address} is not used, because the reach plane evpn uses the underlay address",
+    "remove that option, or remove evpn from option reach",
+    is_warning=True,
+    subject="{address}",
+)
 DAEMON = FaultKind(
     "bgp-daemon",
     "GoBGP does not run or does not answer",
     "if this lasts, kill gobgpd: the agent starts it again",
+    explained_by=("border-address-missing",),
 )
 PORT = FaultKind("border-port", "the switch has no tunnel port for the border", "free UDP port 4789")
+PATH = FaultKind(
+    "border-path",
+    "the path of the border's tunnels from {address} can't be set up ({reason})",
+    "check that ovs-vswitchd runs, and that 'nft list ruleset' works",
+    subject="{address}",
+)
+SMALL_MTU = FaultKind(
+    "border-small-mtu",
+    "its border carries packets of {mtu} bytes, so larger IPv6 packets of {network!r} are lost there",
+    "raise the MTU of the device or route at {address} by {missing}",
+    is_warning=True,
+    subject="{network}",
+)
 SWARM_PORT_UNKNOWN = FaultKind(
     "border-swarm-port-unknown",
     "the border keeps UDP port 4789, and Docker does not show whether that is the data port of its swarm",
@@ -49,7 +83,7 @@ NEIGHBOUR_DOWN = FaultKind(
     "bgp-neighbor-down",
     "BGP neighbor {address} has no session{details}",
     "check that it runs, has {vtep} as a neighbor in AS {local_asn}, and that TCP port 179 is open",
-    explained_by=("bgp-daemon",),
+    explained_by=("bgp-daemon", "border-address-missing"),
     subject="{address}",
 )
 WRONG_AS = FaultKind(
@@ -133,14 +167,41 @@ OVERLAP = FaultKind(
 )
 
 
-def no_session(neighbour: BgpNeighbour, ending: Ending | None, *, vtep: str, is_alone: bool) -> Fault:
-    """Return the fault of a neighbour, with the reason for which its last session has ended."""
+def no_session(
+    neighbour: BgpNeighbour, ending: Ending | None, *, vtep: str, is_alone: bool, source: str | None = None
+) -> Fault:
+    """Return the fault of a neighbour, with the reason for which its last session has ended.
+
+    `source`: the address from which the host's routes reach the neighbour, which it may expect instead.
+    """
     if ending is not None and ending.has_wrong_as and ending.asn != neighbour.asn:
         return wrong_as(neighbour, ending.asn, is_alone=is_alone)
     details = "" if ending is None else f" ({ending.reason})"
-    return NEIGHBOUR_DOWN(
+    fault = NEIGHBOUR_DOWN(
         address=neighbour.address, details=details, vtep=vtep, local_asn=neighbour.local_asn
     )
+    if source in (None, vtep):
+        return fault
+    return fault.with_remedy(f"{fault.remedy}; if it expects {source}, set option border_address to that")
+
+
+def shared_address(view: View, address: str) -> Iterator[Fault]:
+    """Yield a fault for each other host with this border address, as after a copied configuration."""
+    for host in view.all(LiveHost):
+        if host.border == address and host.name != view.host:
+            yield ADDRESS_SHARED(other=host.name, address=address)
+
+
+def small_mtus(view: View) -> Iterator[Fault]:
+    """Yield a fault for each network whose IPv6 crosses a border below 1280, which no sender goes below."""
+    lens, border = Lens(view), view.get(Border, "")
+    if border is None or not 0 < border.mtu_bytes < MIN_MTU_BYTES:
+        return
+    with_ipv6 = {subnet.network for subnet in view.all(Subnet) if ":" in subnet.prefix}
+    for network in filter(None, map(lens.network, filter(lens.takes_part, sorted(with_ipv6)))):
+        if network.is_shared or any(shared_router(lens, at.router) for at in lens.interfaces_on(network.id)):
+            missing = MIN_MTU_BYTES - border.mtu_bytes
+            yield SMALL_MTU(mtu=border.mtu_bytes, network=network.name, address=border.vtep, missing=missing)
 
 
 def wrong_as(neighbour: BgpNeighbour, actual: int, *, is_alone: bool) -> Fault:

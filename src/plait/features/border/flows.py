@@ -38,6 +38,7 @@ from plait.features.border.priorities import (
     InBorderFlood,
     InBorderTo,
     InClassify,
+    InEncapsulate,
     InL2,
     InNeighbour,
     InResolve,
@@ -232,11 +233,32 @@ def _tunnel_flows(lens: Lens, border: Border, segment: Network) -> Iterator[Flow
         yield InBorder.IP.flow(match(**in_segment, eth_type=eth_type), check_and_continue)
     encapsulate = instructions(apply(encapsulation_actions(lens, segment)), goto(Table.ENCAPSULATE))
     yield InTransport.TO_BORDER.flow(match(**in_segment, **TUNNEL_PORT.is_(border.ofport)), encapsulate)
+    if _check_border_mtu(lens, segment):
+        yield from _border_mtu_flows(border, segment)
+
+
+def _border_mtu_flows(border: Border, segment: Network) -> Iterator[Flow]:
+    """Yield the flows that answer a segment's packets that exceed the border's MTU with an ICMP error."""
+    too_large = {**NETWORK.is_(segment.vni), **TUNNEL_PORT.is_(border.ofport), **OVERSIZE.is_(1)}
+    yield InTransport.OVERSIZE.flow(match(**too_large), goto(Table.ENCAPSULATE))
+    for eth_type, quoted_bytes in QUOTED_BYTES.items():
+        icmp_error = punt(Punt.TOO_BIG, quoted_bytes, note=border.mtu_bytes.to_bytes(2, "big"))
+        yield InEncapsulate.BORDER_OVERSIZE.flow(match(**too_large, eth_type=eth_type), apply(icmp_error))
 
 
 def encapsulation_actions(lens: Lens, segment: Network) -> bytes:
     """Return the actions that set a segment's VNI in `tun_id` and check a packet's size, for ENCAPSULATE."""
-    return set_field("tun_id", segment.vni) + _check_size(lens, segment)
+    return set_field("tun_id", segment.vni) + (_check_border_mtu(lens, segment) or _check_size(lens, segment))
+
+
+def _check_border_mtu(lens: Lens, segment: Network) -> bytes:
+    """Return the action that sets OVERSIZE by the border's MTU; none unless that is below the segment's.
+
+    L2 and ROUTE check it before a service's reply is translated, and TRANSPORT after fragments are joined.
+    """
+    border, segment_bytes = lens.get(Border, ""), lens.tunnel_mtu_bytes(segment) or LARGEST_MTU_BYTES
+    is_smaller = border is not None and 0 < border.mtu_bytes < min(segment_bytes, LARGEST_MTU_BYTES)
+    return check_mtu(border.mtu_bytes) if border is not None and is_smaller else b""
 
 
 def _check_size(lens: Lens, segment: Network) -> bytes:
@@ -378,9 +400,8 @@ def foreign_mac_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield InBorder.FOREIGN_REPLY.flow(match(**in_network, eth_src=mac, **reply), goto(Table.BORDER_TO))
     if border.is_of_plane:
         return
-    to_vtep = instructions(
-        apply(tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport)), goto(Table.TRANSPORT)
-    )
+    egress_actions = tunnel_to(foreign.vtep), TUNNEL_PORT.set(border.ofport), _check_border_mtu(lens, network)
+    to_vtep = instructions(apply(*egress_actions), goto(Table.TRANSPORT))
     yield InL2.FOREIGN_MAC.flow(match(**in_network, eth_dst=mac), to_vtep)
     addresses = [address for address in foreign.ips if foreign_owner(lens, network.id, address) == foreign]
     if has_private_target(foreign.targets) and any(":" in address for address in foreign.ips):
@@ -423,8 +444,10 @@ def foreign_prefix_flows(lens: Lens, id: str) -> Iterator[Flow]:
     border, router = shared
     egress_actions = NETWORK.set(router.vni) + set_field("eth_src", mac_number(router_mac(border.vtep)))
     egress_actions += TUNNEL_PORT.set(border.ofport)
+    size_check = _check_border_mtu(lens, segment_between(router))
     next_hop_actions = [
-        egress_actions + set_field("eth_dst", mac_number(mac)) + tunnel_to(vtep) for vtep, mac in foreign.via
+        egress_actions + set_field("eth_dst", mac_number(mac)) + tunnel_to(vtep) + size_check
+        for vtep, mac in foreign.via
     ]
     priorities = route_priorities(span(foreign.prefix).bits, is_learned=True)
     destination = {**ROUTER.is_(router.vni), **prefix_match(foreign.prefix, "dst")}

@@ -1,7 +1,11 @@
 """The parts of a host that the border needs: GoBGP, and two ports in the firewall."""
 
+import asyncio
+
 from plait.agent.options.config import Config
 from plait.features.border.daemon import Daemon
+from plait.features.border.options import BorderOptions
+from plait.features.border.tunnel_device import TunnelDevice
 from plait.model.border import BGP_PORT
 from plait.model.entities import Transport
 from plait.net.firewall.openings import Opening
@@ -12,9 +16,11 @@ def openings(config: Config) -> list[Opening]:
     if not Daemon(config.socket).folder.exists():
         return []
     ports = (("tcp", BGP_PORT), ("udp", Transport.VXLAN.standard_port))
-    return [Opening(protocol, port, is_authenticated=False) for protocol, port in ports]
+    address = config.of(BorderOptions).address or ""
+    return [Opening(protocol, port, is_authenticated=False, address=address) for protocol, port in ports]
 
 
 def remove(config: Config) -> None:
-    """End GoBGP."""
+    """End GoBGP, and remove the link to a tunnel device."""
     Daemon(config.socket).stop()
+    asyncio.run(TunnelDevice(config).remove())

@@ -80,7 +80,7 @@ def _canonical(addresses: Sequence[str]) -> list[str]:
 async def _refuse_members(store: Store, addresses: Sequence[str]) -> None:
     owners: dict[str, str] = {}
     for host in await screened.live_hosts(store):
-        owners |= dict.fromkeys(host.vteps, host.name)
+        owners |= dict.fromkeys((*host.vteps, host.border), host.name)
     for member in await read_below(store, MeshHost, keys.MESH):
         owners |= {endpoint(at)[0]: member.name for at in member.endpoints}
     for address in addresses:

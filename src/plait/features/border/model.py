@@ -46,12 +46,14 @@ class Border(msgspec.Struct, frozen=True):
 
     `is_of_plane`: the reach plane `evpn` carries foreign endpoints by the cluster's own plain tunnels. The
     border then only adds ARP and ND. `swarm_port`: the last known data port of the host's swarm, if any.
+    `mtu_bytes`: the largest packet that the tunnels from `vtep` carry; 0 until that is known.
     """
 
     vtep: str
     ofport: int
     is_of_plane: bool = False
     swarm_port: int = 0
+    mtu_bytes: int = 0
 
 
 class ForeignNeighbour(msgspec.Struct, frozen=True, gc=False):

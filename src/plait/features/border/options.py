@@ -1,15 +1,26 @@
-"""The option that limits a host's imported routes."""
+"""The options of a host's border: its address, and the limit of its imported routes."""
 
 from dataclasses import dataclass
 from typing import Annotated
 
-from plait.agent.options.option import FeatureOptions, Option
+from plait.agent.options.option import ConfigError, FeatureOptions, Option
+from plait.features.border.model import is_routable
+from plait.model import checks
 
 
 @dataclass(frozen=True, kw_only=True)
 class BorderOptions(FeatureOptions):
     """Options for the border."""
 
+    border_address: Annotated[
+        str | None,
+        Option(
+            "This host's address for its BGP sessions and for plain VXLAN to foreign machines. It can be on "
+            "[a second NIC, a loopback or a VPN's device](../how-to/evpn.md#use-another-address), and may "
+            "appear after the agent has started. The reach plane `evpn` does not use it.",
+            automatic="the underlay address",
+        ),
+    ] = None
     bgp_max_routes: Annotated[
         int,
         Option(
@@ -20,6 +31,24 @@ class BorderOptions(FeatureOptions):
             high=1_000_000,
         ),
     ] = 20_000
+
+    def check(self) -> None:
+        if self.border_address is None:
+            return
+        try:
+            checks.ip(self.border_address, "option border_address")
+        except checks.Invalid as error:
+            raise ConfigError(error) from None
+        if not is_routable(self.border_address):
+            raise ConfigError(
+                f"option border_address: other machines can't reach {self.border_address}",
+                "choose a unicast address that is neither link-local nor in 127.0.0.0/8",
+            )
+
+    @property
+    def address(self) -> str | None:
+        """`border_address` as BGP and the kernel write it."""
+        return self.border_address and str(checks.ip(self.border_address))
 
 
 OPTIONS = BorderOptions

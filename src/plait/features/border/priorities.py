@@ -124,6 +124,9 @@ class InTransport(Priorities, table=Table.TRANSPORT):
     CLOSED_HOST = Priority(190, reason=_CLOSED_HOST)
     """A packet from the border to another host is dropped, if that host has no border, or no foreign VTEP in
     the sender's network."""
+    OVERSIZE = Priority(152)
+    """A packet that is too large for the border's device goes to ENCAPSULATE untranslated, so that its sender
+    recognizes it in the ICMP error."""
     SERVICE_REPLY = Priority(151)
     """A local backend's packet for the border passes conntrack, which restores a service's address, to
     ENCAPSULATE."""
@@ -135,6 +138,9 @@ class InTransport(Priorities, table=Table.TRANSPORT):
 class InEncapsulate(Priorities, table=Table.ENCAPSULATE):
     EXPIRED_FRAGMENT = expired_fragment()
     """An expired fragment that conntrack has appended to another packet is dropped."""
+    BORDER_OVERSIZE = Priority(111)
+    """An IP packet that is too large for the border's device goes to the agent, with the MTU for its ICMP
+    error."""
     BACK_TO_BORDER = Priority(60)
     """A packet from the border to the border leaves by its input port."""
 

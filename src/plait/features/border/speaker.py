@@ -32,6 +32,7 @@ from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.model.route_targets import excess_targets, private_target
 from plait.model.routers import Router
+from plait.net.source_address import source_towards
 from plait.net.threads import to_its_end
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
@@ -54,18 +55,22 @@ _SESSIONS, _ROUTES, _TARGETS = "bgp sessions", "bgp routes", "bgp targets"
 
 
 class Speaker:
-    """`neighbours` returns this host's. The events are set when the view, or its subnets, have changed."""
+    """Speaks at the address `vtep`, with those that `neighbours` returns.
+
+    The events are set when the view, or its subnets, have changed.
+    """
 
     def __init__(
         self,
         driver: Driver,
+        vtep: str,
         neighbours: Callable[[], list[BgpNeighbour]],
         changed: asyncio.Event,
         subnets_changed: asyncio.Event,
     ) -> None:
         self._driver = driver
         self._engine = driver.engine
-        self._vtep = driver.vtep.outside
+        self._vtep = vtep
         self._neighbours = neighbours
         self._changed = changed
         self._subnets_changed = subnets_changed
@@ -138,7 +143,9 @@ class Speaker:
             self._daemon.endings.get(neighbour.address),
             self._engine.view.count(BgpNeighbour) == 1,
         )
-        return faults.no_session(neighbour, ending, vtep=self._vtep, is_alone=is_alone)
+        is_chosen = self._driver.config.of(BorderOptions).address is not None
+        source = None if is_chosen else source_towards(neighbour.address)
+        return faults.no_session(neighbour, ending, vtep=self._vtep, is_alone=is_alone, source=source)
 
     # -- routes
 
@@ -226,6 +233,8 @@ class Speaker:
             faults.hidden_gateways(view),
             faults.doubtful_gateways(view),
             faults.other_default_routes(view),
+            faults.shared_address(view, self._vtep),
+            faults.small_mtus(view),
             iter(self._overlaps),
         )
         self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))

@@ -126,7 +126,7 @@ class TransportTable(TableDeclaration, table=Table.TRANSPORT):
 class EncapsulateTable(TableDeclaration, table=Table.ENCAPSULATE):
     """The packet leaves by the tunnel port in TUNNEL_PORT, unless it is too large."""
 
-    matches = "reg2 reg3 ct_state eth_type in_port tun_dst tun_ipv6_dst"
+    matches = "reg0 reg2 reg3 ct_state eth_type in_port tun_dst tun_ipv6_dst"
     miss = "output to TUNNEL_PORT"
 
     OVERSIZE_IP = Priority(110)

@@ -24,6 +24,7 @@ class Opening:
     """All packets of a `device`; or those of a `protocol` ("udp", "tcp", "gre") to `port` up to `last_port`.
 
     `is_authenticated`: Plait checks the sender of these packets, so any address may send them.
+    `address`: the local address that they are for, if that is not the underlay's.
     """
 
     protocol: str = ""
@@ -31,6 +32,7 @@ class Opening:
     last_port: int = 0
     device: str = ""
     is_authenticated: bool = True
+    address: str = ""
 
     def __str__(self) -> str:
         if self.device:

@@ -319,6 +319,10 @@ class Vswitch:
         """Whether the switch has that port."""
         return BORDER_PORT in self._index.interfaces
 
+    def has_interface(self, name: str) -> bool:
+        """Return whether a device belongs to any bridge of this Open vSwitch."""
+        return name in self._index.interfaces
+
     def collector_ports(self) -> dict[str, Interface]:
         """The ports of these tunnels, by `Collector.id`."""
         return collector_ports(self._index, self._report.bridge)

@@ -110,7 +110,7 @@ def plan_way_out(index: SwitchIndex, bridge: str, device: str | None, *, hwaddr:
     uuid, row = index.bridges[bridge]
     if not is_owned(row):
         raise SwitchMisconfigured(
-            f"bridge {bridge!r} was not created by Plait, which needs that name for encrypted tunnels",
+            f"bridge {bridge!r} was not created by Plait, which needs that name for its tunnels",
             f"ovs-vsctl del-br {bridge}",
         )
     others = [each for each in index.on_bridge(bridge) if each.name not in (bridge, device)]
