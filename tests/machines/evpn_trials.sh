@@ -14,14 +14,7 @@ all_trials() {
 
 two_clusters_are_installed() {
     local host
-    mkdir -p "$place/bgp/partial"
-    apt-get -qq install --download-only --no-install-recommends -o Debug::NoLocking=1 \
-        -o "Dir::State::status=$place/h9/var/lib/dpkg/status" -o "Dir::Cache=$place/bgp" -o Dir::Cache::archives=. gobgpd frr
-    for host in $hosts; do
-        install -D -m 644 -t "$place/$host/var/local/packages/bgp" "$place"/bgp/*.deb
-        cp packaging/install.sh "$place/$host/root"
-    done
-    on_each "$hosts" 'cd /var/local/packages; apt-ftparchive packages bgp >>Packages; apt-get update'
+    offer_bgp gobgpd frr
     on_each 'h1 h2' 'apt-get install docker.io >/dev/null 2>&1'
     pull_images 'h1 h2'
     for host in h1 h2; do

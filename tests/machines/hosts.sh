@@ -70,6 +70,18 @@ move_nics_to_bridges() { # $1: containers, $2: a script for sed that changes the
     done
 }
 
+offer_bgp() { # $@: packages, which all containers can then install. They also get the installer.
+    local host
+    mkdir -p "$place/bgp/partial"
+    apt-get -qq install --download-only --no-install-recommends -o Debug::NoLocking=1 \
+        -o "Dir::State::status=$place/h1/var/lib/dpkg/status" -o "Dir::Cache=$place/bgp" -o Dir::Cache::archives=. "$@"
+    for host in $hosts; do
+        install -D -m 644 -t "$place/$host/var/local/packages/bgp" "$place"/bgp/*.deb
+        cp packaging/install.sh "$place/$host/root"
+    done
+    on_each "$hosts" 'cd /var/local/packages; apt-ftparchive packages bgp >>Packages; apt-get update'
+}
+
 boot_id() { on "$1" <<<'cat /proc/sys/kernel/random/boot_id'; }
 
 await_boot() { # $1: host

@@ -135,6 +135,7 @@ def machines() -> Iterator[Part]:
             "notified",
             "replaced",
             "evpn",
+            "sites",
             "swarm",
             "podman",
             "stores",
