@@ -9,6 +9,8 @@ from plait.features.border.tunnel_device import TunnelDevice
 from plait.model.border import BGP_PORT
 from plait.model.entities import Transport
 from plait.net.firewall.openings import Opening
+from plait.net.namespaces import run
+from plait.net.vswitch.types import BORDER_PORT
 
 
 def openings(config: Config) -> list[Opening]:
@@ -21,6 +23,8 @@ def openings(config: Config) -> list[Opening]:
 
 
 def remove(config: Config) -> None:
-    """End GoBGP, and remove the link to a tunnel device."""
+    """End GoBGP, and close the border. The port goes before the guard that keeps it in a tunnel device."""
     Daemon(config.socket).stop()
+    delete_port = "--if-exists", "del-port", config.bridge, BORDER_PORT
+    run("ovs-vsctl", f"--db={config.ovsdb}", "--timeout=10", *delete_port, may_fail=True)
     asyncio.run(TunnelDevice(config).remove())
