@@ -121,6 +121,8 @@ class HostBorder(Part):
                 unusable.append(fault)
         self._neighbours = usable
         self._engine.faults.set("bgp neighbors", *unusable)
+        if self._speaker is not None:
+            self._speaker.report_sessions()
 
     def _objection(self, address: str, *, is_confined: bool) -> Fault | None:
         config, remedy = self._driver.config, "name only other hosts with 'plait bgp add --host'"

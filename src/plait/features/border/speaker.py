@@ -52,6 +52,7 @@ _LEAST_PAUSE_S, _PAUSE_PER_WORK = 0.02, 4
 _MAX_FAULTS = 5
 """The limit for each kind, so that a fabric can't crowd out the host's other faults."""
 _SESSIONS, _ROUTES, _TARGETS = "bgp sessions", "bgp routes", "bgp targets"
+_Peering = tuple[str, int, int]
 
 
 class Speaker:
@@ -77,6 +78,7 @@ class Speaker:
         self._daemon = Daemon(driver.config.socket)
         self._refusals = driver.engine.faults.refusals("bgp")
         self._session: Session | None = None
+        self._up: set[_Peering] = set()
         self._stored_networks: dict[str, Network] = {}
         self._names: dict[str, Network | Router] = {}
         self._limit = driver.config.of(BorderOptions).bgp_max_routes
@@ -114,7 +116,7 @@ class Speaker:
             except (GobgpError, DaemonUnusable, OSError) as error:
                 self._engine.faults.set(_SESSIONS, faults.DAEMON.quoting(error))
             finally:
-                self._session = None
+                self._session, self._up = None, set()
                 await gobgp.close()
             self._import_routes(None)  # A target that was removed closes also without GoBGP.
 
@@ -125,18 +127,27 @@ class Speaker:
 
     async def _check_sessions(self, session: Session) -> None:
         was_complete, was_up = False, set[str]()
+        earlier = latest = self._neighbours()
         while True:
             up = await session.established()
             for address in up - was_up:
                 self._daemon.endings.pop(address, None)
             was_up = up
-            down = [neighbour for neighbour in self._neighbours() if neighbour.address not in up]
-            self._engine.faults.set(_SESSIONS, *map(self._fault_of, down[:_MAX_FAULTS]))
+            # GoBGP reloads in the background, so it may still list the session of a replaced setting.
+            self._up = {_peering(neighbour) for neighbour in earlier if neighbour.address in up}
+            self.report_sessions()
             if session.is_complete and not was_complete:
                 was_complete = True
                 self._changed.set()
             await next_tick(_CHECK_EVERY_S)
+            earlier, latest = latest, self._neighbours()
             await self._configure_daemon()
+
+    def report_sessions(self) -> None:
+        """Report the neighbours that have no session with their present settings, such as a new one."""
+        if self._session is not None:  # Otherwise the host has a fault until GoBGP answers.
+            down = (neighbour for neighbour in self._neighbours() if _peering(neighbour) not in self._up)
+            self._engine.faults.set(_SESSIONS, *map(self._fault_of, islice(down, _MAX_FAULTS)))
 
     def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
         ending, is_alone = (
@@ -277,6 +288,11 @@ class Speaker:
         if self._session is None:
             raise NotNow("this host's GoBGP does not answer", "'plait status' says why")
         return self._session
+
+
+def _peering(neighbour: BgpNeighbour) -> _Peering:
+    """Return the settings whose change ends a session."""
+    return neighbour.address, neighbour.asn, neighbour.local_asn
 
 
 def _segment_of(router: Router) -> Segment:

@@ -1,0 +1,81 @@
+"""The faults of a host's BGP sessions follow its declared neighbours at once. GoBGP is not run."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+from msgspec.structs import replace
+
+from plait.agent.engine import Engine
+from plait.features.border import speaker
+from plait.features.border.agent import HostBorder
+from plait.features.border.model import BgpNeighbour
+from plait.features.border.options import BorderOptions
+from plait.model.mesh import Encryption
+from plait.model.view.records import Change
+
+FIRST = BgpNeighbour(address="192.0.2.12", asn=65000, local_asn=65000)
+SECOND = replace(FIRST, address="192.0.2.15")
+
+
+class Host:
+    """A border whose GoBGP has sessions with `established`, and whose periodic check runs only on demand."""
+
+    def __init__(self, folder: Path) -> None:
+        self.engine = Engine("h1")
+        self.established = {FIRST.address}
+        self.ticks: asyncio.Queue[None] = asyncio.Queue()
+        config = Mock(socket=folder / "agent.sock", encryption=Encryption.OFF, of=lambda _: BorderOptions())
+        vtep = Mock(outside="192.0.2.11")
+        self.border = HostBorder(Mock(engine=self.engine, config=config, vtep=vtep, planes=Mock(evpn=None)))
+
+    async def declare(self, neighbour: BgpNeighbour) -> set[str]:
+        self.engine.change([Change(BgpNeighbour, neighbour.id, neighbour)])
+        return await self.reported()
+
+    async def check(self) -> set[str]:
+        self.ticks.put_nowait(None)
+        return await self.reported()
+
+    async def reported(self) -> set[str]:
+        for _ in range(20):
+            await asyncio.sleep(0)
+        texts = " ".join(problem.text for problem in self.engine.faults.reported)
+        return {each.address for each in (FIRST, SECOND) if each.address in texts}
+
+
+@pytest.fixture
+async def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Host]:
+    host = Host(tmp_path)
+    session = Mock(established=AsyncMock(side_effect=lambda: set(host.established)), has_table=False)
+    session.follow = lambda on_change: asyncio.Event().wait()
+    monkeypatch.setattr(speaker, "Session", Mock(return_value=session))
+    monkeypatch.setattr(speaker, "Gobgp", Mock(return_value=AsyncMock()))
+    monkeypatch.setattr(speaker, "to_its_end", AsyncMock())
+    monkeypatch.setattr(speaker, "next_tick", lambda period_s: host.ticks.get())
+    monkeypatch.setattr(speaker.Speaker, "_follow_networks", lambda _: asyncio.Event().wait())
+    await host.declare(FIRST)
+    host.engine.open_gate()
+    running = asyncio.create_task(host.border.run())
+    assert await host.reported() == set()
+    yield host
+    assert not running.done()
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)
+
+
+async def test_a_further_neighbour_is_reported_at_once_and_until_it_has_a_session(host: Host) -> None:
+    assert await host.declare(SECOND) == await host.check() == await host.check() == {SECOND.address}
+    host.established.add(SECOND.address)
+    assert await host.check() == set()
+
+
+async def test_the_session_of_a_replaced_as_does_not_count(host: Host) -> None:
+    assert await host.declare(replace(FIRST, asn=65001)) == await host.check() == {FIRST.address}
+    assert await host.check() == set()
+
+
+async def test_a_neighbour_s_new_list_of_hosts_raises_no_alarm(host: Host) -> None:
+    assert await host.declare(replace(FIRST, hosts=("h1",))) == await host.check() == set()
