@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -32,7 +33,7 @@ from plait.flows.packet import Packet, arp_request, echo_request, udp
 from plait.flows.pipeline import Table
 from plait.flows.trace import Answered, Delivered, End, Sent, Step
 from plait.flows.tracker import Tracker
-from plait.model.entities import LiveHost, Network, Port
+from plait.model.entities import AddressPair, LiveHost, Network, Port
 from plait.model.external import FloatingAddress, Publication, RouterGateway, V6Egress
 from plait.model.qos import Qos
 from plait.model.routers import Router
@@ -307,10 +308,46 @@ def test_the_fast_path_leaves_out_the_ports_whose_host_measures_a_routers_limit(
         return {port.id for port in view.all(Port) if reason.applies(view, port)}
 
     assert left_out() == set()
+    web, a = (outside.view_of("h1").get(*each) for each in ((Network, "web"), (Port, "a")))
+    limited_web = Change(Network, "web", msgspec.structs.replace(web, qos=RATES))
+    assert left_out(limited_web) == {"a", "c"}
+    assert left_out(limited_web, Change(Port, "a", msgspec.structs.replace(a, qos=Qos(dscp=EXPEDITED)))) == {
+        "c"
+    }
     assert left_out(limited_router("h1")) == {"a", "c"}
     assert left_out(limited_router("h2"), Change(Uplinks, "", Uplinks())) == {"c"}
     shared = changed_floating(4, port=None, port_network=None, inside=None, router="r1", qos=RATES)
     assert left_out(limited_router("h1", qos=None), shared) == {"a", "c"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "ports"),
+    [
+        ({"qos": RATES}, {"c"}),
+        ({"port": "a", "inside": outside.A.ip}, {"a", "c"}),
+        ({"port": "b", "inside": outside.B.ip}, {"c"}),
+        ({"port": None, "port_network": None, "inside": None, "router": "r1"}, {"c"}),
+        ({"port": None, "port_network": None, "inside": None, "router": "r1", "qos": RATES}, {"a", "c", "x"}),
+    ],
+)
+def test_the_fast_path_judges_only_the_ports_that_a_floating_ips_change_concerns(
+    fields: dict[str, object], ports: set[str]
+) -> None:
+    view, judged = outside.view_of("h1", limited_router("h1")), set()
+    engine = Mock(view=view)
+    links = FastPathLinks(engine, "", FastPathLinks.switch_only, on_gone=Mock(), on_links=Mock())
+    links._devices, links._set_learning = {id: id for id in "acx"}, judged.add
+    (watcher,) = engine.on_dirty.call_args.args
+    watcher(view.apply([changed_floating(4, **fields)]))
+    assert judged == ports
+
+
+def test_the_fast_path_leaves_out_each_port_that_may_hold_a_limited_floating_ips_virtual_ip() -> None:
+    floating, (reason,) = changed_floating(4, inside="10.1.0.77", qos=RATES), FastPathLinks.switch_only
+    view = outside.view_of("h1", floating)
+    port = view.get(Port, "a")
+    assert not reason.applies(view, port)
+    assert reason.applies(view, msgspec.structs.replace(port, address_pairs=(AddressPair("10.1.0.77/32"),)))
 
 
 def test_a_routers_limits_change_incrementally_and_leave_no_meter() -> None:

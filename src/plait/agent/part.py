@@ -16,7 +16,7 @@ from plait.agent.faults import OnFailure, raise_again
 from plait.agent.punts.dispatch import Onward, Punts, PuntService
 from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
-from plait.model.view.records import KeyKind
+from plait.model.view.records import Key, KeyKind
 from plait.model.view.view import View
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch.connection import Vswitch
@@ -50,6 +50,8 @@ class SwitchOnly(NamedTuple):
     """The kinds of keys whose change may change the answer for any port."""
     outlasts_view: bool = False
     """It holds on until the switch has dropped the flows that it had for that reason."""
+    ports_of: Callable[[View, set[Key]], Iterable[str]] = lambda view, dirty: ()
+    """Return the ports (ids) whose answer may change with these keys, beyond `kinds` and their own."""
 
 
 class Part:

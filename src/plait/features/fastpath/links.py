@@ -11,18 +11,18 @@ Rule 3: a port learns nothing while a part has a reason against it (`SwitchOnly`
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart, SwitchOnly
 from plait.apps.ingress import egress_gateways
-from plait.apps.qos import dscp, rate_limit
+from plait.apps.qos import dscp
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.veth import FastPathLink, Indexes
 from plait.model import qos
@@ -31,7 +31,6 @@ from plait.model.external import FloatingAddress
 from plait.model.faults import FaultKind
 from plait.model.segments import place_of
 from plait.model.view.lens import Lens
-from plait.model.view.metering import FLOATING, ROUTERS
 from plait.model.view.records import Key, Uplinks
 from plait.model.view.view import View
 from plait.net import links
@@ -48,6 +47,8 @@ if TYPE_CHECKING:
 log = structlog.get_logger("plait.fastpath")
 
 LAST_LINK_RETRY_S = 10.0
+_FLOATING_AT: Final = "floating at"
+_LIMITED_SHARED: Final = "limited floating of router"
 
 UNFOLLOWED = FaultKind("fast-path-links", "devices can't be followed ({error})", "restart the agent")
 UNCONNECTED = FaultKind(
@@ -57,26 +58,34 @@ UNCONNECTED = FaultKind(
 
 def _is_limited(view: View, port: Port) -> bool:
     """Whether the switch measures a rate limit of a port, of its floating IP, or of its router."""
-    endpoint, floating = view.endpoint(port.id), view.members(*FLOATING).values()
-    if endpoint is not None and any(rate_limit(Lens(view), endpoint, way) for way in qos.TrafficDirection):
+    lens, network = Lens(view), view.get(Network, port.network)
+    # The settings count, and not the meter, which may get its number by another object's change.
+    settings = port.qos if port.qos is not None or network is None else network.qos
+    if settings is not None and any(settings.limit(way) is not None for way in qos.TrafficDirection):
         return True
-    limited = [each for each in floating if isinstance(each, FloatingAddress)]
-    if any(each.port == port.id for each in limited):
+    floating = [each for place in _places(port) for each in view.members(_FLOATING_AT, place).values()]
+    if any(isinstance(each, FloatingAddress) and each.qos is not None for each in floating):
         return True
-    of_shared = {each.router for each in limited if each.router}
-    if not of_shared and not view.members(*ROUTERS):
-        return False
-    lens = Lens(view)
     # Without an uplink and a floating IP, the port's external traffic is measured on a gateway host.
-    has_floating = any(
-        isinstance(each, FloatingAddress) and each.inside in (*port.ips, *port.shared_ips)
-        for each in view.members("floating of network", port.network).values()
-    )
     return any(
-        has_floating or ((external := lens.network(gateway.network)) and lens.uplink(external) is not None)
+        floating or ((external := lens.network(gateway.network)) and lens.uplink(external) is not None)
         for _, router, gateway in egress_gateways(lens, port.network)
-        if router.qos is not None or router.id in of_shared
+        if router.qos is not None or view.members(_LIMITED_SHARED, router.id)
     )
+
+
+def _places(port: Port) -> list[str]:
+    """Return the ids of the sets that have a port's floating IPs."""
+    return [f"{port.network}/{address}" for address in (*port.ips, *port.shared_ips)]
+
+
+def _with_changed_floating(view: View, dirty: set[Key]) -> Iterator[str]:
+    """Yield the local ports that have gained or lost a floating IP, or whose floating IP has changed."""
+    places = {key.id for key in dirty if key.kind == _FLOATING_AT}
+    for network in {place.partition("/")[0] for place in places}:
+        for port in view.members("ports of network", network).values():
+            if isinstance(port, Port) and not places.isdisjoint(_places(port)):
+                yield port.id
 
 
 def _linkable(devices: Iterable[str]) -> dict[str, LinkState]:
@@ -93,7 +102,9 @@ class FastPathLinks(DevicePart):
     parts. `on_device` gets a port (id) and the index of its own device, or None when the link is removed.
     """
 
-    switch_only = (SwitchOnly(_is_limited, ("limited", "floating", "router", "interface")),)
+    switch_only = (
+        SwitchOnly(_is_limited, (_LIMITED_SHARED, "router", "interface"), ports_of=_with_changed_floating),
+    )
 
     def __init__(
         self,
@@ -331,8 +342,12 @@ class FastPathLinks(DevicePart):
         if self._unclaimed and any(key.kind == "port" for key in dirty):
             self._woken.set()
         general = ("network", "room", "uplinks", *(kind for each in self._reasons for kind in each.kinds))
-        is_general = any(key.kind in general for key in dirty)
-        for port in self._devices.keys() if is_general else {key.id for key in dirty if key.kind == "port"}:
+        if any(key.kind in general for key in dirty):
+            ports = set(self._devices)
+        else:
+            ports = {key.id for key in dirty if key.kind == "port"}
+            ports.update(*(each.ports_of(self._engine.view, dirty) for each in self._reasons))
+        for port in ports:
             if port in self._devices:
                 self._set_learning(port)
 

@@ -190,8 +190,11 @@ def _of_router(router: Router) -> Iterator[Key]:
 def _of_floating(floating: FloatingAddress) -> Iterator[Key]:
     if floating.port_network is not None:
         yield Key("floating of network", floating.port_network)
+        yield Key("floating at", f"{floating.port_network}/{floating.inside}")
     elif floating.router is not None:
         yield Key("floating of network", floating.network)
+        if floating.qos is not None:
+            yield Key("limited floating of router", floating.router)
     if floating.qos is not None and (floating.port_network or floating.router):
         yield Key("limited", "floating")
 
