@@ -37,6 +37,8 @@ _RECORD = 255
 """Reserved for development (IANA, "BGP Path Attributes"): no router has a meaning of its own for it."""
 _OPTIONAL_TRANSITIVE = 0xC0
 """RFC 4271, 4.3: a router that does not know the attribute passes it on."""
+_LAST_SEQUENCE = 0xFFFFFFFF
+"""A neighbour may send it, and no route can then outrank its own (RFC 7432, 7.7)."""
 _ROUTE_TARGET = 2
 """RFC 4360, 4."""
 _INGRESS_REPLICATION = 6
@@ -104,7 +106,8 @@ def encode(route: Route, wrapping: Wrapping, *, withdraw: bool = False) -> pb.Pa
             ),
         )
         if route.sequence or route.is_sticky:
-            mobility = pb.MacMobilityExtended(is_sticky=route.is_sticky, sequence_num=route.sequence)
+            sequence = min(route.sequence, _LAST_SEQUENCE)
+            mobility = pb.MacMobilityExtended(is_sticky=route.is_sticky, sequence_num=sequence)
             communities.append(wrap("MacMobilityExtended", mobility))
         if route.router_mac:
             communities.append(wrap("RouterMacExtended", pb.RouterMacExtended(mac=route.router_mac)))

@@ -37,6 +37,11 @@ def test_a_route_comes_back_as_it_was(one: Route, wrapping: Wrapping) -> None:
     assert decode(encode(one, wrapping, withdraw=True), wrapping) == Withdrawal(one.key)
 
 
+def test_a_sequence_that_outranks_a_neighbour_s_last_one_is_sent_as_the_last() -> None:
+    sent = encode(route(VTEP, sequence=1 << 32), InAny())
+    assert decode(sent, InAny()) == route(VTEP, sequence=0xFFFFFFFF)
+
+
 def test_version_4_has_a_route_in_the_field_of_its_kind() -> None:
     """osrg/gobgp, proto/api/nlri.proto: `NLRI.evpn_macadv` = 6, there `mac_address` = 4."""
     data = encode(route(VTEP), InOneof()).nlri
