@@ -141,6 +141,13 @@ def test_queries_to_any_server_pass_the_resolver_only_after_ovn(server: str, is_
 
     of_ovn = edit(Subnet, "web4", former_servers=(OVN,))
     assert (is_detoured(), is_detoured(of_ovn)) == (False, is_intercepted)
+    both = {"web4": OVN, "web6": replace(OVN, address="fd00:1::2")}
+    own_subnet, named = ("web6", "64:ff9b::35") if ":" in server else ("web4", "198.51.100.53")
+    with_server = [
+        edit(Subnet, id, former_servers=(former,), dns=(named,) if id == own_subnet else ())
+        for id, former in both.items()
+    ]
+    assert not is_detoured(*with_server), "the leases of this IP version name only known servers"
 
 
 def leased(option: Option, layout: str, *more: Change) -> bytes:

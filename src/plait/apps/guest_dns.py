@@ -3,8 +3,8 @@
 This applies to guests that have a tenant (`Port.tenant`), such as a cloud's VMs, except for bare-metal
 machines. The resolver answers queries for the names of other ports, and hands all other queries back to the
 switch. It knows a guest by its alias, and receives the intercepted queries at the UDP port `DETOUR_PORT`.
-While a subnet without DNS servers has a former metadata server, as after OVN, the queries to all servers are
-intercepted, because guests' leases name servers that Plait does not know.
+While the network has a former metadata server, as after OVN, the leases of a subnet without DNS servers name
+servers that Plait does not know. So the queries to all servers of that subnet's IP version are intercepted.
 
     RESOLVE   a UDP query to such a server --> the resolver's `DETOUR_PORT`, from the guest's alias
     HOST      a response, from UDP port 53 --> the guest, like any other response (`host_services.py`)
@@ -97,9 +97,11 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 def _intercepted_servers(subnets: Sequence[Subnet]) -> Sequence[str]:
     """Return the addresses or prefixes of the DNS servers whose queries pass the host's resolver first."""
-    if any(subnet.former_addresses(FormerRole.METADATA) and not subnet.dns for subnet in subnets):
-        return _ANY_SERVER
-    return sorted(filter(_can_answer_as, {server for subnet in subnets for server in subnet.dns}))
+    servers = sorted(filter(_can_answer_as, {server for subnet in subnets for server in subnet.dns}))
+    if any(subnet.former_addresses(FormerRole.METADATA) for subnet in subnets):
+        versions = {subnet.version for subnet in subnets if not subnet.dns}
+        servers += (prefix for prefix in _ANY_SERVER if version_of(prefix) in versions)
+    return servers
 
 
 def _can_answer_as(server: str) -> bool:
