@@ -3,6 +3,7 @@
 from typing import Any
 
 from neutron.db.models.dns import PortDNS
+from neutron.db.models_v2 import Port
 from neutron.plugins.ml2.models import PortBindingLevel
 from neutron_lib.context import get_admin_context
 from neutron_lib.db import api as db_api
@@ -72,6 +73,18 @@ class TestFormerServers(Followed):
         assert self.settled(v6).ipv6_mode is Ipv6Mode.STATEFUL
         reasons = former_ports(get_admin_context())
         assert ({id for id, reason in reasons.items() if reason}, reasons[of_ovn]) == (kept, None)
+
+    def test_a_port_stays_if_another_subnet_of_its_network_names_it(self) -> None:
+        port = self.former(DHCP, "10.0.0.2")["id"]
+        subnet = self.another_subnet("10.0.1.0/24", dns_nameservers=["10.0.0.2"])
+        assert subnet in (former_ports(get_admin_context())[port] or "")
+
+    def test_a_port_with_a_multicast_mac_is_no_former_server_and_stops_no_sync(self) -> None:
+        port, admin = self.former(DHCP, "10.0.0.2")["id"], get_admin_context()
+        with db_api.CONTEXT_WRITER.using(admin):  # Other drivers accept it.
+            admin.session.query(Port).filter_by(id=port).update({"mac_address": "01:00:5e:00:00:01"})
+        assert self.warned() == []
+        assert self.settled(self.subnet_id).former_servers == ()
 
     def test_a_port_without_a_name_has_dnsmasqs_for_each_address(self) -> None:
         self.another_subnet("1::/64")

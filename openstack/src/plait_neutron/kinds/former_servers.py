@@ -8,6 +8,7 @@ Source: `agent/linux/dhcp.py` and `_get_ovn_dhcpv4_opts` in Neutron 29.
 """
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from neutron.db.models_v2 import IPAllocation, Port
@@ -16,6 +17,8 @@ from neutron_lib.context import Context
 from neutron_lib.db import api as db_api
 
 from plait.intent.networks.subnet_options import MAX_FORMER_SERVERS
+from plait.model import checks
+from plait.model.checks import Invalid
 from plait.model.entities import FormerRole, FormerServer
 from plait_neutron.sync.kind import Row
 
@@ -42,8 +45,9 @@ def read(context: Context, subnets: Collection[str] | None = None) -> dict[str, 
         found = context.session.query(*columns).join(Port, Port.id == IPAllocation.port_id)
         found = found.filter(IS_OF_DNSMASQ | IS_OF_OVN, *within)
         for subnet, id, address, mac, owner in found.order_by(Port.standard_attr_id, IPAllocation.ip_address):
-            port = FormerPort(id, FormerServer(address, mac, ROLES[owner]))
-            ports.setdefault(subnet, []).append(port)
+            with suppress(Invalid):  # Other drivers let a tenant create such a port with a multicast MAC.
+                port = FormerPort(id, FormerServer(address, checks.mac(mac), ROLES[owner]))
+                ports.setdefault(subnet, []).append(port)
     return {subnet: tuple(each) for subnet, each in ports.items()}
 
 
@@ -70,10 +74,12 @@ def dhcpv6_mode(subnet: Row) -> str | None:
 
 
 def lasting_use(subnet: Row, server: FormerServer) -> str | None:
-    """Return why a subnet needs a former server even after all leases were renewed; None: it does not."""
+    """Return why a subnet needs a former server of its network even after all leases were renewed, if so."""
     next_hops = (route["nexthop"] for route in subnet["host_routes"])
     if server.address in (*subnet["dns_nameservers"], *next_hops):
         return f"names {server.address} as a DNS server or next hop"
+    if all(port.server != server for port in subnet["former_ports"]):
+        return None
     # On a physical network, the host has a link-local address for DNS by IPv4.
     has_resolver = subnet["gateway_ip"] or (is_physical(subnet) and subnet["ip_version"] == 4)
     if server.role is FormerRole.DNS and not has_resolver and not subnet["dns_nameservers"]:

@@ -14,7 +14,7 @@ from neutron_lib.plugins import directory
 
 from plait.model.entities import FormerRole
 from plait_neutron.kinds import former_servers
-from plait_neutron.kinds.former_servers import IS_OF_DNSMASQ, IS_OF_OVN
+from plait_neutron.kinds.former_servers import IS_OF_DNSMASQ, IS_OF_OVN, FormerPort
 from plait_neutron.kinds.network import NetworkKind
 from plait_neutron.kinds.subnet import SubnetKind
 from plait_neutron.ml2.agents import AGENT_TYPE
@@ -29,8 +29,14 @@ def former_ports(context: Context) -> dict[str, str | None]:
     with db_api.CONTEXT_READER.using(context):
         found = context.session.query(Port.id).filter(IS_OF_DNSMASQ | IS_OF_OVN).order_by(Port.id)
         reasons: dict[str, str | None] = {id: None for (id,) in found}
-    for subnet in SubnetKind().read(context, former_servers.read(context)):
-        for port in subnet["former_ports"]:
+        networks = sqlalchemy.select(Port.network_id).where(IS_OF_DNSMASQ | IS_OF_OVN)
+        ids = [id for (id,) in context.session.query(Subnet.id).filter(Subnet.network_id.in_(networks))]
+    subnets = list(SubnetKind().read(context, ids)) if ids else []
+    of_network: dict[str, list[FormerPort]] = {}
+    for subnet in subnets:
+        of_network.setdefault(subnet["network_id"], []).extend(subnet["former_ports"])
+    for subnet in subnets:
+        for port in of_network[subnet["network_id"]]:
             if use := former_servers.lasting_use(subnet, port.server):
                 reasons[port.id] = f"subnet {subnet['id']} {use}"
     return reasons
