@@ -109,6 +109,8 @@ STORIES = {
         network create wan --physical out --subnet 203.0.113.0/24
         router unset-gateway {OF_ENGINE}
         router set-gateway {OF_ENGINE} wan --via-host h1
+        qos set router {OF_ENGINE} --egress 20mbit
+        qos unset router {OF_ENGINE}
         floating create --network wan --name front --port visitor
         qos set floating front --ingress 5mbit
         floating release front

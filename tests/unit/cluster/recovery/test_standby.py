@@ -60,7 +60,7 @@ async def test_a_copy_follows_changes_and_is_also_a_plain_dump(copies) -> None:
     assert not standby.is_copied(keys.standby("h2"))
     assert standby.is_copied(keys.admitted("h2"))
     assert standby.read(copies.current).membership == {keys.admitted("h2"): b"{}"}
-    assert dump_file.decode(copies.current.read_bytes(), "") == ("one", {RULE: b"new"})
+    assert dump_file.decode(copies.current.read_bytes(), "")[:2] == ("one", {RULE: b"new"})
     assert copies.current.stat().st_mode & 0o777 == 0o600
     copies.current.write_bytes(copies.current.read_bytes().replace(b"admitted/h2", b"admitted/h3"))
     with pytest.raises(StoreError, match="damaged"):
