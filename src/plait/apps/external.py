@@ -113,11 +113,13 @@ def hairpin_instructions(mac: int) -> bytes:
     """Return the instructions that turn a local packet into ingress from the external network, sent to `mac`.
 
     They clear the input port and the conntrack state, and continue in table ENTER, like a packet from the
-    uplink.
+    uplink. They also clear FROM_TUNNEL, because a published port's reply may arrive by one tunnel, and leave
+    by another for its client's host.
     """
     actions = (
         set_field("eth_dst", mac),
         set_field("in_port", HAIRPIN_IN_PORT),
+        FROM_TUNNEL.set(0),
         NEEDS_REASSEMBLY.set(0),
         LINK.set(0),
         ct_clear(),

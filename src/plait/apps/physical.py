@@ -118,10 +118,6 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     if lens.gateways_to(network.id):
         for address in endpoint.ips:
             yield hairpin_flow(network, prefix_match(address, "dst"), mac_number(endpoint.mac_of(address)))
-        # The reply of a published port may have arrived in a tunnel.
-        for endpoint_mac in dict.fromkeys(map(endpoint.mac_of, endpoint.ips)):
-            to_endpoint = match(**NETWORK.is_(network.vni), eth_dst=mac_number(endpoint_mac))
-            yield EnterTable.PHYSICAL_ENDPOINT.flow(to_endpoint, goto(Table.L2))
 
 
 def interface_flows(lens: Lens, id: str) -> Iterator[Flow]:

@@ -59,9 +59,6 @@ class EnterTable(TableDeclaration, table=Table.ENTER):
     ROUTED_PREFIX = PriorityRange(20, 148)
     """On a gateway host, a packet to a prefix that the router does not translate goes to ENTER_FIT. The
     priority is 20 plus the prefix length."""
-    PHYSICAL_ENDPOINT = Priority(11)
-    """A packet to the MAC of a local endpoint on the external network itself goes to L2, even from a
-    tunnel."""
     PHYSICAL_NETWORK = Priority(10)
     """Any other packet that is not from a tunnel goes to L2, if the network has endpoints on this host."""
 

@@ -187,8 +187,8 @@ class OutsideTable(TableDeclaration, table=Table.OUTSIDE):
     """An ICMPv6 "packet too big" with a saved ICMP_MTU goes to the agent, which writes the MTU back and
     resubmits the packet."""
     HAIRPIN = Priority(200)
-    """A packet to an external address of this host loses its input port and conntrack state, and goes to
-    ENTER, as if from the uplink."""
+    """A packet to an external address of this host loses its input port, FROM_TUNNEL and its conntrack state,
+    and goes to ENTER, as if from the uplink."""
     HOST_GATEWAY = Priority(191)
     """A packet to the gateway address of a host-routed subnet goes to UPLINK."""
     HOST_ROUTED_SUBNET = Priority(190)
