@@ -19,6 +19,7 @@ from itertools import product
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from plait.apps.address_backends import local_owner
 from plait.apps.balance import is_healthy, unchecked_backend_keys
@@ -49,6 +50,14 @@ class Mapping(msgspec.Struct, frozen=True):
 
     owner: str
     connections: tuple[FlushConnections, ...]
+
+    def narrows(self, saved: "Mapping") -> bool:
+        """Return whether `saved` is this translation as agents before 0.5.0 recorded it.
+
+        They selected a floating IP's published port by its number alone. That translation has not ended.
+        """
+        by_number = (replace(flush, original=replace(flush.original, dst=None)) for flush in self.connections)
+        return self.owner == saved.owner and set(by_number) <= set(saved.connections)
 
 
 class Translations:
@@ -152,23 +161,37 @@ def _published_port_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
     if publication is None:
         return
     name = f"{publication.protocol} {publication.number} of {publication.network} at {publication.holder}"
-    if publication.service is not None:
-        yield from _published_service_mappings(lens, publication, publication.service, name)
+    floating = None if publication.floating is None else lens.floating(publication.floating)
+    if publication.floating is not None and floating is None:
         return
-    for inside_address in publication.inside:
+    # Another floating IP may publish the same number, even for the same endpoint.
+    to_published_port = OneWay(
+        dst=None if floating is None else floating.address, dst_port=publication.number
+    )
+    if publication.service is not None:
+        yield from _published_service_mappings(
+            lens, publication, publication.service, name, to_published_port
+        )
+        return
+    for inside_address in _of_same_version(publication.inside, to_published_port):
         port = lens.receiver(publication, inside_address)
         if port is not None and (ofport := lens.ofport(port)) is not None:
             connections = FlushConnections(
                 nat_zone(ofport),
                 protocol=publication.protocol.number,
-                original=OneWay(dst_port=publication.number),
+                original=to_published_port,
                 reply=OneWay(src=inside_address, src_port=publication.target_port),
             )
             yield Mapping(name, (connections,))
 
 
+def _of_same_version(addresses: Iterable[str], original: OneWay) -> list[str]:
+    """Return the addresses that have the IP version of the destination of `original`; all if it has none."""
+    return [each for each in addresses if original.dst is None or (":" in each) == (":" in original.dst)]
+
+
 def _published_service_mappings(
-    lens: Lens, publication: Publication, service: str, name: str
+    lens: Lens, publication: Publication, service: str, name: str, to_published_port: OneWay
 ) -> Iterator[Mapping]:
     """Yield the conntrack entries to flush when a service's published port is removed, or loses a backend.
 
@@ -176,7 +199,7 @@ def _published_service_mappings(
     each backend selects those that this host DNATs to it, at any backend port, because the service may change
     that port. `service` is the service's id, and `name` describes the published port for the log.
     """
-    protocol, to_published_port = publication.protocol.number, OneWay(dst_port=publication.number)
+    protocol = publication.protocol.number
     if (zone := lens.shared_zone(f"published/{publication.network}")) is not None:
         inbound = FlushConnections(zone, protocol=protocol, original=to_published_port)
         yield Mapping(f"{name} to service {service}", (inbound,))
@@ -188,7 +211,8 @@ def _published_service_mappings(
             is None
         ):
             continue
-        zones = ((_backend_zone(lens, publication, backend, address), address) for address in backend.ips)
+        addresses = _of_same_version(backend.ips, to_published_port)
+        zones = ((_backend_zone(lens, publication, backend, address), address) for address in addresses)
         to_backend = tuple(
             FlushConnections(zone, protocol=protocol, original=to_published_port, reply=OneWay(src=address))
             for zone, address in zones

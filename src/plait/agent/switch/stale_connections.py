@@ -112,8 +112,15 @@ class Mappings(Part):
         self._engine.on_dirty(self._on_dirty)
         now = self._translations.update(mapping_owners(self._engine.view))
         kept = self._saved_mappings()
-        self._gone = set(kept - now)
         self._new = now - kept
+        new_by_owner = {mapping.owner: mapping for mapping in self._new}
+        narrowed = {
+            saved for saved in kept - now if (new := new_by_owner.get(saved.owner)) and new.narrows(saved)
+        }
+        self._gone = set(kept - now - narrowed)
+        if narrowed:
+            self._save_new_mappings()
+            self._forget(narrowed)
 
     def _update(self) -> None:
         """Note the translations that were added or removed."""
@@ -163,12 +170,14 @@ class Mappings(Part):
                 "conntrack entries of removed NAT mappings flushed",
                 mappings=sorted(mapping.owner for mapping in gone),
             )
-        forgotten = [
+        self._forget(
             mapping for mapping in gone if mapping not in self._translations and mapping not in self._gone
-        ]
-        self._engine.change(
-            Change(Number, f"{MAPPING}/{encode_mapping(mapping)}", None) for mapping in forgotten
         )
+
+    def _forget(self, mappings: Iterable[Mapping]) -> None:
+        """Remove mappings from the disk."""
+        ids = [f"{MAPPING}/{encode_mapping(mapping)}" for mapping in mappings]
+        self._engine.change(Change(Number, id, None) for id in ids)
 
 
 def _decode_mapping(text: str) -> Mapping | None:
