@@ -60,7 +60,7 @@ from plait.model.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
 from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
 from plait.model.services import CHOOSES_BACKENDS
 from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
-from plait.model.uplinks import RELAYS_FLOATING
+from plait.model.uplinks import FINDS_CONNECTIONS, RELAYS_FLOATING
 from plait.model.view.records import Key
 from plait.net import build
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
@@ -83,6 +83,7 @@ _ABILITIES = (
     HAS_BORDER,
     READS_WILDCARDS,
     RELAYS_FLOATING,
+    FINDS_CONNECTIONS,
 )
 
 Extension = Callable[["Driver"], Iterable[Part]]

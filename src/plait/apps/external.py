@@ -56,7 +56,8 @@ PUBLISHED_REPLY_MAC = 0x02_50_4C_00_00_01
 
 That host then sends the reply out to the external client.
 """
-_CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_NAT, table=Table.EXIT_NEW)
+CONNTRACK_LOOKUP = ct(nat(), zone=ZONE_OF_NAT, table=Table.EXIT_NEW)
+"""The action that looks a local endpoint's egress up in its NAT zone, and translates a known connection."""
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -138,7 +139,7 @@ def _exit_table_flows(external: Network) -> Iterator[Flow]:
     in_network = NETWORK.is_(external.vni)
     from_tunnel = {**in_network, **FROM_TUNNEL.is_(1)}
     for eth_type, quoted_bytes in QUOTED_BYTES.items():
-        yield ExitTable.LOCAL_EGRESS.flow(match(**in_network, eth_type=eth_type), apply(_CONNTRACK_LOOKUP))
+        yield ExitTable.LOCAL_EGRESS.flow(match(**in_network, eth_type=eth_type), apply(CONNTRACK_LOOKUP))
         yield ExitTable.TUNNELLED_INGRESS.flow(match(**from_tunnel, eth_type=eth_type), goto(Table.ENTER))
         published_reply = match(**from_tunnel, eth_type=eth_type, eth_dst=PUBLISHED_REPLY_MAC)
         yield ExitTable.PUBLISHED_REPLY.flow(published_reply, goto(Table.LEAVE))
@@ -158,10 +159,10 @@ def _to_pool_flows(external: Network, subnet: Subnet) -> Iterator[Flow]:
     in_network = NETWORK.is_(external.vni)
     for prefix in ours(subnet):
         to_pool = match(**in_network, **prefix_match(prefix, "dst"))
-        yield ExitTable.TO_POOL.flow(to_pool, apply(TO_POOL.set(1), _CONNTRACK_LOOKUP))
+        yield ExitTable.TO_POOL.flow(to_pool, apply(TO_POOL.set(1), CONNTRACK_LOOKUP))
     if subnet.gateway is not None:
         to_gateway = match(**in_network, **prefix_match(subnet.gateway, "dst"))
-        yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(_CONNTRACK_LOOKUP))
+        yield ExitTable.TO_EXTERNAL_GATEWAY.flow(to_gateway, apply(CONNTRACK_LOOKUP))
 
 
 def _reply_by_tunnel_flow(external: Network, local_host: LiveHost) -> Flow:

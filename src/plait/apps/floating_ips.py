@@ -8,7 +8,7 @@ ENTER      to the floating IP --> ENTER_FIT: DNAT to the endpoint's address, in 
 EXIT_NEW   a new connection of the endpoint --> SNAT to the floating IP, in the same zone --> LEAVE
 
 If the endpoint's host has no working uplink, gateway hosts answer ARP and ND, and relay the packets
-(`floating_relay.py`).
+(`floating_relay.py`). Connections from before the association keep their address (`floating_association.py`).
 
 A shared floating IP has published ports instead of one endpoint. Its router's gateway hosts serve it:
 
@@ -68,6 +68,12 @@ class LocalFloatingIp(NamedTuple):
     target: IngressTarget
     relayed_by: list[Router]
     """The routers whose gateway hosts are the floating IP's relays; empty if this host's uplink works."""
+
+    @property
+    def snat_action(self) -> bytes:
+        """Return the action that commits a connection with SNAT to the floating IP, and goes on in LEAVE."""
+        snat = nat("src", first=packed(self.floating.address))
+        return ct(snat, commit=True, zone=nat_zone(self.target.ofport), table=Table.LEAVE)
 
 
 def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
@@ -141,8 +147,7 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
         yield EnterFitTable.ROUTED_WITH_FLOATING_IP.flow(to_fixed_ip, delivery_instructions(target, b""))
     from_port = {**in_external, "in_port": target.ofport}
     new_connection = match(**from_port, **prefix_match(fixed_ip, "src"), **NEW)
-    snat = ct(nat("src", first=packed(floating.address)), commit=True, zone=zone, table=Table.LEAVE)
-    yield ExitNewTable.FLOATING_NEW.flow(new_connection, apply(snat))
+    yield ExitNewTable.FLOATING_NEW.flow(new_connection, apply(local.snat_action))
     sender = {**from_port, **prefix_match(floating.address, "src")}
     yield ExitNewTable.FLOATING_ESTABLISHED.flow(match(**sender), goto(Table.LEAVE))
     if not relayed_by:
@@ -222,9 +227,9 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def inside_sender_flows(lens: Lens, id: str) -> Iterator[Flow]:
-    """Yield a gateway host's flows that SNAT a router's egress to the IPv4 floating IP `id`.
+    """Yield a gateway host's flows that SNAT a router's egress to the floating IP `id`.
 
-    They apply if the router has SNAT disabled, and also reaches the floating IP's endpoint; for a shared
+    They apply if the router passes it without NAT, and also reaches the floating IP's endpoint; for a shared
     floating IP, any network that uses its router's gateway. The source becomes the router's address, or the
     endpoint would reply to the client directly, and bypass the floating IP's NAT.
     """

@@ -34,7 +34,7 @@ from plait.apps.snat import address_responder_flows, egress_flow
 from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
 from plait.flows.address_numbers import mac_number, packed, prefix_match
 from plait.flows.flow import Flow, Group
-from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES
+from plait.flows.matches import ECHO_REQUESTS, ETH_TYPES, version_of
 from plait.flows.pipeline import Table
 from plait.flows.registers import FROM_TUNNEL, NETWORK, ROUTER
 from plait.flows.tables.admission import ClassifyTable
@@ -109,19 +109,20 @@ def router_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
 def hairpin_snat_flows(
     lens: Lens, external: Network, address: str, networks: Container[str]
 ) -> Iterator[Flow]:
-    """Yield the flows of LEAVE that SNAT a router's egress to the floating IP `address`; none for IPv6.
+    """Yield the flows of LEAVE that SNAT a router's egress to the floating IP `address`.
 
     The source becomes the router's address. `networks` are the ids of the networks that the floating IP leads
-    to. A router gets a flow if it has SNAT disabled, reaches one of `networks`, and has this host as a
-    gateway host. Without the flow, an endpoint would reply directly to the client's own address, and nothing
-    would translate the reply.
+    to. A router gets a flow if it routes that IP version without NAT, reaches one of `networks`, and has this
+    host as a gateway host. Without the flow, an endpoint would reply directly to the client's own address,
+    and nothing would translate the reply.
     """
-    for router in () if ":" in address else lens.gateways_to(external.id):
+    version = version_of(address)
+    for router in lens.gateways_to(external.id):
         gateway = router.gateway
-        if gateway is None or not gateway.routes_v4 or lens.here_is() not in gateway.hosts:
+        if gateway is None or not gateway.routes_version(version) or lens.here_is() not in gateway.hosts:
             continue
         leads_back = any(interface.network in networks for interface in lens.answers_for(router.id))
-        snat = _router_snat_action(lens, router, gateway, 4, next_table=Table.OUTSIDE)
+        snat = _router_snat_action(lens, router, gateway, version, next_table=Table.OUTSIDE)
         if leads_back and snat is not None and gateway.mac is not None:
             to_floating = match(
                 **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(address, "dst")
@@ -197,26 +198,32 @@ def _to_gateway_host_flows(
     If that is this host, the packet goes to LEAVE, after SNAT to the router's address unless
     `sources.is_routed`.
     """
-    preferred = _hosts_by_preference(lens, gateway, external)
-    hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
     local_egress = (
         resubmit(Table.LEAVE) if sources.is_routed else _router_snat_action(lens, router, gateway, version)
     )
-    buckets = [
-        host_bucket
-        for host in hosts
-        if (host_bucket := _egress_bucket(lens, router, external, host, local_egress)) is not None
-    ]
+    buckets = egress_buckets(lens, router, gateway, external, local_egress)
     if not buckets:
         return
     group_id = (_ROUTED_GROUPS if sources.is_routed else _SNAT_GROUPS)[version] | router.vni
-    yield Group(group_id, GroupType.FAST_FAILOVER, b"".join(buckets))
+    yield Group(group_id, GroupType.FAST_FAILOVER, buckets)
     # Don't match the connection's state in the port's NAT zone: the packet was not translated there.
     egress_match = {**NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **sources.fields}
     priority = (
         ExitNewTable.UNIQUE_LOCAL_TO_GATEWAY_HOST if sources.is_unique_local else ExitNewTable.TO_GATEWAY_HOST
     )
     yield priority.flow(match(**egress_match), apply(group(group_id)))
+
+
+def egress_buckets(
+    lens: Lens, router: Router, gateway: RouterGateway, external: Network, local_egress: bytes | None
+) -> bytes:
+    """Return the fast-failover buckets that send a router's egress to its first live gateway host.
+
+    If that is this host, the packet gets the actions `local_egress`.
+    """
+    preferred = _hosts_by_preference(lens, gateway, external)
+    hosts = in_order(preferred, here=lens.here_is(), leads_out=lens.peer_states().leads_out)
+    return b"".join(_egress_bucket(lens, router, external, host, local_egress) or b"" for host in hosts)
 
 
 def _egress_bucket(

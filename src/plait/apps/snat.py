@@ -141,8 +141,9 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
     """Yield the flows by which the local endpoint `id` reaches external networks by this host's own uplink.
 
     Each router that gives one of the endpoint's subnets an external gateway gets its own flows. Routed IPv6
-    leaves unchanged, except to the pool. Other egress gets distributed SNAT, unless the router has gateway
-    hosts or, for IPv4, has SNAT disabled. The flows of a floating IP take precedence over these.
+    leaves unchanged, except to the pool. Other egress gets distributed SNAT, unless the router has SNAT
+    disabled for IPv4. If it has gateway hosts, only the connections from before it got them do. The flows of
+    a floating IP take precedence over these.
     """
     endpoint = lens.endpoint(id)
     if endpoint is None or endpoint.ofport is None:
@@ -170,15 +171,15 @@ def endpoint_flows(lens: Lens, id: str) -> Iterator[Flow]:
                     lens, uplink, target, address, router if has_several_gateways else None, qos=qos
                 )
             yield from _snat_flows(lens, uplink, target, router, TO_POOL.is_(1), qos=qos)
-        elif not gateway.hosts and (interface.version == 6 or gateway.snat):
-            yield from _snat_flows(lens, uplink, target, router, qos=qos)
+        elif interface.version == 6 or gateway.snat:
+            yield from _snat_flows(lens, uplink, target, None if gateway.hosts else router, qos=qos)
 
 
 def _snat_flows(
     lens: Lens,
     uplink: LocalUplink,
     target: IngressTarget,
-    router: Router,
+    router: Router | None,
     extra_match: Mapping[str, Value] = {},
     *,
     qos: ExternalQos,
@@ -187,7 +188,8 @@ def _snat_flows(
 
     The source becomes the port's alias, because tenants may have equal addresses, and then the host's SNAT
     address. If `extra_match` has fields, such as TO_POOL, only new connections with these fields are
-    translated, and their flow takes precedence over that of routed IPv6.
+    translated, and their flow takes precedence over that of routed IPv6. Without a `router`, no new
+    connection is translated.
     """
     version = target.gateway.version
     address = uplink.exit.address(version)
@@ -205,10 +207,10 @@ def _snat_flows(
     )
     snat_to_alias = ct(nat("src", first=alias.packed), commit=True, zone=nat_zone(target.ofport))
     in_external, from_port = NETWORK.is_(uplink.network.vni), {"in_port": target.ofport}
-    eth_type = ETH_TYPES[version]
-    new_connection = match(**ROUTER.is_(router.vni), **from_port, **NEW, **extra_match, eth_type=eth_type)
-    priority = ExitNewTable.SNAT_TO_POOL if extra_match else ExitNewTable.SNAT_NEW
-    yield priority.flow(new_connection, qos.egress + apply(qos.mark, snat_to_alias, snat_to_host))
+    if router is not None:
+        new = {**ROUTER.is_(router.vni), **from_port, **NEW, **extra_match, "eth_type": ETH_TYPES[version]}
+        priority = ExitNewTable.SNAT_TO_POOL if extra_match else ExitNewTable.SNAT_NEW
+        yield priority.flow(match(**new), qos.egress + apply(qos.mark, snat_to_alias, snat_to_host))
     established = match(**in_external, **from_port, **prefix_match(str(alias), "src"))
     yield ExitNewTable.SNAT_ESTABLISHED.flow(established, qos.egress + apply(qos.mark, snat_to_host))
     reply = match(**in_external, **prefix_match(str(alias), "dst"))

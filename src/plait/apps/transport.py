@@ -29,7 +29,7 @@ reserved destination MACs select whether the agent answers a probe, or the switc
 
 from collections.abc import Iterator
 
-from plait.flows.actions import LARGEST_MTU_BYTES, check_mtu, tunnel_to
+from plait.flows.actions import LARGEST_MTU_BYTES, TO_TUNNEL_SENDER, check_mtu, tunnel_to
 from plait.flows.flow import Flow
 from plait.flows.matches import IP_TYPES, from_vtep, to_vtep, version_of
 from plait.flows.pipeline import Table
@@ -41,12 +41,11 @@ from plait.model.entities import Network, Transport
 from plait.model.tunnels import OFFLOADS
 from plait.model.view.lens import Lens
 from plait.wire.internet import ETHERNET_HEADER_BYTES, PROTO_TCP
-from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, move, output, set_field
+from plait.wire.openflow.actions import IN_PORT, apply, goto, instructions, output, set_field
 from plait.wire.openflow.oxm import match
 from plait.wire.tunnel_probe import ECHO_MAC, MAC, MIN_BYTES
 
 _TO_AGENT = apply(NETWORK.set(UNDERLAY), punt(Punt.TUNNEL_PROBE, ETHERNET_HEADER_BYTES + MIN_BYTES))
-_TO_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ipv6_dst", 128)}
 
 
 def network_flows(lens: Lens, id: str) -> Iterator[Flow]:
@@ -178,9 +177,9 @@ def probe_flows(lens: Lens, id: str) -> Iterator[Flow]:
     refuses a flow that reads both versions, and logs each packet: "Mixed IPv4 and IPv6 tunnel attributes".
     """
     local_host = lens.here()
-    versions = _TO_SENDER if local_host is None else sorted({version_of(vtep) for vtep in local_host.vteps})
+    versions = (4, 6) if local_host is None else sorted({version_of(vtep) for vtep in local_host.vteps})
     reflect = apply(
-        *(_TO_SENDER[version] for version in versions), set_field("eth_dst", MAC), output(IN_PORT)
+        *(TO_TUNNEL_SENDER[version] for version in versions), set_field("eth_dst", MAC), output(IN_PORT)
     )
     for transport in Transport:
         for tunnel in lens.tunnels_in(transport):

@@ -3,7 +3,7 @@
 a floating IP        its port's packets leave as it, by their own host or a gateway host that relays it
 IPv6, routed         leaves as it is, by its own host; but to addresses outside that are Plait's as any other
 other routed ones    IPv4, and IPv6 that its own host can't send: as they are, by a gateway host; but
-                     IPv4 to a floating IP that leads back inside as the router
+                     to a floating IP that leads back inside as the router
 else                 as its host's address outside; or, of a router with gateway hosts, by the first of these
                      that lives, as the router
 the host uplink      as its host's own address
@@ -106,14 +106,13 @@ def leave(
         translation = (sender.host or "", "", "", reason)
     elif _is_translated_to_ours(stored, gateway, sender, source, target):
         translation = _by_own_host(stored, sender, external, source)
-    elif gateway.routes_v4 and _is_hairpin(stored, router, gateway, target):
+    elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
         translation = _by_gateway_host(stored, gateway, router, sender, source)
         leaving = replace(leaving, note=_gateway_host_note(stored, gateway, router, sender))
-    elif gateway.is_routed(source) and _needs_gateway_host(stored, gateway, sender, source, external):
-        host, _, _, reason = _by_gateway_host(stored, gateway, router, sender, source)
-        translation = (host, source, _ROUTED, reason)
-        note = _gateway_host_note(stored, gateway, router, sender)
-        leaving = replace(leaving, condition=route_back(stored, router, sender, source), note=note)
+        if not _is_hairpin(stored, router, gateway, target):
+            host, _, _, reason = translation
+            translation = (host, source, _ROUTED, reason)
+            leaving = replace(leaving, condition=route_back(stored, router, sender, source))
     elif gateway.is_routed(source):
         translation = (sender.host or "", source, _ROUTED, _explain_unannounced(stored, sender, source))
         leaving = replace(leaving, condition=route_back(stored, router, sender, source))
@@ -230,17 +229,12 @@ def _is_translated_to_ours(
 
 
 def _is_hairpin(stored: Stored, router: Router, gateway: RouterGateway, target: str) -> bool:
-    """Whether the target is a floating IPv4 address that leads into the router's own networks."""
+    """Whether the target is a floating IP that leads into the router's own networks."""
     floating = (
         floating_ip for floating_ip in stored.floating.values() if floating_ip.network == gateway.network
     )
-    if (
-        ":" in target
-        or (
-            matching := next((floating_ip for floating_ip in floating if floating_ip.address == target), None)
-        )
-        is None
-    ):
+    matching = next((floating_ip for floating_ip in floating if floating_ip.address == target), None)
+    if matching is None:
         return False
     topology = topology_of(stored)
     behind = () if matching.router is None else topology.served_by(matching.router)

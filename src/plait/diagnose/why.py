@@ -475,6 +475,9 @@ async def _follow_hairpin(records: QuestionRecords, answer: WhyVerdict) -> WhyVe
     if not entering.reason and entering.attempt is None and _stays_in_switch(leaving, entering):
         reason = f"host {entering.host!r} answers pings of {attempt.target} only if they come by its uplink"
         entering = replace(entering, reason=f"{reason}, and this one leaves by that host")
+    if not entering.reason and entering.attempt is not None and entering.attempt.target == leaving.source:
+        reason = f"it returns to its sender with the source {leaving.source}, because no router translates it"
+        entering = replace(entering, reason=reason)
     notes = answer.notes
     if (
         entering.arrival is not None

@@ -31,6 +31,8 @@ DESTINATION_AS_NEXT_HOP = {
     6: move("ipv6_dst", NEXT_HOP_V6.field, 128),
 }
 """By IP version, the action that copies a packet's destination address to the next hop's register."""
+TO_TUNNEL_SENDER = {4: move("tun_src", "tun_dst", 32), 6: move("tun_ipv6_src", "tun_ipv6_dst", 128)}
+"""By the underlay's IP version, the action that addresses a tunnelled packet to the host that sent it."""
 
 
 @memo(4096)

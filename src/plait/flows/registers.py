@@ -65,6 +65,8 @@ TUNNEL_PORT = Register("reg3")
 """The OpenFlow port by which ENCAPSULATE sends the packet."""
 MAY_MIGRATE = Register("reg3", 16, 1)
 """Before routing: the sender may migrate with its connections, so no select group may choose its backend."""
+IS_ONGOING = Register("reg3", 17, 1)
+"""In EXIT_NEW: the sender has a floating IP, and its policy zone knows the connection as established."""
 SCRATCH = Register("reg4")
 """Free inside one table."""
 LOOKUP = Register("reg4")

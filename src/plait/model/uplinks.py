@@ -16,6 +16,8 @@ from plait.model.topology import Topology, span
 
 RELAYS_FLOATING = "relays floating IPs"
 """The ability of agents that follow this module."""
+FINDS_CONNECTIONS = "finds connections"
+"""The ability of gateway hosts that look connections up for others (`apps/floating_association.py`)."""
 PROBES_GATEWAYS = "probes gateways"
 """The ability of agents that report `LiveHost.answering_uplinks`."""
 

@@ -1,7 +1,7 @@
 """SNAT: a packet gets an external source address, and leaves by an uplink."""
 
 from plait.flows.pipeline import Table
-from plait.flows.priority import Priority, PriorityRange, TableDeclaration, expired_fragment
+from plait.flows.priority import Priority, PriorityRange, Return, TableDeclaration, expired_fragment
 from plait.flows.tables.match_fields import ADDRESSES, PORTS, PROTOCOL
 
 
@@ -16,12 +16,14 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     - 300: a local packet that is too large gets its ICMP error before translation, so that the error quotes
       the sender's own packet. A tunnelled one was checked by its sender's host.
     - 211 to 200: this host has received a request for a published port, and a remote endpoint replies.
+    - 170: a gateway host returns a local endpoint's packet.
     - 160 and 150: another host has received a packet from outside, and takes this host for its receiver's.
-    - 120 to 100: a local endpoint's packet comes from ROUTE, and is looked up in the sender's NAT zone.
+    - 130 to 100: a local endpoint's packet comes from ROUTE, and is looked up in the sender's NAT zone.
     """
 
     matches = (
-        f"reg0 reg2 reg9 eth_dst in_port ip_frag metadata tcp_flags tun_id {PROTOCOL} {ADDRESSES} {PORTS}"
+        "reg0 reg2 reg9 ct_state ct_zone eth_dst eth_src in_port ip_frag metadata tcp_flags tun_id "
+        f"{PROTOCOL} {ADDRESSES} {PORTS}"
     )
     next_tables = (Table.EXIT_NEW, Table.LEAVE, Table.OUTSIDE, Table.ENTER, Table.ENTER_BACKEND)
     miss = "drop: this host has no egress to the external network"
@@ -32,6 +34,9 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     RELAYED_EGRESS = Priority(420)
     """On a relay, a tunnelled packet from a relayed floating IP, which its endpoint's host has translated,
     gets the floating IP's MAC and goes to OUTSIDE."""
+    GATEWAY_LOOKUP = Priority(415)
+    """On a gateway host, a tunnelled packet with the marker `LOOKUP_MAC` passes conntrack in the router's
+    zone, which translates only a known connection, to LEAVE."""
     GATEWAY_HANDOFF = Priority(410)
     """A tunnelled packet to the router's own address is a reply for which another gateway host has found no
     connection. It passes conntrack in the router's zone, to ENTER_BACKEND."""
@@ -53,11 +58,17 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
     PUBLISHED_REPLY = Priority(200)
     """Any other tunnelled reply of a published port, which has the marker `PUBLISHED_REPLY_MAC` and is
     translated already, goes to LEAVE."""
+    UNKNOWN_RETURNED = Priority(170)
+    """A local endpoint's packet that a gateway host has returned is committed with SNAT to the endpoint's
+    floating IP, and goes to LEAVE."""
     RELAYED_TWICE = Priority(160)
     """On a relay, a tunnelled packet to a relayed floating IP is dropped, so that none is relayed twice."""
     TUNNELLED_INGRESS = Priority(150)
     """Any other tunnelled IP packet is one that another host has received from outside for a local endpoint,
     and goes to ENTER."""
+    ONGOING = Priority(130)
+    """A packet from an address with a floating IP, whose connection is established in the sender's policy
+    zone, gets IS_ONGOING, and passes conntrack to EXIT_NEW."""
     TO_EXTERNAL_GATEWAY = Priority(120)
     """A local IPv6 packet to the external subnet's gateway, which may lie in the pool but is no endpoint, is
     treated as by `LOCAL_EGRESS`."""
@@ -73,17 +84,24 @@ class ExitTable(TableDeclaration, table=Table.EXIT):
 class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     """After the lookup in the sender's NAT zone, a new connection gets its external source address.
 
-    From 300 to 150, conntrack has already translated a known connection. From 120 on, a new one takes the
-    most specific kind of egress that its sender has. SNAT to the host's address has two steps: to the port's
-    alias in the port's NAT zone, so that tenants with equal addresses stay apart, and then to the host's
-    address in the SNAT zone.
+    From 300 to 150, conntrack has already translated a known connection. At 125, a connection is older than
+    its sender's floating IP, or has moved here. From 120 on, a new one takes the most specific kind of egress
+    that its sender has. SNAT to the host's address has two steps: to the port's alias in the port's NAT zone,
+    so that tenants with equal addresses stay apart, and then to the host's address in the SNAT zone.
     """
 
     matches = (
-        f"reg0 reg2 reg9 reg10 ct_label ct_mark ct_state ct_zone in_port ip_frag tcp_flags {PROTOCOL} "
+        f"reg0 reg2 reg3 reg9 reg10 ct_label ct_mark ct_state ct_zone in_port ip_frag tcp_flags {PROTOCOL} "
         f"{ADDRESSES} {PORTS}"
     )
     next_tables = (Table.LEAVE, Table.TRANSPORT)
+    returns = (
+        Return(
+            Table.EXIT_NEW,
+            "An ongoing routed connection is matched once more, without conntrack state, so that it gets no "
+            "floating IP.",
+        ),
+    )
     miss = "drop: it belongs to no connection"
 
     EXPIRED_FRAGMENT = expired_fragment()
@@ -111,6 +129,13 @@ class ExitNewTable(TableDeclaration, table=Table.EXIT_NEW):
     SNAT_ESTABLISHED = Priority(150)
     """A packet that conntrack has translated to its port's alias gets the second step of SNAT, and goes to
     LEAVE."""
+    ONGOING_TO_GATEWAY_HOST = Priority(125)
+    """An unknown packet from an address with a floating IP, which has IS_ONGOING or is a TCP segment with
+    ACK, gets the marker `LOOKUP_MAC`. A fast-failover group sends it to the first live gateway host, which
+    may have its connection."""
+    ONGOING_ROUTED = Priority(125)
+    """An unknown packet with IS_ONGOING, whose router does not translate its source, loses its conntrack
+    state and passes this table again."""
     FLOATING_NEW = Priority(120)
     """A new connection from an address with a floating IP is committed with SNAT to that floating IP, and
     goes to LEAVE."""
@@ -143,8 +168,16 @@ class LeaveTable(TableDeclaration, table=Table.LEAVE):
     The userspace datapath forwards a packet untranslated if SNAT finds no free port, and this table drops it.
     """
 
-    matches = f"reg0 reg9 ct_mark ct_state icmpv4_type icmpv6_type in_port tcp_flags {PROTOCOL} {ADDRESSES}"
-    next_tables = (Table.OUTSIDE,)
+    matches = (
+        "reg0 reg2 reg9 ct_mark ct_state eth_dst icmpv4_type icmpv6_type in_port tcp_flags "
+        f"{PROTOCOL} {ADDRESSES}"
+    )
+    next_tables = (Table.OUTSIDE, Table.TRANSPORT)
+    returns = (
+        Return(
+            Table.LEAVE, "A packet is matched once more after SNAT to its floating IP, without its marker."
+        ),
+    )
     miss = "drop: its source is no external address that its sender may use"
 
     EXPIRED_FRAGMENT = expired_fragment()
@@ -161,11 +194,17 @@ class LeaveTable(TableDeclaration, table=Table.LEAVE):
     """A packet from a SNAT address, a floating IP or a routed address of this host gets that address's MAC,
     passes the rate limit of its floating IP or router, and goes to OUTSIDE."""
     FLOATING_HAIRPIN = Priority(95)
-    """On a gateway host of a router without SNAT, an IPv4 packet to a floating IP behind the same router gets
+    """On a gateway host of a router without SNAT, a packet to a floating IP behind the same router gets
     SNAT after all, so that its reply returns here, and goes to OUTSIDE."""
     ROUTED_PREFIX = Priority(90)
     """On a gateway host, a packet from a prefix that the router does not translate gets the router's MAC, and
     goes to OUTSIDE."""
+    UNKNOWN_LOCAL = Priority(61)
+    """A local packet with the marker `LOOKUP_MAC`, whose connection no gateway host has, is committed with
+    SNAT to its sender's floating IP."""
+    UNKNOWN_REMOTE = Priority(60)
+    """On a gateway host, a tunnelled packet with that marker and without a connection goes to TRANSPORT, for
+    the host that sent it."""
     HOST_PING_COLLISION = Priority(50)
     """A ping that SNAT to the host's address has left untranslated, because its identifier is in use, goes to
     the agent for another identifier."""
