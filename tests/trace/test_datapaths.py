@@ -8,13 +8,14 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from tests.net.conftest import DATAPATH
-from tests.trace.scenes import outside_scene
+from tests.trace.scenes import cloud_scene, outside_scene
 from tests.trace.scenes.outside_scene import A, B
 from tests.trace.scenes.scene import C, D, world
 from tests.trace.scenes.service_scene import Kept
 from tests.trace.switches.real_switch import OpenVSwitch, RealSwitch
 
 from plait.compile import Compiler, compile_all
+from plait.model.external import V6Egress
 from plait.model.services import Check
 from plait.model.view.records import Change, HostServices
 
@@ -31,6 +32,12 @@ def outside() -> Compiler:
     return compile_all(outside_scene.view_of("h1", router("h1", "h2"), *watching("h1"), *published))
 
 
+def older_connections() -> Compiler:
+    """A gateway host with filtered ports whose floating IPs are beside SNAT, and beside routed IPv6."""
+    cloud = cloud_scene.Cloud(cloud_scene.router("web", v6=V6Egress.ROUTED), groups=(cloud_scene.OPEN.id,))
+    return cloud.hosts["h1"].compiler
+
+
 def checks_and_names() -> Compiler:
     view = world()
     checked = (*service("red", Check.TCP, C), *service("blue", Check.UDP, D))
@@ -41,6 +48,7 @@ def checks_and_names() -> Compiler:
 
 WORLDS: dict[str, Callable[[], Compiler]] = {
     "outside": outside,
+    "older connections": older_connections,
     "services": lambda: Kept().compiler,
     "checks and names": checks_and_names,
     "limits": lambda: with_qos(network=RATES),

@@ -71,8 +71,9 @@ def floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow | Group]:
         return
     floating, external, fixed_ip, target, _ = local
     sender = {**NETWORK.is_(external.vni), "in_port": target.ofport, **prefix_match(fixed_ip, "src")}
-    ongoing = [IS_ONGOING.is_(1)] if target.filter.policy and target.filter.is_stateful else []
-    if ongoing:
+    is_tracked = target.filter.policy and target.filter.is_stateful
+    ongoing: list[Fields] = [{**IS_ONGOING.is_(1)}] if is_tracked else []
+    if is_tracked:
         established = match(**sender, **in_state(State.ESTABLISHED), ct_zone=target.ofport)
         yield ExitTable.ONGOING.flow(established, apply(IS_ONGOING.set(1), CONNTRACK_LOOKUP))
     asked: list[Router] = []
