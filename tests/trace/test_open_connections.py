@@ -24,7 +24,6 @@ from tests.trace.scenes.cloud_scene import (
     floating_ips,
     live_host,
     of_kind,
-    peers,
     publications,
     put,
     removed,
@@ -138,9 +137,10 @@ def test_a_moved_floating_ip_keeps_its_connections_if_no_gateway_host_can_look_t
     cloud = Cloud(router("web", hosts=("h1",)))
     conversations = connect(cloud, [MACHINES["floating1"]], "tcp")
     cloud.move("floating1", "h2")
-    cloud.hosts["h2"].change(
-        peers("h2", "h1") if fault == "dead" else put(live_host("h1", (RELAYS_FLOATING,)))
-    )
+    if fault == "older":
+        cloud.change(put(live_host("h1", (RELAYS_FLOATING,))))
+    else:
+        cloud.hosts["h2"].fail_over()
     cloud.hosts["h1"].switch.tables.clear()
     for each in conversations:
         each.ask()

@@ -219,17 +219,11 @@ def removed(*records: Any) -> list[Change]:
     return [Change(type(each), each.id, None) for each in records]
 
 
-def peers(host: str, *dead: str) -> list[Change]:
-    """Return the state of a host's BFD sessions. The simulated switch skips no bucket, so a dead peer has no
-    port."""
-    others = tuple(each for each in HOSTS if each not in (host, *dead))
-    ports = tuple((each, 60000 + 2 * int(each[1]), 60001 + 2 * int(each[1])) for each in others)
-    return [Change(PeerPorts, "", PeerPorts(ports)), Change(PeerStates, "", PeerStates(others))]
-
-
 def _own_records(host: str) -> Iterator[Change]:
     yield Change(Tunnels, "", Tunnels(((Transport.VXLAN, TUNNEL),)))
-    yield from peers(host)
+    others = tuple(each for each in HOSTS if each != host)
+    ports = tuple((each, 60000 + 2 * int(each[1]), 60001 + 2 * int(each[1])) for each in others)
+    yield from (Change(PeerPorts, "", PeerPorts(ports)), Change(PeerStates, "", PeerStates(others)))
     if host in NODES:
         last = 200 + int(host[1])
         yield Change(Uplinks, "", Uplinks((("wan", UPLINK),)))
@@ -279,6 +273,13 @@ class _Host:
         for mapping in self._translations.update(self._translations.touched_by(dirty)):
             for connections in () if mapping in self._translations else mapping.connections:
                 self.tracker.flush(connections)
+
+    def fail_over(self) -> None:
+        """Remove the first bucket of each group, as if its port were down. A bucket begins with its size."""
+        for id, group in self.switch.groups.items():
+            self.switch.groups[id] = replace(
+                group, buckets=group.buckets[int.from_bytes(group.buckets[:2]) :]
+            )
 
 
 class Lost(Exception):
