@@ -32,6 +32,7 @@ from tests.trace.scenes.cloud_scene import (
     shared_floating_ips,
 )
 
+from plait.flows.address_numbers import mac_number
 from plait.model.external import V6Egress
 from plait.model.policy import Action
 from plait.model.uplinks import RELAYS_FLOATING
@@ -213,3 +214,33 @@ def test_a_removed_port_leaves_the_same_port_of_another_floating_ip_alone(base: 
     cloud.change(removed(*others))
     assert cut(kept, first="answer") == []
     assert len(cut(ended, first="answer")) == len(ended)
+
+
+def to_shared_ports(cloud: Cloud, client: Machine) -> list[Conversation]:
+    return [
+        Conversation(
+            cloud, client, address("wan", SHARED, version), base + number, source_port=next(_source_ports)
+        )
+        for version, base, number in product(VERSIONS, (FORWARDED, BALANCED), (1, 2, 3))
+    ]
+
+
+def test_the_next_gateway_host_takes_over_the_connections_of_published_ports() -> None:
+    """One member is on that host, so its replies have to stop entering a tunnel."""
+    cloud = Cloud()
+    conversations = to_shared_ports(cloud, OUTSIDE) + to_shared_ports(cloud, MACHINES["floating3"])
+    cloud.change(put(router("web", hosts=("h2",))))
+    assert cut(conversations) == []
+
+
+def test_a_standby_does_not_draw_a_shared_floating_ips_mac_to_itself() -> None:
+    """Its replies leave by the uplink until the clients' packets reach the new active host."""
+    cloud = Cloud()
+    conversations = to_shared_ports(cloud, OUTSIDE)
+    shared = {mac_number(each.mac) for each in shared_floating_ips()}
+    assert {cloud.learned[mac] for mac in shared} == {"h1"}
+    cloud.change(put(router("web", hosts=("h2", "h1"))))
+    cloud.learned.clear()
+    for each in conversations:
+        each.answer()
+    assert shared.isdisjoint(cloud.learned)

@@ -50,6 +50,7 @@ from plait.flows.registers import NETWORK, ROUTER
 from plait.flows.tables.dnat import EnterFitTable, EnterTable
 from plait.flows.tables.snat import ExitNewTable, LeaveTable
 from plait.flows.zones import nat_zone
+from plait.model.addresses import mac_of
 from plait.model.entities import Network
 from plait.model.external import FloatingAddress, Publication
 from plait.model.routers import Router
@@ -212,17 +213,22 @@ def shared_floating_ip_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
     They answer pings, reverse SNAT for replies, and let packets from the floating IP leave. Only the active
     gateway host answers ARP and ND. The DNAT of each published port is in `published.py`.
+
+    A standby serves the packets that reach it, but sends with a MAC of its own. The floating IP's would teach
+    physical switches to send it all further ones, even after it has stopped being a gateway host.
     """
     floating = lens.floating(id)
     external = None if floating is None else shared_floating_network(lens, floating)
     if floating is None or external is None:
         return
     mac = mac_number(floating.mac)
-    if is_active_gateway(lens, floating):
+    if is_active := is_active_gateway(lens, floating):
         yield from address_responder_flows(external.vni, floating.address, mac)
+    source_mac = mac if is_active else mac_number(mac_of(f"{lens.here_is()}/{external.id}"))
     zone = lens.shared_zone(f"router/{floating.router}")
+    qos = floating_ip_qos(lens, id)
     yield from shared_address_flows(
-        lens, external, floating.address, mac, zone, qos=floating_ip_qos(lens, id)
+        lens, external, floating.address, mac, zone, source_mac=source_mac, qos=qos
     )
 
 

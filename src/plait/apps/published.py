@@ -156,7 +156,9 @@ def publication_flows(lens: Lens, id: str) -> Iterator[Flow]:
         port = lens.receiver(publication, target)
         if port is None or (endpoint := lens.endpoint(port)) is None or target not in endpoint.ips:
             continue
-        receiver = _EndpointReceiver(external, endpoint, target, target_port, marker)
+        receiver = _EndpointReceiver(
+            external, endpoint, target, target_port, marker, bool(publication.floating)
+        )
         public, network = (
             public_address(lens, publication, version_of(target)),
             lens.network(endpoint.network),
@@ -187,7 +189,8 @@ class _EndpointReceiver(NamedTuple):
     """An endpoint that receives a published port's traffic, by DNAT to its own `address` and L4 `port`.
 
     Clients arrive from the network `external`. If they arrive at another host, that host tunnels their
-    packets with the source MAC `marker`, by which the endpoint's host selects this DNAT target.
+    packets with the source MAC `marker`, by which the endpoint's host selects this DNAT target. With
+    `is_floating`, they connect to a floating IP, which another host may take over.
     """
 
     external: Network
@@ -195,6 +198,7 @@ class _EndpointReceiver(NamedTuple):
     address: str
     port: int
     marker: int
+    is_floating: bool
 
     @property
     def _dnat(self) -> bytes:
@@ -209,7 +213,11 @@ class _EndpointReceiver(NamedTuple):
         """
         if self.endpoint.ofport is not None:
             local = ingress_target(lens, self.endpoint, self.address, self.external)
-            return None if local is None else delivery_instructions(local, self._dnat, before=commit)
+            # Replies must stop returning to the host that had the address before.
+            came_here = set_field("ct_mark", 0) if self.is_floating else b""
+            return (
+                None if local is None else delivery_instructions(local, self._dnat, came_here, before=commit)
+            )
         host = lens.host(self.endpoint.host or "")
         if host is None or lens.is_confined():
             return None
@@ -371,7 +379,9 @@ class _PublishedService(NamedTuple):
         return (
             None
             if endpoint is None
-            else _EndpointReceiver(self.external, endpoint, target.address, target.port, marker)
+            else _EndpointReceiver(
+                self.external, endpoint, target.address, target.port, marker, bool(publication.floating)
+            )
         )
 
     def _external_receiver(self, lens: Lens, target: Target, source: str) -> _ExternalReceiver | None:

@@ -80,13 +80,21 @@ def host_address_flows(lens: Lens, id: str) -> Iterator[Flow]:
 
 
 def shared_address_flows(
-    lens: Lens, external: Network, address: str, mac: int, zone: int | None, *, qos: ExternalQos = NO_QOS
+    lens: Lens,
+    external: Network,
+    address: str,
+    mac: int,
+    zone: int | None,
+    *,
+    source_mac: int | None = None,
+    qos: ExternalQos = NO_QOS,
 ) -> Iterator[Flow]:
     """Yield the ingress and egress flows of `address`: a host's SNAT address or a shared floating IP.
 
     Pings of it are answered. Other ingress to it passes conntrack in `zone`, which reverses SNAT, to
     ENTER_BACKEND; while `zone` is None, that step is missing, so replies to SNAT are not admitted. Egress
-    from it leaves with the source `mac`, within `qos`. The DNAT of its published ports is in `published.py`.
+    from it leaves with `source_mac`, or else with `mac`, within `qos`. The DNAT of its published ports is in
+    `published.py`.
     """
     mtu_bytes = smallest_mtu_bytes(lens, external)
     mtu_check = check_mtu(mtu_bytes)
@@ -114,7 +122,7 @@ def shared_address_flows(
             unknown_error = match(**to_address | error, **INVALID)
             yield EnterBackendTable.UNKNOWN_ERROR.flow(unknown_error, to_agent(Punt.PUBLISHED_ERROR))
     yield ExitNewTable.PUBLISHED_REPLY.flow(match(**from_address, **CT_REPLY), goto(Table.LEAVE))
-    yield egress_flow(from_address, mac, qos=qos)
+    yield egress_flow(from_address, source_mac or mac, qos=qos)
 
 
 def egress_flow(source: dict[str, Value], mac: int, *, qos: ExternalQos = NO_QOS) -> Flow:

@@ -289,11 +289,13 @@ class Lost(Exception):
 class Cloud:
     """All machines are in the security groups `groups`. `records` replace or extend the usual ones.
 
-    `passes` counts the passes through the connection trackers.
+    `passes` counts the passes through the connection trackers. `learned` has the host at which the wire last
+    saw each source MAC.
     """
 
     def __init__(self, *records: Any, groups: tuple[str, ...] = ()) -> None:
         self.machines, self._groups, self.passes = dict(MACHINES), groups, 0
+        self.learned: dict[int, str] = {}
         self._records = [*_records(), *records]
         common = put(*self._records)
         self.hosts = {
@@ -362,6 +364,7 @@ class Cloud:
                 source = int(ip_address(live_host(name).vtep))
                 return self._in_switch(f"h{vtep & 0xFF}", TUNNEL, sent, tun_id=tun_id, tun_src=source)
             case Delivered(ofport, sent) if ofport == UPLINK:
+                self.learned[sent.fields["eth_src"]] = name
                 return self._on_wire(name, sent)
             case Delivered(ofport, sent):
                 return next(each for each in MACHINES.values() if each.number == ofport), sent

@@ -79,9 +79,12 @@ class UplinkNeighbours(Part):
         where = Where(network.id, str(next_hop))
         if not self._is_on_link(network.id, next_hop):
             raise MalformedMessage("next hop", 0, f"{next_hop} is not on network {network.id}")
-        sender = Sender(mac, str(source))
-        if not self._is_on_link(network.id, source):
-            version = next_hop.version
+        sender, version = Sender(mac, str(source)), next_hop.version
+        standby = sender_without_address(self._engine.view.host, network.id, version)
+        if mac == standby.mac:
+            # The source is a shared floating IP of another gateway host, and no neighbour may learn this MAC.
+            sender = self._own_address(network.id, version) or standby
+        elif not self._is_on_link(network.id, source):
             sender = (
                 self._own_address(network.id, version)
                 or self._router_address(network.id, mac, version)

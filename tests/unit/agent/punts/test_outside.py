@@ -12,7 +12,7 @@ from tests.unit.agent.scene import running, until
 from plait.agent.engine import Engine
 from plait.agent.punts.dispatch import Punted, Punts
 from plait.agent.punts.uplink_announcements import UplinkAnnouncements
-from plait.agent.punts.uplink_neighbours import UplinkNeighbours
+from plait.agent.punts.uplink_neighbours import UplinkNeighbours, sender_without_address
 from plait.flows.punt import Punt
 from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import FloatingAddress, HostSnatAddresses, RouterGateway, V6Egress
@@ -245,6 +245,19 @@ async def test_neighbour_request_comes_from_the_host_when_the_sender_has_no_addr
         neighbours.missing(missing(6, frame=packet(6, source="2001:db8:1::5")))
         await until(lambda: bool(switch.sent))
     assert switch.frames() == [encode_question(Sender(EXIT.mac, "2001:db8::20"), "2001:db8::1")]
+
+
+async def test_a_standby_does_not_ask_with_the_shared_floating_ip_that_it_sends_from() -> None:
+    switch, engine = Switch(), opened()
+    neighbours = UplinkNeighbours(engine, switch.put_out, switch.packets)
+    standby = sender_without_address(engine.view.host, "ext", 4)
+    frame = packet(source=FLOATING.address)
+    async with running(neighbours.run()):
+        neighbours.missing(
+            missing(frame=frame[:6] + bytes.fromhex(standby.mac.replace(":", "")) + frame[12:])
+        )
+        await until(lambda: bool(switch.sent))
+    assert switch.frames() == [encode_question(standby, "203.0.113.1")]
 
 
 async def test_probes_come_from_the_hosts_own_address_because_others_may_go_elsewhere() -> None:
