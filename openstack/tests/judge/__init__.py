@@ -2,6 +2,10 @@
 
 layout.py        a cloud as a value: Neutron's objects, the addresses of machines, and the probes
 random_cloud.py  the layout of a seed
+paired_cloud.py  one layout with every kind of client and of external target
+changes.py       the changes of that layout
+backends.py      the steps that differ between the sides: load balancers and gateway hosts
+connections.py   connections that stay open across a change
 side.py          one of the two clouds: changes it from one layout to the next
 probes.py        sends all probes at once
 judge.py         compares both sides

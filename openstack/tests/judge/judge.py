@@ -15,6 +15,7 @@ from tests.cloud import checker
 from tests.cloud import cloud as clouds
 from tests.cloud.api_server import WORKERS
 from tests.cloud.cloud import Cloud
+from tests.judge.backends import Backend, OvnBackend, PlaitBackend
 from tests.judge.differences import explanation
 from tests.judge.layout import VLANS, WIRE, Layout, Probe, address, with_length
 from tests.judge.probes import Outcome, Prober
@@ -25,6 +26,13 @@ T = TypeVar("T")
 
 PATIENCE_S = 6
 """How long a difference must last. Only a failing test waits that long."""
+
+
+class PeerFailed(AssertionError):
+    """OVN has failed a step or a control, so the test shows nothing about Plait."""
+
+    def __init__(self, what: object) -> None:
+        super().__init__(f"the peer failed, so Plait is not judged: OVN: {what}")
 
 
 class Verdict(NamedTuple):
@@ -51,9 +59,21 @@ class Judge(NamedTuple):
     plait: Side
 
     def on_both(self, work: Callable[[Side], T]) -> list[T]:
-        """Return the results of `work` on OVN and on Plait."""
+        """Return the results of `work` on OVN and on Plait. Raises PeerFailed if it fails on OVN."""
         with ThreadPoolExecutor() as pool:
-            return list(pool.map(work, self))
+            on_ovn, on_plait = (pool.submit(work, side) for side in self)
+        if (error := on_ovn.exception()) is not None:
+            raise PeerFailed(repr(error)) from error
+        return [on_ovn.result(), on_plait.result()]
+
+    def send(self, probes: Collection[Probe]) -> Verdict:
+        """Send probes on both sides."""
+
+        def send(side: Side) -> dict[Probe, Outcome]:
+            with side.prober() as prober:
+                return _send(side, prober, probes)
+
+        return Verdict(*self.on_both(send), {})
 
     def compare(self, layout: Layout) -> Verdict:
         """Bring both clouds to a layout, and send its probes."""
@@ -110,7 +130,7 @@ def _on_ovn(stack: ExitStack) -> Side:
     def settle() -> None:
         ovn.nbctl("--wait=hv", "--timeout=60", "sync")
 
-    return _side(stack, cloud, settle)
+    return _side(stack, cloud, OvnBackend(cloud, ovn), settle)
 
 
 def _on_plait(stack: ExitStack) -> Side:
@@ -129,11 +149,11 @@ def _on_plait(stack: ExitStack) -> Side:
         finally:
             print(*found, sep="", end="")
 
-    return _side(stack, cloud, settle)
+    return _side(stack, cloud, PlaitBackend(cloud), settle)
 
 
-def _side(stack: ExitStack, cloud: Cloud, settle: Callable[[], None]) -> Side:
+def _side(stack: ExitStack, cloud: Cloud, backend: Backend, settle: Callable[[], None]) -> Side:
     places = {
         tag: [with_length(address(number, 254, each)) for each in (4, 6)] for number, tag in VLANS.items()
     }
-    return Side(cloud, settle, stack.enter_context(outside_router(cloud.lab.outside, WIRE, places)))
+    return Side(cloud, backend, settle, stack.enter_context(outside_router(cloud.lab.outside, WIRE, places)))

@@ -102,6 +102,33 @@ def host_part(machine: str) -> int:
     return 10 + int(machine[-1])
 
 
+def add_router(layout: Layout, name: str, *networks: int) -> None:
+    """Add a router with SNAT, and its interfaces."""
+    layout.add("router", name, {"admin_state_up": True})
+    for each in networks:
+        layout.attach(name, f"i{each}", fixed_ips=fixed_ips(each, GATEWAY), **place(each, GATEWAY))
+    gateway = {"network_id": "@n0", "enable_snat": True, "external_fixed_ips": fixed_ips(0, ROUTERS[name])}
+    layout.set("router", name, "external_gateway_info", gateway, unset={})
+
+
+def add_machine(
+    layout: Layout, name: str, on: str, groups: Sequence[str] | None = None, **fixed: Any
+) -> None:
+    """Add machine `mNH` of network N to a host. Without `groups`, it has no port security."""
+    network, host = int(name[1]), host_part(name)
+    settings = {
+        "port_security_enabled": groups is not None,
+        "security_groups": [f"@{each}" for each in groups or ()],
+    }
+    fixed = {"binding:host_id": on, "fixed_ips": fixed_ips(network, host), **place(network, host), **fixed}
+    layout.add("port", name, settings, device_owner="compute:nova", **fixed)
+    layout.guests[name] = Guest(
+        addresses=tuple(with_length(address(network, host, each)) for each in VERSIONS),
+        gateways=tuple(address(network, GATEWAY, each) for each in VERSIONS),
+        mtu_bytes=1500 if network in VLANS else TUNNEL_MTU_BYTES,
+    )
+
+
 class _Cloud:
     def __init__(self, seed: int) -> None:
         self._seed = seed

@@ -15,6 +15,7 @@ from plait.lab.host import plait_command
 from plait.lab.outside import BRIDGE, FAR_V4, FAR_V6
 from tests.cloud.cloud import Cloud
 from tests.cloud.machine import Machine
+from tests.judge.backends import Backend
 from tests.judge.layout import FAR, WIRE, Guest, Layout, Probe, Request, address, plain, version_of
 from tests.judge.probes import PORTS, Prober
 
@@ -31,8 +32,9 @@ def _quick_retries(device: str) -> dict[str, int | str]:
 class Side:
     """`settle` returns when the hosts have carried out all requests. `wire` is the physical router."""
 
-    def __init__(self, cloud: Cloud, settle: Callable[[], None], wire: str) -> None:
+    def __init__(self, cloud: Cloud, backend: Backend, settle: Callable[[], None], wire: str) -> None:
         self.cloud = cloud
+        self.backend = backend
         self.settle = settle
         self.layout = Layout()
         self.machines: dict[str, Machine] = {}
@@ -44,6 +46,11 @@ class Side:
         self._start_barrier()
 
     def change_to(self, layout: Layout) -> None:
+        """Bring Neutron to a layout, and configure all machines anew."""
+        self.request(layout)
+        self._configure(layout)
+
+    def request(self, layout: Layout) -> None:
         """Send the requests, start and delete machines, and wait until the hosts have followed."""
         things, wanted = self.layout.things, layout.things
         gone: list[str] = []
@@ -64,7 +71,6 @@ class Side:
             things[name] = thing
         self.layout.things = dict(wanted)
         self.settle()
-        self._configure(layout)
 
     def send(self, request: Request) -> Any:
         """Return the answer to a request, which must succeed. Removing an interface deletes its port."""

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.judge.differences import DIFFERENCES
-from tests.judge.judge import Judge
+from tests.judge.judge import Judge, PeerFailed
 from tests.judge.random_cloud import random_cloud
 
 _FIRST, _, _LAST = os.environ.get("SEEDS", "0-199").partition("-")
@@ -22,8 +22,9 @@ def test_the_same_packets_pass_as_with_ovn(judge: Judge, seed: int) -> None:
     passed = sum(each.is_answered for each in verdict.ovn.values())
     documented = dict(Counter(verdict.explained.values()))
     print(f"seed {seed}: {len(verdict.ovn)} probes, {passed} pass with OVN; differences: {documented}")
+    if not passed:
+        raise PeerFailed("no probe passes")
     assert not verdict.unexplained, f"seed {seed}:\n{verdict}\n{judge.plait.report()}"
-    assert passed, "a cloud in which nothing passes shows nothing"
 
 
 def test_the_documentation_names_each_difference() -> None:

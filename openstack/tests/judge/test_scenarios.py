@@ -5,7 +5,7 @@ Each test names the scenarios that it follows. Namespaces stand in for Nova's ma
 
 import socket
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from ipaddress import ip_address
@@ -22,16 +22,14 @@ from plait.lab.waiting import wait_until
 from tests.cloud.cloud import COMPUTE
 from tests.cloud.names import expect, resolve
 from tests.judge.judge import Judge
-from tests.judge.layout import FAR, VLANS, Guest, Layout, Probe, Request, Thing, address, with_length
+from tests.judge.layout import FAR, VLANS, Guest, Layout, Probe, Request, Thing, address
 from tests.judge.random_cloud import (
     FLOATING,
-    GATEWAY,
-    ROUTERS,
     TUNNEL_MTU_BYTES,
-    VERSIONS,
+    add_machine,
     add_network,
+    add_router,
     fixed_ips,
-    host_part,
     place,
 )
 from tests.judge.side import Side
@@ -56,31 +54,6 @@ def cloud(*rules: dict[str, Any], group: str = "g1") -> Layout:
     for name, host in (("m11", "h1"), ("m12", "h2"), ("m13", "h2"), ("m41", "h2")):
         add_machine(layout, name, host, [group] if name == "m12" else None)
     return layout
-
-
-def add_router(layout: Layout, name: str, *networks: int) -> None:
-    layout.add("router", name, {"admin_state_up": True})
-    for each in networks:
-        layout.attach(name, f"i{each}", fixed_ips=fixed_ips(each, GATEWAY), **place(each, GATEWAY))
-    gateway = {"network_id": "@n0", "enable_snat": True, "external_fixed_ips": fixed_ips(0, ROUTERS[name])}
-    layout.set("router", name, "external_gateway_info", gateway, unset={})
-
-
-def add_machine(
-    layout: Layout, name: str, on: str, groups: Sequence[str] | None = None, **fixed: Any
-) -> None:
-    network, host = int(name[1]), host_part(name)
-    settings = {
-        "port_security_enabled": groups is not None,
-        "security_groups": [f"@{each}" for each in groups or ()],
-    }
-    fixed = {"binding:host_id": on, "fixed_ips": fixed_ips(network, host), **place(network, host), **fixed}
-    layout.add("port", name, settings, device_owner="compute:nova", **fixed)
-    layout.guests[name] = Guest(
-        addresses=tuple(with_length(address(network, host, each)) for each in VERSIONS),
-        gateways=tuple(address(network, GATEWAY, each) for each in VERSIONS),
-        mtu_bytes=1500 if network in VLANS else TUNNEL_MTU_BYTES,
-    )
 
 
 def follow(judge: Judge, layout: Layout, steps: Callable[[Side], None]) -> None:
