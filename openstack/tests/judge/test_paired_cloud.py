@@ -120,6 +120,8 @@ def test_a_change_cuts_no_connection_that_ovn_keeps(paired: Judge, name: str) ->
 
         def apply(side: Side) -> None:
             side.request(after)
+            if change.removes_host is None and not change.adds_host:
+                return
             hosts = side.backend.gateway_hosts(side.ids["r1"])
             if change.removes_host is not None:
                 side.backend.set_gateway_host(hosts[change.removes_host], is_used=False)
