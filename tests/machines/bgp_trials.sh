@@ -13,6 +13,7 @@ all_trials() {
     both_hosts_report_a_duplicate
     walk $guide '^## Use route reflectors'
     a_dead_host_disturbs_no_other
+    a_dead_hosts_container_is_replaced
     no_request_crossed_the_wire
     walk $guide '^## Undo it'
     eventually h1 '! pgrep -x gobgpd'
@@ -77,17 +78,28 @@ both_hosts_report_a_duplicate() {
     on_each "$docker_hosts" "$(in_client) ping -c 3 -w 20 10.1.0.10"
 }
 
+# No container starts beside these pings, because the userspace datapath can lose a packet at any change of a link.
 a_dead_host_disturbs_no_other() {
-    local client=10.1.5.1
-    say "h2 loses its power, and its container is started on h5 at once"
-    pings_begin h1 "$(in_client) ping -i 0.05 $client"
+    say "h2 loses its power, and returns after its routes have ended"
+    pings_begin h1 "$(in_client) ping -i 0.05 10.1.5.1"
+    cut_power h2
+    eventually h1 '! plait network foreign web | grep 192.0.2.12'
+    eventually h5 '! plait network foreign web | grep 192.0.2.12'
+    pings_end h1
+    power_on h2
+    await_boot h2
+    on h2 <<<'plait status --wait 120; cd shop; docker compose up -d api'
+    on_each 'h1 h5' "$(in_client) ping -c 3 -w 60 10.1.0.10"
+}
+
+a_dead_hosts_container_is_replaced() {
+    say "h2 loses its power again, and its container is started on h5 at once"
     watch_api 'h1 h5'
     cut_power h2
     on h5 <<<'cd shop; docker compose up -d api'
     no_duplicate_is_reported 'h1 h5'
     report_move h5 'h1 h5'
-    on h1 <<<"docker run --rm --network shop_default alpine ping -c 3 -w 20 $client"
-    pings_end h1
+    on h1 <<<"docker run --rm --network shop_default alpine ping -c 3 -w 20 10.1.5.1"
     on h5 <<<"docker exec shop-client-1 busybox timeout 20 wget -qO- http://far.example/"
     all_is_well h1 h5
 }
