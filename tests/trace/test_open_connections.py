@@ -1,6 +1,7 @@
 """Open connections outlast changes, except those that a change closes. The world is `cloud_scene`'s."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from ipaddress import ip_address
 from itertools import count, product
 
 import pytest
@@ -31,10 +32,16 @@ from tests.trace.scenes.cloud_scene import (
     router_address,
     shared_floating_ips,
 )
+from tests.trace.scenes.outside_scene import TUNNEL, the_end
+from tests.trace.test_qos import rates
 
+from plait.apps.floating_association import LOOKUP_MAC
 from plait.flows.address_numbers import mac_number
+from plait.flows.packet import tcp
+from plait.flows.trace import Delivered
 from plait.model.external import V6Egress
 from plait.model.policy import Action
+from plait.model.qos import Qos
 from plait.model.uplinks import RELAYS_FLOATING
 
 pytestmark = pytest.mark.ci
@@ -131,6 +138,15 @@ def test_a_move_keeps_connections_from_before_and_after_the_association(
         )
         cloud.move(machine.name, to)
         assert cut(conversations, first=first) == []
+
+
+def test_a_moved_floating_ip_keeps_its_connections_to_another_if_the_router_also_routes_ipv6() -> None:
+    cloud = Cloud(router("web", v6_local=V6Egress.ROUTED))
+    clients = [MACHINES["floating1"], MACHINES["floating3"]]
+    conversations = connect(cloud, clients, "tcp", to=MACHINES["floating2"])
+    cloud.move("floating1", "h3")
+    cloud.move("floating3", "h1")
+    assert cut(conversations) == []
 
 
 @pytest.mark.parametrize("fault", ["dead", "older"])
@@ -244,3 +260,57 @@ def test_a_standby_does_not_draw_a_shared_floating_ips_mac_to_itself() -> None:
     for each in conversations:
         each.answer()
     assert shared.isdisjoint(cloud.learned)
+
+
+def test_another_routers_egress_does_not_count_as_returned_by_a_gateway_host() -> None:
+    """A confined host may send any MACs with its router's VNI, and tenants may have equal addresses."""
+    other, victim = router("other", snat=False), MACHINES["floating1"]
+    host = Cloud(other).hosts["h1"]
+    forged = tcp(
+        mac_number(floating_ips(victim)[0].mac), LOOKUP_MAC, victim.address(4), OUTSIDE.address(4), PORT
+    )
+    sender = int(ip_address(live_host("h3").vtep))
+    for vni, leaves in ((100, True), (other.vni, False)):
+        trace = host.switch.trace(forged, TUNNEL, tracker=host.tracker, tun_id=vni, tun_src=sender)
+        assert isinstance(the_end(trace), Delivered) == leaves
+
+
+OF_ROUTER = Qos(ingress_kbit_s=1000, egress_kbit_s=2000)
+OF_FLOATING_IP = Qos(ingress_kbit_s=3000, egress_kbit_s=4000)
+
+
+def limits(cloud: Cloud, *steps: Callable[[], None]) -> list[int]:
+    """Return the rate of each meter that the packets of these steps pass."""
+    passed: list[int] = []
+    cloud.on_trace = lambda host, trace: passed.extend(
+        rate for _, rate in rates(cloud.hosts[host].compiler, trace.steps)
+    )
+    for step in steps:
+        step()
+    return passed
+
+
+@pytest.mark.parametrize("way", [{}, {"snat": False, "v6": V6Egress.ROUTED}], ids=["SNAT", "routed"])
+def test_older_connections_pass_the_routers_limits_once_and_newer_ones_the_floating_ips(
+    way: dict[str, object],
+) -> None:
+    web, spread = (replace(each, qos=OF_ROUTER) for each in (router("web", **way), router("spread")))
+    cloud = Cloud(web, spread, groups=FILTERED)
+    older = connect(cloud, CLIENTS, "tcp")
+    with_gateway_hosts = replace(router("spread", hosts=NODES), qos=OF_ROUTER)
+    cloud.change(put(with_gateway_hosts, *(replace(each, qos=OF_FLOATING_IP) for each in ASSOCIATED)))
+    for each in older:
+        assert limits(cloud, each.ask, each.answer) == [2000, 1000], str(each)
+    newer = connect(cloud, of_kind("plain"), "tcp")
+    for name, to in (("plain1", "h2"), ("plain2", "h3"), ("plain3", "h1")):
+        cloud.move(name, to)
+    for each in newer:
+        assert limits(cloud, each.ask, each.answer, each.ask) == [4000, 3000, 4000], str(each)
+
+
+def test_a_routed_client_of_a_floating_ip_behind_its_router_passes_the_routers_limits() -> None:
+    server = MACHINES["floating2"]
+    web = replace(router("web", snat=False, v6=V6Egress.ROUTED), qos=OF_ROUTER)
+    cloud = Cloud(web, *(replace(each, qos=OF_FLOATING_IP) for each in floating_ips(server)))
+    for each in connect(cloud, [MACHINES["plain3"]], "tcp", to=server):
+        assert limits(cloud, each.ask, each.answer) == [2000, 3000, 4000, 1000], str(each)

@@ -136,7 +136,8 @@ def _unknown_connection_flows(local: LocalFloatingIp, router: Router) -> Iterato
     translate = set_field("eth_dst", mac) + local.snat_action
     yield LeaveTable.UNKNOWN_LOCAL.flow(match(**marked, in_port=ofport, **NEW), apply(translate))
     as_local = FROM_TUNNEL.set(0) + ROUTER.set(router.vni) + set_field("in_port", ofport)
-    returned = match(**marked, **FROM_TUNNEL.is_(1), eth_src=mac)
+    # A confined host may send any MACs with the VNI of its own router, but not with the external network's.
+    returned = match(**marked, **FROM_TUNNEL.is_(1), **ROUTER.is_(0), eth_src=mac)
     yield ExitTable.UNKNOWN_RETURNED.flow(returned, apply(as_local, translate))
 
 

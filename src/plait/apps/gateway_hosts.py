@@ -127,9 +127,9 @@ def hairpin_snat_flows(
             to_floating = match(
                 **NETWORK.is_(external.vni), **ROUTER.is_(router.vni), **prefix_match(address, "dst")
             )
-            yield LeaveTable.FLOATING_HAIRPIN.flow(
-                to_floating, apply(set_field("eth_src", mac_number(gateway.mac)), snat)
-            )
+            qos = router_qos(lens, router)
+            as_router = apply(set_field("eth_src", mac_number(gateway.mac)), qos.mark, snat)
+            yield LeaveTable.FLOATING_HAIRPIN.flow(to_floating, qos.egress + as_router)
 
 
 def is_active_gateway_host(lens: Lens, gateway: RouterGateway, external: Network) -> bool:

@@ -9,7 +9,7 @@ machines  are named by their kind and their host, such as `floating3`:
           outside                   behind the external gateway
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -22,7 +22,7 @@ from plait.diagnose.path import address_of
 from plait.flows import packet as packets
 from plait.flows.address_numbers import mac_number
 from plait.flows.packet import Packet
-from plait.flows.trace import Answered, Delivered, Sent
+from plait.flows.trace import Answered, Delivered, Sent, Trace
 from plait.flows.tracker import Connection, Ends, Tracker, ends_of
 from plait.model.codec import encode
 from plait.model.entities import (
@@ -290,12 +290,13 @@ class Cloud:
     """All machines are in the security groups `groups`. `records` replace or extend the usual ones.
 
     `passes` counts the passes through the connection trackers. `learned` has the host at which the wire last
-    saw each source MAC.
+    saw each source MAC. `on_trace` is called with the host and the trace of each packet.
     """
 
     def __init__(self, *records: Any, groups: tuple[str, ...] = ()) -> None:
         self.machines, self._groups, self.passes = dict(MACHINES), groups, 0
         self.learned: dict[int, str] = {}
+        self.on_trace: Callable[[str, Trace], None] = lambda host, trace: None
         self._records = [*_records(), *records]
         common = put(*self._records)
         self.hosts = {
@@ -359,6 +360,7 @@ class Cloud:
         host = self.hosts[name]
         trace = host.switch.trace(packet, ofport, tracker=host.tracker, **tunnel)
         self.passes += len(trace.tracked)
+        self.on_trace(name, trace)
         match the_end(trace):
             case Sent(_, tun_id, vtep, _, sent):
                 source = int(ip_address(live_host(name).vtep))

@@ -193,18 +193,18 @@ class LeaveTable(TableDeclaration, table=Table.LEAVE):
     EXTERNAL_SOURCE = Priority(100)
     """A packet from a SNAT address, a floating IP or a routed address of this host gets that address's MAC,
     passes the rate limit of its floating IP or router, and goes to OUTSIDE."""
+    UNKNOWN_LOCAL = Priority(97)
+    """A local packet with the marker `LOOKUP_MAC`, whose connection no gateway host has, is committed with
+    SNAT to its sender's floating IP."""
+    UNKNOWN_REMOTE = Priority(96)
+    """On a gateway host, a tunnelled packet with that marker and without a connection goes to TRANSPORT, for
+    the host that sent it."""
     FLOATING_HAIRPIN = Priority(95)
     """On a gateway host of a router without SNAT, a packet to a floating IP behind the same router gets
-    SNAT after all, so that its reply returns here, and goes to OUTSIDE."""
+    SNAT after all, so that its reply returns here. It passes the router's rate limit, and goes to OUTSIDE."""
     ROUTED_PREFIX = Priority(90)
     """On a gateway host, a packet from a prefix that the router does not translate gets the router's MAC, and
     goes to OUTSIDE."""
-    UNKNOWN_LOCAL = Priority(61)
-    """A local packet with the marker `LOOKUP_MAC`, whose connection no gateway host has, is committed with
-    SNAT to its sender's floating IP."""
-    UNKNOWN_REMOTE = Priority(60)
-    """On a gateway host, a tunnelled packet with that marker and without a connection goes to TRANSPORT, for
-    the host that sent it."""
     HOST_PING_COLLISION = Priority(50)
     """A ping that SNAT to the host's address has left untranslated, because its identifier is in use, goes to
     the agent for another identifier."""
