@@ -56,6 +56,8 @@ class Mapping(msgspec.Struct, frozen=True):
 
         They selected a floating IP's published port by its number alone. That translation has not ended.
         """
+        if any(flush.original.dst is None for flush in self.connections):
+            return False
         by_number = (replace(flush, original=replace(flush.original, dst=None)) for flush in self.connections)
         return self.owner == saved.owner and set(by_number) <= set(saved.connections)
 

@@ -165,6 +165,14 @@ async def test_an_upgrade_flushes_no_port_of_a_floating_ip() -> None:
         assert {decode_mapping(each.owner) for each in engine.view.numbers(MAPPING)} == {now, retargeted}
 
 
+def test_a_backend_that_lost_an_address_while_the_agent_was_down_does_not_count_as_an_upgrade() -> None:
+    v4, v6 = (
+        FlushConnections(A_ZONE, protocol=6, original=OneWay(dst_port=8080), reply=OneWay(src=inside))
+        for inside in ("10.1.0.10", "fd00:1::a")
+    )
+    assert not Mapping("to backend", (v4,)).narrows(Mapping("to backend", (v4, v6)))
+
+
 def test_mapping_survives_being_written_and_read() -> None:
     for each in mappings(view_of("h1")):
         assert decode_mapping(encode_mapping(each)) == each
