@@ -8,7 +8,17 @@ from typing import Literal, TypedDict
 from plait.agent.options.config import Config
 from plait.agent.options.option import ConfigError
 from plait.doctor import faults
-from plait.doctor.checks import agents, cluster, devices, disks, paths, programs, switch, underlay
+from plait.doctor.checks import (
+    agents,
+    cluster,
+    devices,
+    disks,
+    former_backend,
+    paths,
+    programs,
+    switch,
+    underlay,
+)
 from plait.doctor.facts import FAILURES, Facts, Finding, Results, Severity, Skipped, gather
 from plait.intent.errors import IntentError
 from plait.model.typos import did_you_mean
@@ -18,6 +28,7 @@ CHECKS: dict[str, Callable[[Facts], Results]] = {
     "kernel": switch.kernel,
     "disk": disks.disk,
     "switch": switch.switch,
+    "former-backend": former_backend.former_backend,
     "datapath": switch.datapath,
     "underlay": underlay.underlay,
     "udp-ports": underlay.udp_ports,

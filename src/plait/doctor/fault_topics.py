@@ -101,6 +101,7 @@ TOPICS = (
         "how-to/external-networks.md",
         "addresses-outside bridge-missing floating gateway published-no-uplink uplinks",
     ),
+    Topic("Remains of ML2/OVS and OVN", "how-to/openstack-migration.md", "bridge-uncontrolled former"),
     Topic("BGP neighbors", "how-to/evpn.md", "bgp border"),
     Topic("Reach planes", "how-to/reach-planes.md", "announcement evpn gossip reach"),
     Topic("The direct transport", "how-to/direct.md", "direct"),

@@ -144,6 +144,44 @@ RELAY_FILLING = _warning(
     "give the containers' network a subnet of their clients' IP version",
 )
 
+# -- the remains of ML2/OVS and OVN
+
+BRIDGE_UNCONTROLLED = _warning(
+    "bridge-uncontrolled",
+    "bridge {bridge} waits for the flows of a controller that does not run, which cuts it off at a boot",
+    "ovs-vsctl del-controller {bridge} -- del-fail-mode {bridge}",
+    subject="{bridge}",
+)
+FORMER_TUNNELS = _warning(
+    "former-tunnels", "bridge {bridge} remains from the tunnels of ML2/OVS", "ovs-vsctl del-br {bridge}"
+)
+FORMER_PORTS = _warning(
+    "former-ports", "the switch still has {ports} of ML2/OVS or OVN", "plait doctor former-backend --fix"
+)
+FORMER_LIMITS = _warning(
+    "former-limits",
+    "the bandwidth limits of ML2/OVS remain in force on {ports}, whatever Neutron's policies say",
+    "ovs-vsctl --bare --columns=name find port 'other_config:net_uuid!=\"\"' | xargs -I % ovs-vsctl "
+    "clear port % qos -- set interface % ingress_policing_rate=0; systemctl restart plait-agent",
+)
+FORMER_NAMESPACES = _warning(
+    "former-namespaces",
+    "the host still has {namespaces} of ML2/OVS or OVN",
+    "for name in $(ip netns list | grep -oE '^{pattern}'); do ip netns pids $name | xargs -r kill -KILL; "
+    "ip netns delete $name; done",
+)
+FORMER_UNITS = _warning(
+    "former-units",
+    "units of ML2/OVS or OVN start at the next boot, and then change Plait's bridge",
+    "systemctl mask {units}",
+)
+FORMER_PROCESSES = _warning(
+    "former-processes",
+    "unit {unit} of the former back end still has {processes}",
+    "systemctl mask --now {unit}; systemctl kill --signal=KILL {unit}",
+    subject="{unit}",
+)
+
 # -- the underlay
 
 UNDERLAY_MISSING = FaultKind(

@@ -29,6 +29,7 @@ CHECKS = (
     "kernel",
     "disk",
     "switch",
+    "former-backend",
     "underlay",
     "membership",
     "certificates",

@@ -8,7 +8,13 @@ from plait.net.ovsdb import ConnectionLost, OvsdbConnection
 from plait.net.vswitch.index import MONITORED, SwitchIndex
 from plait.wire.ovsdb.replica import RowChange
 
-_COLUMNS = {**MONITORED, "Open_vSwitch": (*MONITORED["Open_vSwitch"], "other_config")}
+_COLUMNS = {
+    **MONITORED,
+    "Open_vSwitch": (*MONITORED["Open_vSwitch"], "other_config"),
+    "Port": (*MONITORED["Port"], "qos"),
+    "Interface": (*MONITORED["Interface"], "ingress_policing_rate"),
+    "Controller": ("target", "is_connected"),
+}
 
 
 class DatabaseReader:

@@ -587,7 +587,7 @@ GATEWAY_SILENT = FaultKind(
     "gateway {gateway} of network {network!r} does not answer {address}",
     "check that the uplink's bridge has its NIC, that the NIC is up, and the VLAN; on a rented server whose "
     "provider drops unknown MACs, use the host uplink instead",
-    explained_by=("uplinks",),
+    explained_by=("uplinks", "bridge-uncontrolled"),
     subject="{network}/{gateway}",
 )
 NO_DEFAULT_ROUTE = FaultKind(

@@ -188,6 +188,21 @@ def the_bridge_has_another_controller(lab: Lab) -> None:
     sh(lab, f"ovs-vsctl set-controller br-int unix:{lab.host('h1').switch.rundir}/other.sock")
 
 
+@mistake("former-backend", "bridge br-vlan waits for the flows", "del-fail-mode br-vlan")
+def a_bridge_waits_for_neutrons_agent(lab: Lab) -> None:
+    settings = "datapath_type=netdev fail_mode=secure protocols=OpenFlow10,OpenFlow13"
+    controller = "set-controller br-vlan tcp:127.0.0.1:6633"
+    sh(lab, f"ovs-vsctl add-br br-vlan -- set bridge br-vlan {settings} -- {controller}")
+
+
+@mistake("former-backend", "1 port (int-br-ex)", "plait doctor former-backend --fix", is_fixed=True)
+def a_patch_port_of_neutrons_agent_remains(lab: Lab) -> None:
+    sh(
+        lab,
+        "ovs-vsctl add-port br-int int-br-ex -- set interface int-br-ex type=patch options:peer=phy-br-ex",
+    )
+
+
 @mistake("switch", "is not secure", "set-fail-mode br-int secure", is_alone=False)
 def the_bridge_falls_back_to_flooding(lab: Lab) -> None:
     sh(lab, "ovs-vsctl set-fail-mode br-int standalone")

@@ -3,7 +3,7 @@
 import re
 import socket
 from asyncio import to_thread
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -81,7 +81,9 @@ async def leftovers(facts: Facts) -> Results:
         if is_lost and each.bridge and not each.is_owned and not each.port_id:
             # The operator's bridges may wait for a device; the agent's has no use for one without a port.
             fault = faults.LEFTOVER_PORT(bridge=each.bridge, device=each.name)
-            yield Finding(fault, partial(_remove, facts, each) if each.bridge == config.bridge else None)
+            yield Finding(
+                fault, partial(remove_ports, facts, [each]) if each.bridge == config.bridge else None
+            )
     tunnels = (index.interfaces[name] for name in index.tunnels)
     for bridge in sorted({each.bridge or "" for each in tunnels if each.is_owned} - {config.bridge, ""}):
         yield Finding(faults.LEFTOVER_BRIDGE(bridge=bridge))
@@ -103,8 +105,16 @@ def _inner_end(link: dict[str, Any], namespace: str, *, takes_offloads: bool) ->
         yield Finding(fault)
 
 
-async def _remove(facts: Facts, interface: Interface) -> None:
-    assert interface.port_uuid is not None
-    bridge, _ = facts.need_database().bridges[facts.config.bridge]
+async def remove_ports(facts: Facts, interfaces: Sequence[Interface]) -> None:
+    """Take these interfaces out of their bridges, in one transaction."""
+    removals = [
+        operation
+        for name, (bridge, _) in facts.need_database().bridges.items()
+        for operation in moved_ports(
+            bridge,
+            added=[],
+            removed=[each.port_uuid for each in interfaces if each.bridge == name and each.port_uuid],
+        )
+    ]
     async with closed_after(await OvsdbConnection.connect(facts.config.ovsdb, facts.config.tls)) as database:
-        await database.transact(*moved_ports(bridge, added=[], removed=[interface.port_uuid]))
+        await database.transact(*removals)

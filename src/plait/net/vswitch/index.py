@@ -82,6 +82,7 @@ class SwitchIndex:
         self.collectors: set[str] = set()
         self.unowned: set[str] = set()
         self.root: tuple[Uuid, Row] | None = None
+        self._controllers: dict[Uuid, Row] = {}
         self._bridge_names: dict[Uuid, str] = {}
         self._bridge_of: dict[Uuid, Uuid] = {}
         self._ports: dict[Uuid, Row] = {}
@@ -102,6 +103,8 @@ class SwitchIndex:
                     self.root = None if change.new is None else (change.uuid, change.new)
                 case "Bridge":
                     touched.update(self._take_bridge(change))
+                case "Controller":
+                    _put(self._controllers, change.uuid, change.new)
                 case "Port":
                     touched.update(self._take_port(change))
                 case "Interface":
@@ -127,6 +130,18 @@ class SwitchIndex:
         """Yield the rows of the interfaces that are stale."""
         rows = ((uuid, self._rows[uuid]) for uuids in self._by_iface_id.values() for uuid in uuids)
         return ((uuid, row) for uuid, row in rows if self.interfaces[str(row.get("name", ""))].is_stale)
+
+    def foreign_rows(self, bridge: str) -> Iterator[tuple[Row, Row]]:
+        """Yield the rows of port and interface for each of a bridge's `foreign` interfaces."""
+        for uuid in (uuid for uuids in self._by_iface_id.values() for uuid in uuids):
+            port = self._holder_of.get(uuid)
+            if port is not None and self._bridge_name_of(port) == bridge:
+                yield self._ports[port], self._rows[uuid]
+
+    def controllers_of(self, bridge: str) -> list[Row]:
+        """Return the rows of a bridge's controllers; none unless the table Controller is monitored."""
+        uuids = _refs(self.bridges[bridge][1], "controller")
+        return [self._controllers[uuid] for uuid in uuids if uuid in self._controllers]
 
     def on_bridge(self, bridge: str) -> Iterator[Interface]:
         """The bridge's interfaces."""

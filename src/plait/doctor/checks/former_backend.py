@@ -1,0 +1,150 @@
+"""The remains of Neutron's ML2/OVS and of OVN on a host that has migrated to Plait.
+
+Most of them do no harm until the next boot. Plait may also run beside these back ends, on another bridge, and
+then nothing of theirs is reported. Source of the names: Neutron 26 to 29, and ovn-controller(8).
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from plait.doctor import faults
+from plait.doctor.checks.devices import remove_ports
+from plait.doctor.facts import Facts, Finding, Results
+from plait.intent.errors import counted, some
+from plait.net.namespaces import NAMED
+from plait.net.vswitch.index import SwitchIndex, is_owned, ovn_zones
+from plait.net.vswitch.types import Interface
+from plait.wire.ovsdb.values import as_map, as_set, optional
+
+_THEIR_BRIDGE = "br-int"
+_THEIR_CONTROLLER = "tcp:127.0.0.1:6633"
+_THEIR_PROTOCOLS = frozenset({"OpenFlow10", "OpenFlow13"})
+_THEIR_SWITCH = (Path("/run/openvswitch"), Path("/var/run/openvswitch"))
+
+_ID = "[0-9a-f]{8}-[0-9a-f]"
+_ROUTER_PORT = re.compile(f"(qr|qg|ha|sg|fg)-{_ID}[0-9a-f]")
+_TAP = re.compile(f"tap{_ID}[0-9a-f]")
+_PATCH = re.compile("patch-tun|int-.+|patch-br-int-to-.+")
+_FAR_PATCH = re.compile("phy-.+|patch-provnet-.+-to-br-int")
+_NAMESPACES = "(qrouter|qdhcp|snat|fip|ovnmeta)-[0-9a-f-]{36}"
+
+_AGENTS = (
+    *(f"neutron-{name}-agent" for name in ("openvswitch", "l3", "dhcp", "metadata", "metering")),
+    *("neutron-ovn-metadata-agent", "neutron-ovn-agent", "ovn-controller"),
+)
+_CLEANERS = ("neutron-ovs-cleanup", "neutron-netns-cleanup", "neutron-destroy-patch-ports")
+_UNITS = Path("/etc/systemd/system")
+_CGROUPS = Path("/sys/fs/cgroup/system.slice")
+
+
+async def former_backend(facts: Facts) -> Results:
+    """No bridge waits for a controller, and no port, limit, namespace or unit of ML2/OVS or OVN remains."""
+    config, index = facts.config, facts.need_database()
+    if facts.is_agentless:
+        yield "no agent"
+        return
+    findings = list(_mapped_bridges(index, {each.bridge for each in config.bridge_mappings}))
+    if _is_in_force(index, config.bridge):
+        yield "another controller uses this switch"
+    else:
+        findings += (*_other_bridges(facts, index), *_ports(facts, index), *_limits(index, config.bridge))
+        if facts.is_switch_local and Path(config.ovs_rundir) in _THEIR_SWITCH:
+            findings += (*_namespaces(), *_units())
+    for finding in findings:
+        yield finding
+
+
+def _is_in_force(index: SwitchIndex, own: str) -> bool:
+    """Whether such a back end still has its integration bridge."""
+    rows = {name: row for name, (_, row) in index.bridges.items()}
+    is_beside = own != _THEIR_BRIDGE and _THEIR_BRIDGE in rows and not is_owned(rows[_THEIR_BRIDGE])
+    return (
+        is_beside or bool(as_set(rows.get(own, {}).get("controller"))) or any(map(ovn_zones, rows.values()))
+    )
+
+
+def _mapped_bridges(index: SwitchIndex, mapped: set[str]) -> Iterator[Finding]:
+    """A secure bridge starts without flows. Source: ovs-vswitchd.conf.db(5), `fail_mode`."""
+    for name in sorted(mapped & index.bridges.keys()):
+        is_secure = optional(index.bridges[name][1].get("fail_mode")) == "secure"
+        if (is_secure or _awaits_neutron(index, name)) and not _is_controlled(index, name):
+            yield Finding(faults.BRIDGE_UNCONTROLLED(bridge=name))
+
+
+def _other_bridges(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
+    """Find the bridges that only ML2/OVS had mapped, which may have the host's address, and its `br-tun`."""
+    known = {facts.config.bridge, *(each.bridge for each in facts.config.bridge_mappings)}
+    for name in sorted(index.bridges.keys() - known):
+        if _awaits_neutron(index, name) and not _is_controlled(index, name):
+            has_tunnels = any(each.name == "patch-int" for each in index.on_bridge(name))
+            yield Finding((faults.FORMER_TUNNELS if has_tunnels else faults.BRIDGE_UNCONTROLLED)(bridge=name))
+
+
+def _is_controlled(index: SwitchIndex, bridge: str) -> bool:
+    return any(each.get("is_connected") for each in index.controllers_of(bridge))
+
+
+def _awaits_neutron(index: SwitchIndex, bridge: str) -> bool:
+    """Other controllers listen at that address, too, but Neutron's agent also sets the protocols."""
+    has_target = any(each.get("target") == _THEIR_CONTROLLER for each in index.controllers_of(bridge))
+    return has_target and as_set(index.bridges[bridge][1].get("protocols")) >= _THEIR_PROTOCOLS
+
+
+def _ports(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
+    others = [index.interfaces[name] for name in sorted(index.unowned)]
+    if former := [each for each in others if each.bridge and _is_former(index, each, facts.config.bridge)]:
+        fault = faults.FORMER_PORTS(ports=some("port", [each.name for each in former]))
+        yield Finding(fault, partial(remove_ports, facts, former))
+
+
+def _is_former(index: SwitchIndex, port: Interface, own: str) -> bool:
+    """Whether a port is that of a router, a DHCP or metadata server, or a former uplink."""
+    if port.type == "patch":
+        peer = index.interfaces.get(port.options.get("peer", ""))
+        if port.bridge == own:
+            return bool(_PATCH.fullmatch(port.name))
+        return bool(_FAR_PATCH.fullmatch(port.name)) and (peer is None or peer.bridge == own)
+    if port.bridge != own or port.foreign_id is None:
+        return False
+    if not _TAP.fullmatch(port.name):
+        return bool(_ROUTER_PORT.fullmatch(port.name))
+    if port.type == "internal":
+        return not port.is_admin_up  # Manila has such a port, too, which is up.
+    # OVN's metadata agent names its device after the network, and Nova after the port.
+    return port.attached_mac is None and port.name[-1] == "0" and port.name[3:] != port.foreign_id[:11]
+
+
+def _limits(index: SwitchIndex, bridge: str) -> Iterator[Finding]:
+    """Only Neutron's agent notes a port's network, so libvirt's own limits pass."""
+    limited = [
+        str(port["name"])
+        for port, interface in index.foreign_rows(bridge)
+        if "net_uuid" in as_map(port.get("other_config"))
+        and (as_set(port.get("qos")) or interface.get("ingress_policing_rate"))
+    ]
+    if limited:
+        yield Finding(faults.FORMER_LIMITS(ports=some("port", limited)))
+
+
+def _namespaces() -> Iterator[Finding]:
+    if names := [each.name for each in NAMED.glob("*-*") if re.fullmatch(_NAMESPACES, each.name)]:
+        namespaces = some("namespace", names, shown=1)
+        yield Finding(faults.FORMER_NAMESPACES(namespaces=namespaces, pattern=_NAMESPACES))
+
+
+def _units() -> Iterator[Finding]:
+    """A stopped agent leaves its servers in its unit's cgroup, even after their namespace was deleted."""
+    wanted = {link.stem for link in _UNITS.glob("*.wants/*.service") if link.exists()}
+    if "ovn-host" in wanted:  # Debian's and Ubuntu's unit only starts that one.
+        wanted.add("ovn-controller")
+    enabled = [name for name in (*_AGENTS, *_CLEANERS) if name in wanted]
+    if starting := [name for name in enabled if not (_UNITS / f"{name}.service").is_char_device()]:
+        yield Finding(faults.FORMER_UNITS(units=" ".join(starting)))
+    for name in _AGENTS:
+        with suppress(OSError):
+            if pids := (_CGROUPS / f"{name}.service/cgroup.procs").read_text().split():
+                count = counted(len(pids), "process")
+                yield Finding(faults.FORMER_PROCESSES(unit=name, processes=count))
