@@ -49,6 +49,7 @@ from plait_neutron import sync
 from plait_neutron.kinds.claims import OF_ROUTERS
 from plait_neutron.kinds.network import NOT_ROUTED
 from plait_neutron.l3.floating import FloatingKind, follow_serving_hosts
+from plait_neutron.l3.former_routers import FormerRoutersMixin
 from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
 from plait_neutron.l3.gateway_hosts import follow_uplinks, read_turns, read_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
@@ -92,6 +93,7 @@ _Notifying: Any = getattr(l3_db, "L3NotifierMixin", l3_db.L3_NAT_db_mixin)
 class PlaitRouterPlugin(
     base.ServicePluginBase,
     _Notifying,
+    FormerRoutersMixin,
     extraroute_db.ExtraRoute_dbonly_mixin,
     l3_gateway_ip_qos.L3_gw_ip_qos_dbonly_mixin,
     l3_extra_gws_db.ExtraGatewaysDbOnlyMixin,
