@@ -16,6 +16,7 @@ from plait.cluster.member_store import MemberStore
 from plait.store.api import StoreError
 from plait_neutron import sync
 from plait_neutron.l3.floating import unserved_warnings
+from plait_neutron.sync import former_backend
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.former_leases import former_ports
 from plait_neutron.sync.neutron import Neutron
@@ -41,7 +42,7 @@ def main() -> None:
 
 @main.command("sync")
 @click.option("--check", is_flag=True, help="List the differences and change nothing.")
-@click.option("--strict", is_flag=True, help="Also fail for warnings: objects that Plait does not carry out.")
+@click.option("--strict", is_flag=True, help="Also fail for warnings: unsupported objects, and leftovers.")
 @_config_files
 def sync_command(*, check: bool, strict: bool, files: tuple[Path, ...]) -> None:
     """Synchronize Plait's store with Neutron's database. The API servers also do this every few minutes."""
@@ -84,6 +85,8 @@ async def _sync(*, check: bool, strict: bool) -> int:
         warnings = [f"{ref.kind} {ref.id}: {note.text}" for ref, note in audit.left_out.items()]
         warnings += await settler.neutron.call(unsupported)
         warnings += await unserved_warnings(settler.plait)
+        warnings += await former_backend.on_hosts(settler.plait)
+        warnings += await settler.neutron.call(former_backend.in_neutron)
         for line in warnings:
             click.echo(f"warning: {line}", err=True)
         count = 0

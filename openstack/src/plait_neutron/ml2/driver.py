@@ -30,6 +30,7 @@ from plait_neutron.ml2.zones import offer_zones
 from plait_neutron.services.logging import PlaitLoggingDriver
 from plait_neutron.services.qos import PlaitQosDriver, network_policy_changed
 from plait_neutron.services.trunk import PlaitTrunkDriver
+from plait_neutron.sync.former_backend import report_former_agents
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +44,7 @@ class PlaitMechanismDriver(api.MechanismDriver):
             sync.register(kind)
         sync.register_duty(follow_port_statuses)
         sync.register_duty(report_hosts)
+        sync.register_duty(report_former_agents)
         sync.register_duty(bare_metal.follow_hosts)
         if racks.may_exist():
             sync.register_duty(anchors.keep_anchors)

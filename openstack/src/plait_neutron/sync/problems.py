@@ -18,14 +18,20 @@ from plait.store.reads import read_all
 from plait_neutron.sync.kind import Ref
 
 TTL_S = 60.0
+FORMER = "former"
+"""In place of a kind, for the remains of a former back end."""
 _WRITTEN_TOGETHER = 50
 
 
 class Note(NamedTuple):
-    """The problem of an object. `is_warning`: only a part is left out, and the rest is in force."""
+    """The problem of an object. `is_warning`: only a part is left out, and the rest is in force.
+
+    `is_notice`: it does no harm.
+    """
 
     text: str
     is_warning: bool = False
+    is_notice: bool = False
 
 
 class Problems:
@@ -42,7 +48,7 @@ class Problems:
         """Return the notes of all processes. Raises StoreError."""
         items = (await self._store.snapshot(self._prefix)).items
         return {
-            Ref(*key.removeprefix(self._prefix).split("/")): Note(each.text, each.is_warning)
+            Ref(*key.removeprefix(self._prefix).split("/")): Note(each.text, each.is_warning, each.is_notice)
             for key, item in items.items()
             for each in decode(ProblemReport, item.value).problems
         }
@@ -97,5 +103,6 @@ class Problems:
             project=self._project,
             text=note.text,
             is_warning=note.is_warning,
+            is_notice=note.is_notice,
         )
         return encode(ProblemReport(reporter="neutron", problems=(problem,)))

@@ -23,7 +23,7 @@ from plait_neutron.sync import vnis
 from plait_neutron.sync.audit import Audit
 from plait_neutron.sync.kind import Kind, Ref
 from plait_neutron.sync.neutron import Neutron
-from plait_neutron.sync.problems import Note, Problems
+from plait_neutron.sync.problems import FORMER, Note, Problems
 from plait_neutron.sync.queue import Queue
 from plait_neutron.sync.report import reason
 from plait_neutron.sync.settler import Failures, Settler
@@ -221,7 +221,8 @@ class Worker:
                 level, "%d objects differ between Neutron and Plait (%.1f s)", len(differing), clock() - begun
             )
             self._add(differing)
-            self._add(ref for ref, _ in noted.items() ^ audit.left_out.items() if ref.kind != _SERVER)
+            outdated = noted.items() ^ audit.left_out.items()
+            self._add(ref for ref, _ in outdated if ref.kind not in (_SERVER, FORMER))
             await asyncio.sleep(cfg.CONF.plait.audit_interval)
 
     async def _repeat(self, duty: Duty, settler: Settler) -> None:
