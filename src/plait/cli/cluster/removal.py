@@ -16,6 +16,7 @@ from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
+from plait.features.fastpath.bpf.release import release_devices
 from plait.frontends.host_networks import interface_of, qualified
 from plait.model.mesh import Encryption
 from plait.net import host_networks_guard, links, namespaces, nftables
@@ -77,6 +78,7 @@ def clear_switch(config: Config) -> None:
     """Remove the bridges and devices that Plait has created, and its other ports. Raises ClickException."""
     try:
         veth.remove_cutter(config.ovs_rundir)
+        devices = set(_find(config, "Interface", 'type=""'))
         ends = list(filter(veth.is_end, _owned(config, "Interface")))
         for table, command in (("Bridge", "del-br"), ("Interface", "del-port")):
             for name in _owned(config, table):
@@ -85,6 +87,7 @@ def clear_switch(config: Config) -> None:
             links.remove(device)
         if config.host_networks:
             nftables.Table(host_networks_guard.TABLE).remove()
+        release_devices(devices)
     except (NamespaceUnusable, OSError) as error:
         raise click.ClickException(
             f"Open vSwitch keeps Plait's bridge ({error}): run 'ovs-vsctl del-br {config.bridge}'"
