@@ -103,7 +103,7 @@ coverage: ## Measure which lines the tests without root run; fails below the flo
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, virtual, podman, stores, sites, kubeadm or arm64: one kind)
+machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, virtual, podman, stores, sites, ml2ovs, kubeadm or arm64: one kind)
 	$(AS_ROOT) env KEEP=$(KEEP) RECORD=$(RECORD) $(if $(KIND),KIND=$(KIND) scripts/machines,$(call SUITE,machines))
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
