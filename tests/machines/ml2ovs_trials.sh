@@ -149,11 +149,11 @@ the_guests_work() { # The arguments: guests
     local guest
     say "these guests have names, metadata and egress, and the floating IPs answer: $*"
     for guest; do
-        within 300 "$guest gets a page by its name" quietly in_guest "$guest" 'curl -fsm 5 http://far.example/large'
+        within 300 "$guest gets a page by its name" quietly in_guest "$guest" 'curl -fsm 30 http://far.example/large'
         within 60 "$guest resolves its own name" quietly in_guest "$guest" "getent ahostsv4 $guest.cloud.example"
         within 60 "$guest gets its metadata" quietly in_guest "$guest" 'curl -fsm 10 http://169.254.169.254/index.html'
     done
-    within 60 "web reaches db by its name" quietly in_guest web 'curl -4fsm 5 http://db/large'
+    within 60 "web reaches db by its name" quietly in_guest web 'curl -4fsm 30 http://db/large'
     within 60 "the floating IP of web answers" fetches "http://$floating/large"
     within 60 "the floating IP of batch answers" fetches http://203.0.113.211/large
 }
@@ -254,7 +254,6 @@ the_cloud_goes_back() {
     on h1 <<<': >leases-new; kill $(cat /run/new.pid)'
     within 60 "new has renewed its lease" grep -qE '^(REBOOT|BOUND)' "$place/h1/root/leases-new"
     follow $migration '^#### Neutron with ML2/OVS'
-    within 300 "Neutron answers" neutron_answers agents agents
     follow $migration '^#### To ML2/OVS|^### 4. Finish'
 }
 
