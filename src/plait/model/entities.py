@@ -766,6 +766,8 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     """The segments whose gateway answers it, of the networks with gateway hosts (`uplinks.py`)."""
     unlearned_vnis: tuple[int, ...] = ()
     """The shared networks that its BGP neighbours don't announce, if hosts differ in their neighbours."""
+    yields_services: bool = False
+    """It has backends but no BGP session, so another host should serve foreign clients."""
 
     @property
     def needs_schema(self) -> int:

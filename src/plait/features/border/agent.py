@@ -26,6 +26,7 @@ from plait.model.faults import Fault
 from plait.model.grants import Confinement
 from plait.model.mesh import Encryption
 from plait.model.routers import Router
+from plait.model.services import Backend
 from plait.model.view.records import Change, Key
 from plait.model.view.view import View
 from plait.net.threads import to_its_end
@@ -63,6 +64,8 @@ class HostBorder(Part):
         self._vtep = chosen if chosen and self._plane is None else driver.vtep.outside
         self._speaker: Speaker | None = None
         self._neighbours: list[BgpNeighbour] = []
+        recalled = engine.view.get(LiveHost, engine.view.host)
+        self._yields_services = recalled is not None and recalled.yields_services
         self._neighbours_changed = engine.wakes_on(NEIGHBOUR, "confinement")
         self._view_changed = engine.wakes_on(
             *("host", "network", "subnet", "router", "interface", "routes", "station"),
@@ -80,7 +83,17 @@ class HostBorder(Part):
 
     def describe(self, here: LiveHost) -> LiveHost:
         border = self._engine.view.get(Border, "")
-        return here if border is None or border.is_of_plane else replace(here, border=self._vtep)
+        if border is None or border.is_of_plane:
+            return here
+        return replace(here, border=self._vtep, yields_services=self._yields_services)
+
+    def _note_sessions(self, has_any: bool) -> None:
+        """Only a host with a backend changes its record, or a fabric's outage would change all of them."""
+        view = self._engine.view
+        yields = not has_any and any(view.get(Port, backend.port or "") for backend in view.all(Backend))
+        if yields != self._yields_services:
+            self._yields_services = yields
+            self._driver.appear_again()
 
     def handlers(self) -> Mapping[str, Handler]:
         if self._plane is not None:
@@ -151,7 +164,12 @@ class HostBorder(Part):
             border = replace(border, swarm_port=former.swarm_port, mtu_bytes=former.mtu_bytes)
         self._set_border(border)
         self._speaker = Speaker(
-            self._driver, self._vtep, lambda: self._neighbours, self._view_changed, self._subnets_changed
+            self._driver,
+            self._vtep,
+            lambda: self._neighbours,
+            self._view_changed,
+            self._subnets_changed,
+            on_sessions=self._note_sessions,
         )
         try:
             await self._speaker.run()

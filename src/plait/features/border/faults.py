@@ -185,8 +185,11 @@ def no_session(
     return fault.with_remedy(f"{fault.remedy}; if it expects {source}, set option border_address to that")
 
 
-def shared_address(view: View, address: str) -> Iterator[Fault]:
-    """Yield a fault for each other host with this border address, as after a copied configuration."""
+def shared_address(view: View, address: str | None) -> Iterator[Fault]:
+    """Yield a fault for each other host with this `border_address`, as after a copied configuration.
+
+    Only an option can be copied: hosts behind two NATs may well have the same underlay address.
+    """
     for host in view.all(LiveHost):
         if host.border == address and host.name != view.host:
             yield ADDRESS_SHARED(other=host.name, address=address)

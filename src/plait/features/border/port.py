@@ -88,7 +88,8 @@ class BorderPort(DevicePart, UnderlayPart):
         self._swarm_port: int | None = 0
         self._changed = engine.wakes_on(BORDER, VTEP)
         self._tunnel_device = TunnelDevice(config)
-        self._may_use_tunnel_device = config.of(BorderOptions).address is not None
+        # An earlier agent may have used one, with other options.
+        self._may_use_tunnel_device = bool(config.of(BorderOptions).address or self._border())
         self._is_linked = self._may_use_tunnel_device and tunnel_device.is_linked()
 
     def switch_commands(self) -> list[tuple[str, ...]]:
@@ -107,7 +108,7 @@ class BorderPort(DevicePart, UnderlayPart):
                     await self._leave_tunnel_device()
                 await self._changed.wait()
                 continue
-            self._may_use_tunnel_device = True  # An earlier agent may have used one.
+            self._may_use_tunnel_device = True  # The state cache may have been lost.
             with notices({netlink.subscribe_to_addresses: self._note_addresses}):
                 while (border := self._border()) is not None:
                     if self._changed.is_set():
@@ -136,16 +137,17 @@ class BorderPort(DevicePart, UnderlayPart):
     async def _keep(self, vswitch: Vswitch, border: Border, *, is_userspace: bool) -> list[Fault]:
         """Make the port if it can work, or remove it; return the faults."""
         address = border.vtep
-        if not vswitch.has_border or monotonic() >= self._asks_docker_at:
-            await self._ask_docker(border)
-        problem = swarm_obstacle(self._swarm_port, has_port=vswitch.has_border)
-        problem = problem or self._obstacle(vswitch, address, is_userspace=is_userspace)
         try:
             if (device := netlink.device_with_address(address)) is None:
                 await vswitch.make_border(None)
                 if address != self._vtep.outside:
                     return [faults.ADDRESS_MISSING(address=address)]
                 raise UnderlayUnusable(address, Message("no device of this host has it", "add it"))
+            await self._guard(address, device)
+            if not vswitch.has_border or monotonic() >= self._asks_docker_at:
+                await self._ask_docker(border)
+            problem = swarm_obstacle(self._swarm_port, has_port=vswitch.has_border)
+            problem = problem or self._obstacle(vswitch, address, is_userspace=is_userspace)
             problem = problem or await self._make(vswitch, address, device, is_userspace=is_userspace)
         except (UnderlayUnusable, SwitchMisconfigured) as error:
             problem = Message.quoting(error)
@@ -156,6 +158,13 @@ class BorderPort(DevicePart, UnderlayPart):
             await vswitch.make_border(None)  # ovs-vswitchd would try a broken port without a pause.
             return [faults.PORT.quoting(problem, after=_NO_TUNNELS)]
         return [faults.SWARM_PORT_UNKNOWN()] if self._swarm_port is None else []
+
+    async def _guard(self, address: str, device: str) -> None:
+        """Guard a tunnel device, also if the port can't be made: BGP runs without that port."""
+        # The cluster's own tunnels may use the underlay address by any device.
+        if address != self._vtep.outside and tunnel_device.is_tunnel(device):
+            self._may_use_tunnel_device = True
+            await self._tunnel_device.guard(address, device)
 
     async def _make(self, vswitch: Vswitch, address: str, device: str, *, is_userspace: bool) -> str:
         """Make the port and its path; return the problem, or "". Raises as `_keep` expects."""
@@ -182,8 +191,6 @@ class BorderPort(DevicePart, UnderlayPart):
         self, vswitch: Vswitch, address: str, device: str, *, is_userspace: bool
     ) -> str:
         self._may_use_tunnel_device = True
-        if address != self._vtep.outside:  # The cluster's own tunnels may use that address by any device.
-            await self._tunnel_device.guard(address, device)
         if is_userspace and ":" in address:
             problem = f"the userspace datapath sends no IPv6 tunnels by device {device!r}"
             return Message(problem, "give that device an IPv4 address for option border_address")

@@ -58,7 +58,8 @@ _Peering = tuple[str, int, int]
 class Speaker:
     """Speaks at the address `vtep`, with those that `neighbours` returns.
 
-    The events are set when the view, or its subnets, have changed.
+    The events are set when the view, or its subnets, have changed. `on_sessions` gets whether any
+    neighbour has a session, after each check.
     """
 
     def __init__(
@@ -68,7 +69,10 @@ class Speaker:
         neighbours: Callable[[], list[BgpNeighbour]],
         changed: asyncio.Event,
         subnets_changed: asyncio.Event,
+        *,
+        on_sessions: Callable[[bool], None],
     ) -> None:
+        self._on_sessions = on_sessions
         self._driver = driver
         self._engine = driver.engine
         self._vtep = vtep
@@ -115,6 +119,7 @@ class Speaker:
                 )
             except (GobgpError, DaemonUnusable, OSError) as error:
                 self._engine.faults.set(_SESSIONS, faults.DAEMON.quoting(error))
+                self._on_sessions(False)
             finally:
                 self._session, self._up = None, set()
                 await gobgp.close()
@@ -133,6 +138,7 @@ class Speaker:
             for address in up - was_up:
                 self._daemon.endings.pop(address, None)
             was_up = up
+            self._on_sessions(bool(up))
             # GoBGP reloads in the background, so it may still list the session of a replaced setting.
             self._up = {_peering(neighbour) for neighbour in earlier if neighbour.address in up}
             self.report_sessions()
@@ -244,7 +250,7 @@ class Speaker:
             faults.hidden_gateways(view),
             faults.doubtful_gateways(view),
             faults.other_default_routes(view),
-            faults.shared_address(view, self._vtep),
+            faults.shared_address(view, self._driver.config.of(BorderOptions).address),
             faults.small_mtus(view),
             iter(self._overlaps),
         )

@@ -140,8 +140,12 @@ def overlapped_subnet(lens: Lens, foreign: ForeignPrefix) -> Subnet | None:
 
 
 def border_backends(lens: Lens, service: Service) -> dict[str, list[Backend]]:
-    """Return the backends that can serve foreign clients, by host. The first host announces the service."""
+    """Return the backends that can serve foreign clients, by host. The first host announces the service.
+
+    Hosts without a session come last.
+    """
     by_host: dict[str, list[Backend]] = {}
+    yielding: set[str] = set()
     taking = active_backends(lens, service, lens.backends(service.id))
     for backend in sorted(taking, key=lambda backend: backend.slots):
         endpoint = lens.endpoint(backend.port) if backend.port else None
@@ -150,7 +154,9 @@ def border_backends(lens: Lens, service: Service) -> dict[str, list[Backend]]:
         host = lens.host(endpoint.host or lens.here_is())
         if host is not None and host.border:
             by_host.setdefault(host.name, []).append(backend)
-    return by_host
+            if host.yields_services:
+                yielding.add(host.name)
+    return {name: by_host[name] for name in sorted(by_host, key=yielding.__contains__)}
 
 
 class OwnAddress(NamedTuple):

@@ -47,6 +47,7 @@ def test_only_another_host_with_the_same_address_is_reported() -> None:
     assert [fault.problem for fault in faults.shared_address(view, "10.99.0.1")] == [
         "host 'h3' has the same border address 10.99.0.1"
     ]
+    assert not [*faults.shared_address(view, None)]
 
 
 def test_no_deletion_is_the_last_change_of_routes_that_are_in_use() -> None:
