@@ -17,6 +17,7 @@ from plait.store.certificate_errors import certificate_remedy
 from plait.store.memory import MemoryStore
 
 CALL = "without_store"
+REFUSAL_CALL = "store_refusal"
 RECOVERY = "start the store, or restore the connection to it"
 CLUSTER_RECOVERY = "start the managers, or run 'plait cluster recover' on one host if they are lost for good"
 REMOVED = "this host was removed from the cluster"

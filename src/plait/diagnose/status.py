@@ -209,7 +209,8 @@ class Overview(msgspec.Struct, frozen=True):
     """All hosts, the objects of features, and the numbers of floating IPs and published ports.
 
     `problems` are those of the store; `others` those of services, published ports and other programs.
-    `copies`: the hosts that have the state of a `plait cluster` on their disks.
+    `copies`: the hosts that have the state of a `plait cluster` on their disks. `no_host`: the problem
+    if there is no host.
     """
 
     hosts: tuple[HostOverview, ...]
@@ -220,6 +221,7 @@ class Overview(msgspec.Struct, frozen=True):
     others: tuple[Problem, ...] = ()
     copies: tuple[str, ...] = ()
     acceptances: tuple[Acceptance, ...] = ()
+    no_host: Problem = NO_HOST
 
     @property
     def is_well(self) -> bool:
@@ -249,7 +251,7 @@ class Overview(msgspec.Struct, frozen=True):
     def _findings(self) -> tuple[Problem, ...]:
         return (
             *map(store_problem, self.problems),
-            *(() if self.hosts else (NO_HOST,)),
+            *(() if self.hosts else (self.no_host,)),
             *(problem for host in self.hosts for problem in (*host.own_problems, *host.notices)),
             *self._path_problems(),
             *(port.problem for host in self.hosts for port in host.faulty),

@@ -22,7 +22,7 @@ from plait.agent.api.view_records import intent_in, other_agents, other_ports
 from plait.agent.engine import PORTION
 from plait.agent.faults import STARTING
 from plait.agent.part import Part
-from plait.diagnose.agent_view import CALL, AgentView
+from plait.diagnose.agent_view import CALL, REFUSAL_CALL, AgentView
 from plait.model import copy_age, formats
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Host, LiveHost, Port
@@ -86,7 +86,7 @@ class WithoutStore(Part):
         self._note_hosts({Key("host", name) for name in self._view.ids(LiveHost)})
 
     def handlers(self) -> Mapping[str, Handler]:
-        return {CALL: self._answer}
+        return {CALL: self._answer, REFUSAL_CALL: self._refusal}
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -109,6 +109,12 @@ class WithoutStore(Part):
         health = replace(self._engine.faults.health(without="store"), contacts=self._driver.presence.contacts)
         statuses = map(self._driver.reporting.statuses.last, self._view.ids(Port))
         return records_of_all([health, *filter(None, statuses)])
+
+    async def _refusal(self, request: dict[str, Any]) -> tuple[str, str]:
+        """Return why this agent refuses the caller's `store`, and the remedy; both empty if it does not."""
+        is_same = is_same_store(str(request.get("store")), self._driver.config.store)
+        refusal = self._driver.store.refusal_message if is_same else Message("")
+        return refusal.problem, refusal.remedy
 
     async def _answer(self, request: dict[str, Any]) -> AgentView:
         """`store`: the caller's URL. `probe`: it has failed to reach the store. `records`: it wants them."""

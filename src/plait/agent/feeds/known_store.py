@@ -32,6 +32,7 @@ from msgspec.structs import replace
 
 from plait.agent.part import Part
 from plait.model.codec import encode
+from plait.model.messages import Message
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import (
@@ -118,13 +119,18 @@ class KnownStore:
     @property
     def refusal(self) -> str:
         """Why the store is closed, with the remedy; empty while it is open."""
+        return str(self.refusal_message)
+
+    @property
+    def refusal_message(self) -> Message:
         if self.difference is None:
-            return ""
+            return Message("")
         if self.difference.is_seal:
-            return self.difference.reason
-        return (
-            f"this is not the store that host {self._host!r} knows, {self.difference.reason}: correct "
-            f"option store, restore the store, or accept this one with 'plait store accept {self._host}'"
+            return Message(self.difference.reason)
+        return Message(
+            f"this is not the store that host {self._host!r} knows, {self.difference.reason}",
+            "correct option store, restore the store, "
+            f"or accept this one with 'plait store accept {self._host}'",
         )
 
     async def examine(self, store: Store) -> tuple[Snapshot, StoreDifference | None]:

@@ -3,18 +3,19 @@
 import asyncio
 import time
 from collections.abc import Iterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import NoReturn, TypedDict
 
 import click
 from msgspec.structs import replace
 
 from plait import agentless
-from plait.diagnose.agent_view import AgentView
+from plait.diagnose.agent_view import REFUSAL_CALL, AgentView
 from plait.diagnose.problems import AcceptedRow, PairOfHosts, ProblemRow, accepted_row, line_of, row_of
-from plait.diagnose.status import NO_HOST, HostOverview, Overview, overview, overviews, settled_overview
+from plait.diagnose.status import HostOverview, Overview, overview, overviews, settled_overview
 from plait.intent.cluster.silent_hosts import since_text, utc_text
 from plait.intent.errors import counted
+from plait.model import fault_kinds
 from plait.model.entities import KERNEL_FORWARDS, Problem
 from plait.model.messages import Message
 from plait.net.vswitch.types import USERSPACE
@@ -31,6 +32,7 @@ WELL, NO_STORE, DEGRADED = 0, 1, 3
 COLUMNS = ("host", "state", "datapath", "components", "up", "down", "error", "silent", "unknown", "fast")
 WIDE = ("underlay", "encryption", "version", "controller")
 SPARE = ("datapath", "fast", "components")
+_AGENT_TIMEOUT_S = 3.0
 PAIRS_SHOWN = 10
 PROBLEMS_SHOWN = 10
 """The number of problems that are printed for each kind of object but hosts."""
@@ -142,11 +144,17 @@ async def status(context: Context, wait_s: float | None, watch: bool) -> Result[
         return await _from_agent(context, context.agent_view)
     if agentless.lacks_store(context.store_url):
         wait_s = None  # No host will ever report there.
-    if wait_s is None:
-        context.refuse_missing_store()
-    if watch:
-        await _follow(context, context.store)
-    seen, answered_ms = await _read(context, context.store, wait_s)
+    try:
+        if wait_s is None:
+            context.refuse_missing_store()
+        if watch:
+            await _follow(context, context.store)
+        seen, answered_ms = await _read(context, context.store, wait_s)
+    except StoreUnavailable:
+        # A missing file's own remedy is to create an object, after which no dump would load.
+        if context.store_url.startswith("sqlite:") and (refusal := await _refusal(context)):
+            raise StoreUnavailable(refusal) from None
+        raise
     if context.bundle is not None:
         made = context.bundle.header
         source = f"bundle of {made.made_at} UTC, by Plait {made.version} on {made.machine}"
@@ -189,7 +197,27 @@ async def _read(context: Context, store: Store, wait_s: float | None) -> tuple[O
     answered_ms = (time.monotonic() - began) * 1000
     if seen is None:
         seen = await (settled_overview if context.bundle is None else overview)(store)
-    return seen.visible(is_admin=context.is_admin), answered_ms
+    return await _for_caller(context, seen), answered_ms
+
+
+async def _for_caller(context: Context, seen: Overview) -> Overview:
+    """Return what the caller may see. A store without hosts may be one that the agent here refuses."""
+    if not seen.hosts and (refusal := await _refusal(context)):
+        fault = fault_kinds.NO_HOST.quoting(refusal, after="no host is known, and ")
+        seen = replace(seen, no_host=fault.of("cluster", ""))
+    return seen.visible(is_admin=context.is_admin)
+
+
+async def _refusal(context: Context) -> Message | None:
+    """Return why the agent here does not follow the caller's store, if it runs and does not."""
+    from plait.agent.api.calls import CallFailed
+
+    with suppress(CallFailed):
+        url = without_password(context.store_url)
+        problem, remedy = await context.call(REFUSAL_CALL, timeout_s=_AGENT_TIMEOUT_S, store=url)
+        if problem:
+            return Message(f"the agent here keeps its flows, because {problem}", remedy)
+    return None
 
 
 async def _follow(context: Context, store: Store) -> NoReturn:
@@ -197,7 +225,7 @@ async def _follow(context: Context, store: Store) -> NoReturn:
     last = None
     async with aclosing(reread(store, lambda: settled_overview(store))) as states:
         while True:
-            seen = (await anext(states)).visible(is_admin=context.is_admin)
+            seen = await _for_caller(context, await anext(states))
             if (answer := _answer(context, seen)) != last:
                 context.send(Result(answer, _text(seen), is_streamed=True))
             last = answer
@@ -251,7 +279,7 @@ def _answer(context: Context, seen: Overview) -> StatusAnswer:
 def _text(seen: Overview) -> Iterator[Block]:
     yield from (*(line_of(problem) for problem in seen.verdict if problem.kind == "store"), "")
     if not seen.hosts:
-        yield from (*_problems(seen), NO_HOST.text)
+        yield from (*_problems(seen), seen.no_host.text)
         return
     has_unknown = any(host.unknown for host in seen.hosts)
     columns = [each for each in COLUMNS if each != "unknown" or has_unknown]
