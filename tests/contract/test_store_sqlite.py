@@ -246,11 +246,22 @@ async def test_a_lease_from_before_a_reboot_has_expired(path):
     await store.commit([], [Put("leased", b"", lease), Put("free", b"")])
     await store.close()
     with sqlite3.connect(path) as db:
-        db.execute("UPDATE leases SET boot = 'an earlier one'")
+        db.execute("UPDATE leases SET boot = 'an earlier one', expires = expires + 600")  # Its longer uptime.
     store = SqliteStore(path)
     assert set((await store.snapshot("")).items) == {"free"}
     with pytest.raises(LeaseLost):
         await store.keep_alive(lease)
+    await store.close()
+
+
+async def test_a_lease_lasts_if_its_holder_only_sees_another_boot_id(path):
+    store = SqliteStore(path)
+    lease = await store.grant(3600)
+    await store.commit([], [Put("leased", b"", lease)])
+    with sqlite3.connect(path) as db:
+        db.execute("UPDATE leases SET boot = 'that of a sandbox'")
+    assert set((await store.snapshot("")).items) == {"leased"}
+    await store.keep_alive(lease)
     await store.close()
 
 

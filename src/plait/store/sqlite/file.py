@@ -5,7 +5,9 @@ Rule 2: every operation is one SQL transaction, and runs again from its start wh
 Rule 3: leases that are due end before anything else is read or written, so no reader sees expired keys.
 
 A lease counts in CLOCK_MONOTONIC, which all processes of a machine share and which stands still while it
-sleeps; with it goes the boot id, so that a lease from before a reboot counts as expired.
+sleeps. A lease is from before a reboot, and so has expired, if it has another boot id and was renewed later
+than that clock shows now. The id alone proves nothing: in a container of systemd-nspawn, a sandboxed service
+has the kernel's, and commands have the container's.
 
 Commits wait for the disk (`synchronous=FULL`), because with NORMAL a power cut takes back acknowledged claims
 and repeats revisions. `sqlite:///path?synchronous=normal` is for labs.
@@ -342,7 +344,8 @@ class SqliteFile:
 
     def _due(self, db: sqlite3.Connection) -> list[LeaseId]:
         rows = db.execute(
-            "SELECT id FROM leases WHERE expires <= ? OR boot <> ?", (time.monotonic(), self._boot)
+            "SELECT id FROM leases WHERE expires <= :now OR (boot <> :boot AND expires > :now + ttl_s)",
+            {"now": time.monotonic(), "boot": self._boot},
         )
         return [LeaseId(lease) for (lease,) in rows]
 
