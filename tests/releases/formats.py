@@ -345,7 +345,7 @@ FORMATS = (
         "dump",
         "store.moving.dump_file",
         lambda folder: dump_file.encode(dump_file.decode(released("dump.gz"), "dump")),
-        lambda file: dump_file.decode(file.read_bytes(), "dump"),
+        lambda file: dump_file.decode(file.read_bytes(), "dump")._asdict(),
         _DUMP_NUMBER,
     ),
     Format("current.dump", "store.moving.dump_file", _write_copy, standby.read, _DUMP_NUMBER),
