@@ -23,7 +23,7 @@ from plait.agent.planes import host_is_shutting_down
 from plait.agent.report.small_mtus import SmallMtus
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
-from plait.agent.switch.datapath import CachedFlows, KernelPackets, SwitchSockets
+from plait.agent.switch.datapath import CachedFlows, KernelPackets, QuietLinks, SwitchSockets
 from plait.agent.switch.flow_saving import FlowSaving
 from plait.agent.switch.host_services import HostServicesPlace
 from plait.agent.switch.underlay import OwnAddress, UnderlayNeighbours, Vtep
@@ -113,6 +113,7 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     if config.openflow.startswith("unix:"):
         yield FlowSaving(engine, driver.parts, config)
     yield SwitchSockets(config.ovs_rundir, driver.appear_again)
+    yield QuietLinks(config.ovs_rundir, driver.parts)
     yield KernelPackets(engine)
     yield FreeMemory(engine)
     yield HostUplink(engine, machine_of(config), replica=driver.own.replica, on_addresses=driver.appear_again)

@@ -18,6 +18,7 @@ from plait.flows.punt import Punt
 from plait.model.entities import LiveHost, Port
 from plait.model.view.records import Key, KeyKind
 from plait.model.view.view import View
+from plait.net.link_notices import LinkNames
 from plait.net.openflow import OpenFlowConnection
 from plait.net.vswitch.connection import Vswitch
 from plait.net.vswitch.types import PlugFailure, PlugRequest, Underlay
@@ -72,6 +73,8 @@ class Part:
     """Policy passes it on its path to the switch, so its exception ends the driver."""
     takes_offloads = False
     """It takes the checksums and segments that new endpoints leave to their host."""
+    link_names: Sequence[LinkNames] = ()
+    """The veth pairs that it creates for endpoints. The switch is not told of their set-up."""
 
     async def run(self) -> None:
         """Work until cancelled. After an exception it is called again: see `supervision.py`."""

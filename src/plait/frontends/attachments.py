@@ -40,6 +40,7 @@ from plait.model.messages import Message
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Key
 from plait.net import links
+from plait.net.link_notices import LinkNames
 from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end
 from plait.retry import LAST_RETRY_S
@@ -73,6 +74,11 @@ def plug_key(project: str, name: str) -> str:
     return f"port/{project}/{name}"
 
 
+def other_end(device: str) -> str:
+    """Return the name of a container's end of a link, for as long as that end is on the host."""
+    return f"c{device[1:]}"
+
+
 class Attachments(Part):
     """This host's attachments. Keys are texts of up to 255 bytes, such as `cni/web/4f3a/eth0`."""
 
@@ -81,6 +87,8 @@ class Attachments(Part):
         self._links = site.links
         self._host = site.config.host
         self._prefix = f"p{_digest(f'{site.config.ovsdb} {site.config.bridge} {self._host}', 4)}-"
+        example = self.device_of("")
+        self.link_names = [LinkNames(self._prefix, other_end(self._prefix), len(example))]
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._devices: dict[str, str] = {}
         self.containers = ContainerReconciler(site)

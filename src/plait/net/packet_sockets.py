@@ -38,7 +38,7 @@ def tune(control: Path, known: Tuned = _UNKNOWN, filters: Filters = _NONE) -> Tu
 
     Returns all its sockets; those that are `known` from the last time are left alone. Raises OSError.
     """
-    return borrow(_listener(control), partial(_tune, filters), known)
+    return borrow(listener(control), partial(_tune, filters), known)
 
 
 def still_tuned(known: Tuned, before: Filters, after: Filters) -> Tuned:
@@ -47,7 +47,8 @@ def still_tuned(known: Tuned, before: Filters, after: Filters) -> Tuned:
     return {name: device for name, device in known.items() if device and device not in changed}
 
 
-def _listener(control: Path) -> int:
+def listener(control: Path) -> int:
+    """Return the id of the process that listens at a unix socket. Raises OSError."""
     with socket.socket(socket.AF_UNIX) as client:
         client.connect(str(control))
         pid, _, _ = struct.unpack("=iII", client.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))

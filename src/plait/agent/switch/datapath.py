@@ -13,12 +13,13 @@ from pathlib import Path
 import structlog
 
 from plait.agent.engine import Engine
-from plait.agent.part import CachePart, Parts, Turn, UnderlayPart
+from plait.agent.part import CachePart, ConnectionPart, Parts, Turn, UnderlayPart
 from plait.agent.switch.access import SwitchLink
 from plait.model.messages import Message
+from plait.net import link_notices
 from plait.net.appctl import AppctlError, appctl, control_socket
 from plait.net.netlink import takes_missed_packets
-from plait.net.packet_sockets import Filters, Tuned, still_tuned, tune
+from plait.net.packet_sockets import Filters, Tuned, listener, still_tuned, tune
 from plait.net.stream import Unreachable
 from plait.net.vswitch.types import Underlay
 from plait.retry import Reconnect
@@ -168,6 +169,31 @@ class SwitchSockets(UnderlayPart):
             if problem != self.problem:
                 self.problem = problem
                 self._on_problem()
+
+
+class QuietLinks(ConnectionPart):
+    """Hides the set-up of the links of `parts` from ovs-vswitchd. Without that, starts are only slower."""
+
+    def __init__(self, rundir: Path, parts: Parts) -> None:
+        self._rundir = rundir
+        self._parts = parts
+        self._wake = asyncio.Event()
+
+    def switch_connected(self) -> None:
+        self._wake.set()
+
+    async def run(self) -> None:
+        """Run for ever."""
+        while await self._wake.wait():
+            self._wake.clear()
+            try:
+                await asyncio.to_thread(self._hide)
+            except (OSError, Unreachable) as error:
+                log.info("the switch reconfigures at each step of a container's link", reason=str(error))
+
+    def _hide(self) -> None:
+        names = [names for part in self._parts for names in part.link_names]
+        link_notices.hide_from(listener(control_socket(self._rundir)), names)
 
 
 class KernelPackets(UnderlayPart):

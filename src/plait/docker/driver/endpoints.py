@@ -31,7 +31,7 @@ from plait.docker.driver.protocol import Interface, interface_prefix
 from plait.docker.driver.routes import Sibling, plan_routes
 from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
-from plait.frontends.attachments import Attachments
+from plait.frontends.attachments import Attachments, other_end
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
 from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
@@ -342,7 +342,7 @@ class DockerEndpoints:
 
     def interface(self, attached: Attached) -> str:
         """Return the name of the container's interface while it is on the host."""
-        return _interface(attached.device)
+        return other_end(attached.device)
 
     async def _existing_port(self, key: str) -> Port | None:
         """Return the port of an attachment that has its link."""
@@ -403,7 +403,7 @@ class DockerEndpoints:
                 groups=docker.groups,
                 preferred=new.preferred,
             )
-            link = Veth(interface=_interface(self._attachments.device_of(key)))
+            link = Veth(interface=other_end(self._attachments.device_of(key)))
             wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
             port = await self._attachments.begin(key, wanted)
         except BaseException as error:
@@ -447,10 +447,6 @@ class DockerEndpoints:
 def key_of(network: str, mac: str) -> str:
     """Return the key of the attachment with a MAC in a network."""
     return f"{PREFIX}{network}/{mac}"
-
-
-def _interface(device: str) -> str:
-    return f"c{device[1:]}"
 
 
 def _short_id(endpoint: str) -> str:

@@ -105,6 +105,7 @@ class FastPathLinks(DevicePart):
     switch_only = (
         SwitchOnly(_is_limited, (_LIMITED_SHARED, "router", "interface"), ports_of=_with_changed_floating),
     )
+    link_names = (veth.NAMES,)
 
     def __init__(
         self,

@@ -15,6 +15,7 @@ from plait.features.fastpath.bpf.libbpf import Direction, detach
 from plait.net import links
 from plait.net.appctl import control_socket
 from plait.net.isolation import seal
+from plait.net.link_notices import LinkNames
 from plait.net.netlink import device_mtu_bytes
 from plait.net.netlink_messages import Request, request_changes
 from plait.net.offloads import checksum_offload_off, gathering_on, set_gathering_timers
@@ -24,6 +25,7 @@ from plait.net.packet_sockets import tune
 KINDS = ("veth", "tun")
 """The kinds of endpoint devices that may get the programs."""
 _PREFIX = "fs"
+NAMES = LinkNames(_PREFIX, "fk", 14, may_return=True)
 _LARGEST_MTU = 65535
 
 CUTTER, BEHIND_CUTTER = "fast-cut0", "fast-cut1"
@@ -48,7 +50,7 @@ class FastPathLink:
 
     def __init__(self, place: str, device: str) -> None:
         digest = hashlib.blake2b(f"{place} {device}".encode(), digest_size=6).hexdigest()
-        self.to_switch, self.inner = f"{_PREFIX}{digest}", f"fk{digest}"
+        self.to_switch, self.inner = f"{_PREFIX}{digest}", NAMES.other_end + digest
         self.device = device
         self.alias = _alias(place) + device
 

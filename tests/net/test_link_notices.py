@@ -1,0 +1,116 @@
+"""The filter of link notices, with a real kernel and a real ovs-vswitchd."""
+
+import socket
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from plait.net import link_notices, links
+from plait.net.link_notices import LinkNames
+from plait.net.packet_sockets import listener
+
+from .conftest import DATAPATH, wait_for
+
+pytestmark = pytest.mark.lab
+
+NAMES = [LinkNames("fs", "fk", 14, may_return=True), LinkNames("p1234-", "c1234-", 15)]
+OURS, OTHER_END = "p1234-56789abcd", "c1234-56789abcd"
+
+
+@pytest.fixture
+def notices(switch: Any):
+    with switch.inside():
+        subscribed = links.subscribe()
+    with subscribed:
+        link_notices.hide(subscribed, NAMES)
+        yield subscribed
+
+
+def set_up(switch: Any, device: str, other_end: str) -> None:
+    switch.ip("link", "add", device, "type", "veth", "peer", "name", other_end)
+    switch.ip("link", "set", device, "alias", "a key", "mtu", "1400", "up")
+
+
+def test_a_link_is_hidden_until_its_first_carrier_and_then_no_more(switch: Any, notices: socket.socket):
+    set_up(switch, OURS, OTHER_END)
+    assert links.changed(notices) == {}
+    for state in ("up", "down", "up"):
+        switch.ip("link", "set", OTHER_END, state)
+        wait_for(lambda: links.changed_names(notices) == {OURS}, f"the carrier is {state}")
+    switch.ip("link", "del", OURS)
+    assert links.changed(notices) == {OURS: None}
+
+
+def test_the_removal_of_a_link_that_never_had_a_carrier_is_delivered(switch: Any, notices: socket.socket):
+    set_up(switch, OURS, OTHER_END)
+    switch.ip("link", "del", OTHER_END)
+    assert links.changed(notices) == {OURS: None}
+
+
+@pytest.mark.parametrize("name", ["p4321-56789abcd", "p1234-5678", "p1234", "fs0", "veth0", "x" * 15])
+def test_other_links_are_delivered(switch: Any, notices: socket.socket, name: str):
+    set_up(switch, name, "peer")
+    assert links.changed_names(notices) == {name, "peer"}
+
+
+def test_a_tap_with_a_links_name_is_delivered(switch: Any, notices: socket.socket):
+    switch.ip("tuntap", "add", OURS, "mode", "tap")
+    assert links.changed_names(notices) == {OURS}
+
+
+@pytest.fixture
+def filtered(switch: Any) -> Any:
+    switch.vsctl("add-br", "br0", "--", "set", "bridge", "br0", f"datapath_type={DATAPATH}")
+    becomes(switch, "br0", "ofport", "65534")
+    assert link_notices.hide_from(listener(Path(switch.rundir, "ovs-vswitchd.ctl")), NAMES) == 2
+    return switch
+
+
+def becomes(switch: Any, device: str, column: str, text: str) -> None:
+    wait_for(lambda: text in switch.vsctl("get", "interface", device, column), f"{column} has {text}")
+
+
+@pytest.mark.ci
+def test_the_switch_reconfigures_for_a_links_port_and_carrier_alone(filtered: Any):
+    def settled() -> int:
+        """The switch adds to its counters once a second, so a count is final when it has lasted longer."""
+        counts = list(range(-4, 0))
+        while len(set(counts[-4:])) > 1:
+            time.sleep(0.5)
+            counts.append(int(filtered.appctl("coverage/read-counter", "bridge_reconfigure")))
+        return counts[-1]
+
+    def start(device: str, other_end: str) -> int:
+        before = settled()
+        with filtered.inside():
+            links.make_veth(device, other_end, alias="a key")
+        filtered.ip("link", "set", other_end, "addrgenmode", "none")
+        filtered.vsctl("add-port", "br0", device)
+        becomes(filtered, device, "link_state", "down")
+        filtered.ip("link", "set", other_end, "mtu", "1400", "alias", "eth0")
+        filtered.ip("link", "set", other_end, "up")
+        becomes(filtered, device, "link_state", "up")
+        return settled() - before
+
+    assert start(OURS, OTHER_END) <= 2 < start("veth0", "veth1")
+
+
+def test_the_switch_notices_a_link_that_goes_down_or_is_deleted(filtered: Any):
+    set_up(filtered, OURS, OTHER_END)
+    filtered.vsctl("add-port", "br0", OURS)
+    for state in ("up", "down", "up"):
+        filtered.ip("link", "set", OTHER_END, state)
+        becomes(filtered, OURS, "link_state", state)
+    filtered.ip("link", "del", OURS)
+    wait_for(lambda: "up" not in filtered.vsctl("get", "interface", OURS, "link_state"), "the link is gone")
+
+
+@pytest.mark.parametrize("pair", [("fs0123456789ab", "fk0123456789ab"), ("veth0", "veth1")])
+def test_the_switch_finds_a_link_that_may_appear_after_its_port(filtered: Any, pair: tuple[str, str]):
+    filtered.vsctl("add-port", "br0", pair[0])
+    becomes(filtered, pair[0], "error", "could not")
+    set_up(filtered, *pair)
+    filtered.ip("link", "set", pair[1], "up")
+    becomes(filtered, pair[0], "link_state", "up")
