@@ -41,6 +41,9 @@ class Rushing(asyncio.SelectorEventLoop):
             # The loop drops cancelled timers, and would wait for the next one in real time.
             due = (timer.when() for timer in self._scheduled if not timer.cancelled())  # type: ignore[attr-defined]
             self.now = max(self.now, min(due, default=0.0))
+        elif self._scheduled and 0 < self._scheduled[0].when() - self.now < 1e-9:  # type: ignore[attr-defined]
+            # The loop runs a timer that is so near. Its task would see no time pass, and wait again for ever.
+            self.now = self._scheduled[0].when()  # type: ignore[attr-defined]
         super()._run_once()  # type: ignore[misc]
 
 
