@@ -84,7 +84,7 @@ async def test_hosts_meet_by_the_network_s_name_whatever_pool_they_were_given(cl
 
 
 @pytest.mark.parametrize(
-    "step", ["agent.replica.writer.delete_ports", "frontends.engines.provisioning.give_up"]
+    "step", ["agent.replica.writer.plan_unused", "frontends.engines.provisioning.give_up"]
 )
 async def test_a_network_is_removed_although_a_step_first_loses_to_other_writers(cluster, step):
     site = site_of(Config(host="h1"), cluster.store)

@@ -5,13 +5,15 @@ HTTP route have to outlast the exchange. So a port is removed in two steps:
 
     retire removed ports --> write new and changed ones --> delete the retired ones
 
-A retired port has no claim left, and its addresses are the host's spare ones. Every step reads the store
-first, so it can be repeated after a crash or a lost answer.
+A retired port has no claim left, and its addresses are the host's spare ones. A port that nothing
+uses has nothing to pass on, so the first step deletes it. Every step reads the store first, so it can be
+repeated after a crash or a lost answer.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import starmap
 
 from msgspec.structs import replace
 
@@ -24,7 +26,7 @@ from plait.intent.commit import spares
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone, in_flight
 from plait.intent.lookup import names
 from plait.intent.lookup.uses import readdressed, uses_of
-from plait.intent.ports.deletion import delete_ports
+from plait.intent.ports.deletion import delete_ports, plan_unused
 from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -204,10 +206,16 @@ class Writer:
             items = (await self._store.verify([key])).items
             if key not in items or (port := decode(Port, items[key].value)) == (retired := _retired(port)):
                 return Plan(None)
-            records, uses = records_of(retired), await uses_of(self._store, port.id)
+            held = {}
             for fixed in port.addresses:
-                records[keys.address(fixed.subnet, fixed.address)] = spares.owner(self._host)
-                records[keys.spare(self._host, fixed.subnet, fixed.address)] = port.network.encode()
+                held[keys.address(fixed.subnet, fixed.address)] = spares.owner(self._host)
+                held[keys.spare(self._host, fixed.subnet, fixed.address)] = port.network.encode()
+            if (deletion := await plan_unused(self._store, port)) is not None:
+                removals = (write for write in deletion.writes if write.key not in held)
+                return Plan(
+                    None, (as_read(items, key), *deletion.compares), (*removals, *starmap(Put, held.items()))
+                )
+            records, uses = records_of(retired) | held, await uses_of(self._store, port.id)
             if uses.publications:
                 published = Intent(self._store, project=port.project).published
                 await published.unpublish_all([publication.id for publication in uses.publications])

@@ -17,9 +17,9 @@ from plait.intent.ports.subports import refuse_parent
 from plait.model.codec import decode
 from plait.model.entities import Port
 from plait.store import keys
-from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, Store
+from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Store
 from plait.store.kinds import records_of
-from plait.store.reads import read_object
+from plait.store.reads import portions, read_object
 
 _SPARE_FOR_HOSTS = 6
 """Status and reach (two records) of the host, and of one that the port has just left."""
@@ -41,6 +41,23 @@ async def delete_ports(store: Store, ports: Sequence[Port], *, missing_is_fine: 
     # A parent can't go before its subports.
     for some in (subports, [port for port in unique if port.parent is None]):
         await _delete(store, some, missing_is_fine=missing_is_fine)
+
+
+async def plan_unused(store: Store, port: Port) -> Plan[None] | None:
+    """Return the plan that removes a port which nothing uses; None for any other port.
+
+    The caller adds a compare of the port's own record.
+    """
+    if own_groups.has_own_group(port):
+        return None
+    used, announced = await store.snapshots(
+        [keys.used.prefix(port.id), keys.reach.prefix(port.network, port.id)]
+    )
+    if used.items or len(announced.items) > 2:
+        return None
+    hosts = frozenset(key.rpartition("/")[2] for key in announced.items)
+    unused = PrefixUnchanged(keys.used.prefix(port.id), used.revision)
+    return Plan(None, [unused], gone(_keys_of(port, {port.id: hosts})))
 
 
 async def _delete(store: Store, ports: Sequence[Port], *, missing_is_fine: bool) -> None:
@@ -138,8 +155,8 @@ async def _announcers(store: Store, ports: Sequence[Port]) -> Announcers:
     if len(prefixes) > _FEW:
         prefixes = {keys.reach.prefix(port.network) for port in ports}
     announcers: Announcers = {}
-    for prefix in prefixes:
-        for key in (await store.snapshot(prefix)).items:
+    for some in portions(sorted(prefixes), _FEW):
+        for key in (key for found in await store.snapshots(some) for key in found.items):
             _, port, host = key.removeprefix(keys.REACH).split("/", 2)
             announcers[port] = announcers.get(port, frozenset()) | {host}
     return announcers

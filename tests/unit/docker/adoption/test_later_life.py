@@ -274,6 +274,7 @@ async def test_previews_in_turn_leave_nothing_behind(server, tmp_path):
         await (await adopted_project(server, tmp_path)).down()
         await prune(server)
         assert server.docker.networks == {}
+        await asyncio.sleep(5)  # The list of containers follows within this time.
         stored.append({*(await server.intent.store.snapshot(keys.ROOT)).items})
     assert stored[0] == stored[-1]
 
