@@ -24,7 +24,7 @@ import random
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from collections.abc import Set as AbstractSet
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 
 import msgspec
@@ -57,7 +57,8 @@ from plait.model.view.records import RoutedSubnet
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.networks import ListedNetwork
 from plait.store import keys
-from plait.store.api import StoreUnavailable
+from plait.store.api import Store, StoreUnavailable
+from plait.store.transaction import Abandoned, in_one_commit
 
 OF_SWARM = "swarm:"
 """Prefix of the ids of pools that a swarm's managers requested."""
@@ -136,7 +137,7 @@ class DockerNetworks:
         self.expected = ExpectedAddresses()
         self.held: Collection[str] = ()
         """The ids of a swarm's networks, which stay while Docker has no task in them."""
-        self._creating_for_swarm = asyncio.Lock()
+        self._creating_for_swarm, self._creating_new = asyncio.Lock(), asyncio.Lock()
         self.inspections = Inspections()
         self.after_removal: Callable[[str, DockerNetwork | None], Awaitable[None]] | None = None
         """Gets a removed network's id and record, while Docker waits."""
@@ -259,12 +260,30 @@ class DockerNetworks:
         requested = options.read(request.driver_options)
         await self._own.stored()  # The removal of a former network of this name comes first.
         try:
-            work = partial(self._provide, request=request, requested=requested)
+            work = partial(self._provide_soon, request=request, requested=requested)
             await self._site.transact(requested.project, work)
         except StoreUnavailable as error:
             raise StoreUnavailable(f"a new or changed network needs the store, but {error}") from None
+        for pool in request.pools:
+            self._proposed.discard(str(checks.prefix(pool.pool)))
         await self._own.stored()
         await self._own.sync()
+
+    async def _provide_soon(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
+        """As `_provide`, but a new network takes one commit, because Docker waits for each round trip."""
+
+        async def provide_new(store: Store) -> None:
+            with suppress(NotFound):
+                await intent.on(store).networks.get(_name_of(request, requested))
+                raise Abandoned  # A network that exists may have to be waited for.
+            await self._provide(intent.on(store), request, requested)
+
+        if intent.store is not self._own.records:
+            with suppress(Abandoned):
+                async with self._creating_new:  # Two at once would choose the same VNI.
+                    await in_one_commit(intent.store, provide_new)
+                return
+        await self._provide(intent, request, requested)
 
     async def _provide(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
         """In the replica this succeeds only for a network that is as requested already."""
@@ -300,7 +319,7 @@ class DockerNetworks:
 
         await provide(
             intent,
-            requested.network or f"docker-{request.network_id[:12]}",
+            _name_of(request, requested),
             requested,
             [
                 SubnetRequest(prefix, pool.gateway.partition("/")[0], prefix in self._proposed)
@@ -310,8 +329,6 @@ class DockerNetworks:
             keep=note,
             resumes=self._host not in confined_hosts(self._site.engine.view),
         )
-        for prefix in pooled:
-            self._proposed.discard(prefix)
 
     def _former_groups(self, intent: Intent, network: str) -> tuple[str, ...]:
         """Return the groups of a network's containers that only the store could confirm. Raises NeedsStore.
@@ -386,6 +403,10 @@ class DockerNetworks:
         except NotFound:
             return None
         return next((subnet for subnet in subnets if subnet.version == version), None)
+
+
+def _name_of(request: NetworkRequest, requested: NetworkOptions) -> str:
+    return requested.network or f"docker-{request.network_id[:12]}"
 
 
 def _with_pool(id: str, dockers: Iterable[DockerNetwork]) -> tuple[DockerNetwork, DockerPool] | None:

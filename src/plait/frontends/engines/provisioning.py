@@ -17,6 +17,7 @@ import random
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 
@@ -42,6 +43,7 @@ from plait.net.host_links import HostLinks
 from plait.net.links import Reached
 from plait.store import keys
 from plait.store.reads import read_below
+from plait.store.transaction import Abandoned, in_one_commit
 
 ATTEMPTS = 8
 """Attempts at a network that other hosts make or remove at the same time."""
@@ -364,7 +366,11 @@ async def release(intent: Intent, removed: DockerNetwork) -> None:
     """Undo what an engine's removed network has opened, and remove the network that was made for it."""
     if removed.is_made:
         await retract(intent, removed)
-        await give_up(intent, removed.network, is_made=True, last=removed)
+        remove = partial(give_up, id=removed.network, is_made=True, last=removed)
+        try:
+            await in_one_commit(intent.store, lambda store: remove(intent.on(store)))
+        except Abandoned:
+            await remove(intent)
 
 
 async def retract(intent: Intent, removed: DockerNetwork) -> None:
