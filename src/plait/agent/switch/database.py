@@ -340,7 +340,8 @@ class SwitchDatabase(Part):
         held = self._zones.are_held(Attachment(a.port_id, a.ofport, a.machine) for a in change.attached)
         changes += [Change(Attachment, a.port, a) for a, is_own in held.items() if is_own]
         unflushed = {a.port: a for a, is_own in held.items() if not is_own}
-        changes += [Change(Attachment, id, None) for id in unflushed if id not in change.detached]
+        renumbered = (id for id in unflushed if self._engine.view.get(Attachment, id) is not None)
+        changes += [Change(Attachment, id, None) for id in renumbered if id not in change.detached]
         self._unflushed |= unflushed
         if change.attached:
             self._unsealed.update(a.device for a in change.attached)
@@ -422,8 +423,8 @@ class SwitchDatabase(Part):
         self._has_unflushed.clear()
         if not self._unflushed:
             return
-        changes = []
-        for attachment, problem in (await self._zones.take_over(self._unflushed.values())).items():
+        problems, changes = await self._zones.take_over(self._unflushed.values())
+        for attachment, problem in problems.items():
             port = attachment.port
             if self._unflushed.get(port) != attachment:
                 continue  # It left meanwhile, or has another number.

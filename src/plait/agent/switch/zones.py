@@ -48,8 +48,11 @@ class Zones:
         """Whether the ports held these numbers before, so that all connections there are their own."""
         return {attachment: self._held_by(attachment.port) == attachment.ofport for attachment in attachments}
 
-    async def take_over(self, attachments: Iterable[Attachment]) -> dict[Attachment, str | None]:
-        """Assign these numbers to the ports. Return None, or why their zones can't be flushed.
+    async def take_over(
+        self, attachments: Iterable[Attachment]
+    ) -> tuple[dict[Attachment, str | None], list[Change]]:
+        """Flush the zones of these numbers. Return None for each port, or why its zones can't be flushed, and
+        the changes that assign the numbers. The caller applies those at once, with the attachments.
 
         Until the view is complete, an unknown port at a number with flows is left out: a hypervisor may have
         named the port that the flows are for.
@@ -78,8 +81,7 @@ class Zones:
         for ofport, port in numbers.items():
             number = Number(ZONE, port, ofport)
             changes.append(Change(Number, number.id, number))
-        self._engine.change(changes)
-        return {attachment: problems.get(attachment.ofport) for attachment in attachments}
+        return {attachment: problems.get(attachment.ofport) for attachment in attachments}, changes
 
     async def release(self, ports: Iterable[str]) -> None:
         """Flush these ports' zones. If that fails, retry when another port gets the number."""
