@@ -45,9 +45,8 @@ def plan_services(index: SwitchIndex, bridge: str, device: str | None) -> Sequen
     existing = None if device is None else index.interfaces.get(device)
     removed = [
         interface.port_uuid
-        for interface in index.on_bridge(bridge)
-        if interface.is_owned and interface.ofport_request == SERVICES_OFPORT and interface.name != device
-        if interface.port_uuid is not None
+        for interface in index.owned(index.services, bridge)
+        if interface.name != device and interface.port_uuid is not None
     ]
     added = [_row(device)] if device is not None and existing is None else []
     rows, ports = new_ports(added)

@@ -7,6 +7,7 @@ come in any order, so first all changes are taken, then the interfaces they touc
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
+from plait.flows.alias import SERVICES_OFPORT
 from plait.model.entities import Port
 from plait.model.libvirt import admits, is_tap_of_other, port_in
 from plait.net.vswitch.types import KERNEL, BridgeInfo, Interface, PortIo
@@ -80,6 +81,7 @@ class SwitchIndex:
         self.peers: set[str] = set()
         self.tunnels: set[str] = set()
         self.collectors: set[str] = set()
+        self.services: set[str] = set()
         self.unowned: set[str] = set()
         self.root: tuple[Uuid, Row] | None = None
         self._controllers: dict[Uuid, Row] = {}
@@ -254,6 +256,7 @@ class SwitchIndex:
         self.peers.discard(interface.name)
         self.tunnels.discard(interface.name)
         self.collectors.discard(interface.name)
+        self.services.discard(interface.name)
         self.unowned.discard(interface.name)
         if interface.bridge is not None:
             _discard(self._on_bridge, interface.bridge, interface.name)
@@ -272,6 +275,8 @@ class SwitchIndex:
             self.tunnels.add(interface.name)
         if interface.collector is not None:
             self.collectors.add(interface.name)
+        if interface.ofport_request == SERVICES_OFPORT:
+            self.services.add(interface.name)
         if not interface.is_owned:
             self.unowned.add(interface.name)
         if interface.bridge is not None:
