@@ -13,7 +13,7 @@ from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.intent import reach_of
 from plait.agent.feeds.withheld import WithheldEndpoints
 from plait.agent.part import Part
-from plait.model.entities import Endpoint, LiveHost
+from plait.model.entities import Endpoint, LiveHost, Port
 from plait.model.lookups import OnDemandNetwork
 from plait.model.view.records import Change, Key
 from plait.reach.api import (
@@ -41,6 +41,8 @@ FREE_EVENTS = 40
 """Events are a burst once they are this many ahead of that rate. It ends 0.2 s after its last event."""
 DELAY_S = 0.05
 """How long the events of a burst are collected at most."""
+ECHO_DELAY_S = 0.5
+"""How long this host's own announcements are collected at most, if they repeat what their ports have."""
 
 
 class ReachFeed(Part):
@@ -70,6 +72,7 @@ class ReachFeed(Part):
         self._complete: list[str] = []
         self._bursts = Bursts()
         self._live = asyncio.Event()
+        self._has_echoes = asyncio.Event()
         self._taken_in = asyncio.Event()
         self.on_handover: Callable[[], None] = lambda: None
         engine.on_dirty(self._on_dirty, "asking")
@@ -78,6 +81,7 @@ class ReachFeed(Part):
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_plane(), name="reach events")
             tasks.create_task(self._apply_live_events(), name="reach taken in")
+            tasks.create_task(self._apply_echoes(), name="own announcements taken in")
 
     async def complete(self, network: str) -> None:
         """Return once the view has all of a network's endpoints that the planes can announce now."""
@@ -143,7 +147,10 @@ class ReachFeed(Part):
                 self._batch.append(Change(Endpoint, endpoint.port, endpoint))
                 if endpoint.network not in self._in_sync:
                     self._announced.setdefault(endpoint.network, set()).add(endpoint.port)
-                self._note_event(endpoint.network)
+                if self._is_echo(endpoint):
+                    self._has_echoes.set()
+                else:
+                    self._note_event(endpoint.network)
             case Withdrawn(network, port):
                 self._batch.append(Change(Endpoint, port, None))
                 if network not in self._in_sync:
@@ -169,6 +176,24 @@ class ReachFeed(Part):
         if len(self._batch) >= PORTION:
             self._apply_collected()
             await asyncio.sleep(0)
+
+    def _is_echo(self, endpoint: Endpoint) -> bool:
+        """Whether an announcement is this host's own, and nothing waits for it.
+
+        Parts wait for one with a claimed or learned address, and for one that replaces another host's.
+        """
+        view = self._engine.view
+        if endpoint.host != view.host or endpoint.network not in self._in_sync or self._screened.hosts:
+            return False
+        port, known = view.get(Port, endpoint.port), view.get(Endpoint, endpoint.port) or endpoint
+        return port is not None and known.host == view.host and known.ips == endpoint.ips == port.ips
+
+    async def _apply_echoes(self) -> None:
+        """Apply the echoes that no other event has taken along. No flow follows from them."""
+        while await self._has_echoes.wait():
+            await asyncio.sleep(ECHO_DELAY_S)
+            if self._has_echoes.is_set():
+                self._apply_collected()
 
     def _note_event(self, network: str) -> None:
         if self._is_live(network):
@@ -230,6 +255,7 @@ class ReachFeed(Part):
     def _apply_collected(self) -> None:
         """Apply the collected changes, then report the complete networks to the gate."""
         self._live.clear()
+        self._has_echoes.clear()
         portion, self._batch = self._batch, []
         complete, self._complete = self._complete, []
         self._endpoints.change(portion)
@@ -252,8 +278,8 @@ class Bursts:
     Each change costs a bundle, a write to disk and a call of every watcher. etcd sends a message for each
     network that a commit touches, so a burst may arrive one endpoint at a time.
 
-    A burst begins when other hosts' announcements are 40 ahead of 200 a second. Fewer announcements, and the
-    host's own ports, enter at once. Limit: an agent with too little CPU to read 200 announcements a second
+    A burst begins when other hosts' announcements are 40 ahead of 200 a second. Fewer announcements
+    enter at once. Limit: an agent with too little CPU to read 200 announcements a second
     notices no burst.
     """
 

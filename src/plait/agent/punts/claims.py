@@ -65,10 +65,9 @@ class Claims:
 
     def claim_unowned(self, port: Port, address: str, mac: str) -> None:
         """Note the sender address of an endpoint's question as its own, if no other endpoint has it."""
-        endpoints = self._engine.view.members("endpoints", port.network).values()
         if not _may_have(port, address, mac) or self._claimants(port.network, address):
             return
-        if any(isinstance(endpoint, Endpoint) and address in endpoint.ips for endpoint in endpoints):
+        if self._engine.view.endpoint_at(port.network, address) is not None:
             return
         log.info(
             "endpoint uses an unclaimed address, assigning it to its port", port=port.id, address=address

@@ -282,6 +282,18 @@ async def test_a_machine_that_moves_to_behind_another_endpoint_is_found_there(en
         assert (here.macs, there.macs) == ((("10.0.0.50", inner),), ())
 
 
+async def test_a_question_does_not_claim_the_address_of_a_port_that_is_not_announced_yet(
+    engine: Engine,
+) -> None:
+    address = port(2).ips[0]
+    pairs = (AddressPair(f"{address}/32"),)
+    engine.change([Change(Port, "p1", msgspec.structs.replace(port(1), address_pairs=pairs))])
+    Claims(engine).claim_unowned(port_of(engine, "p1"), address, mac(1))
+    endpoint = engine.view.endpoint("p1")
+    assert endpoint is not None
+    assert address not in endpoint.ips
+
+
 async def test_a_pair_with_a_mac_is_had_by_whoever_asks_from_it_first(engine: Engine) -> None:
     claims = Claims(engine)
     pair = AddressPair("10.0.0.50/32", "02:11:22:33:44:55")
