@@ -16,7 +16,9 @@ from plait.intent.errors import NotUp
 from plait.model.codec import encode
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port, Subnet
+from plait.model.external import Publication
 from plait.model.host_uplink import PHYSICAL
+from plait.model.policy import Protocol
 from plait.model.view.records import Attachment, Change, RouteClaim, RoutedSubnet
 from plait.model.view.routed_subnets import candidates
 from plait.net.host_uplink.link import TO_SWITCH
@@ -120,6 +122,33 @@ def test_a_port_does_not_wait_for_the_flows_of_a_new_neighbour(engine, uplink):
     rush(uplink.routed(RED.id, OWN.id))
     with pytest.raises(NotUp, match="does not route"):
         rush(uplink.routed(RED.id, neighbour.id))
+
+
+def test_only_a_published_port_or_a_network_s_first_or_last_one_wakes_the_uplink(engine, uplink):
+    def wakes(change):
+        rush(uplink._give_order())
+        uplink._wake.clear()
+        engine.change([change])
+        return uplink._wake.is_set()
+
+    second = replace(OWN, id="new", name="new", mac="02:ff:00:00:00:02")
+    assert not wakes(Change(Port, second.id, second))
+    assert not wakes(Change(Attachment, second.id, Attachment(second.id, 2)))
+    published = Publication(
+        id="web",
+        name="web",
+        network="uplink",
+        protocol=Protocol.TCP,
+        number=80,
+        target_port=80,
+        port=second.id,
+    )
+    assert wakes(Change(Publication, published.id, published))
+    assert wakes(Change(Port, second.id, replace(second, security=False)))
+    assert wakes(Change(Publication, published.id, None))
+    assert wakes(Change(Port, second.id, None))
+    assert wakes(Change(Port, OWN.id, None))
+    assert wakes(Change(Port, OWN.id, OWN))
 
 
 DOCKER_IDS = {"red": "a" * 64, "blue": "b" * 64}

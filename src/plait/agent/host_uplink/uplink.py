@@ -26,12 +26,12 @@ from plait.agent.part import DevicePart, Turn
 from plait.agent.replica.replica import Replica
 from plait.intent.errors import NotUp, Taken
 from plait.model.docker import DockerNetwork
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import Publication
 from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
 from plait.model.messages import Message
 from plait.model.view.records import Change, Key, KeyKind, RouteClaim, RoutedSubnet, Uplinks
-from plait.model.view.routed_subnets import candidates, choose, claim_of, lasting_claims
+from plait.model.view.routed_subnets import candidates, choose, claim_of, lasting_claims, on_uplink
 from plait.model.view.view import View
 from plait.net.host_uplink.link import TO_SWITCH
 from plait.net.vswitch.connection import Vswitch
@@ -95,6 +95,10 @@ class HostUplink(DevicePart):
         self._progress = asyncio.Event()
         self._desired_at = -1
         """`Engine.changes` when the desired state was last computed."""
+        self._inhabited: set[str] = set()
+        """The networks on the uplink that had ports here at that time."""
+        self._published: set[str | None] = set()
+        """The ports that were published at that time."""
         machine.on_report = self._on_report
         engine.on_dirty(self._on_dirty, endpoints=False)
         replica.records.watchers.append(self._on_records)
@@ -182,9 +186,17 @@ class HostUplink(DevicePart):
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         kinds = _RELEVANT_KINDS if self._ordered else ("network",)
-        if any(key.kind in kinds for key in dirty):
-            self._wake.set()
+        if relevant := [key for key in dirty if key.kind in kinds]:
             self._needs_verdict.set()
+            if not all(map(self._is_further_port, relevant)):
+                self._wake.set()
+
+    def _is_further_port(self, key: Key) -> bool:
+        """Whether a key is of a port that leaves the desired state as it is."""
+        port = self._engine.view.get(Port, key.id) if key.kind == "port" else None
+        if port is None or port.is_auxiliary:
+            return False
+        return port.network in self._inhabited and port.id not in self._published
 
     def _on_records(self, changed: Collection[str]) -> None:
         """Choose again if a claim may have ended."""
@@ -227,8 +239,10 @@ class HostUplink(DevicePart):
     async def _give_order(self) -> None:
         facts = self._machine_facts
         while True:
-            self._desired_at = self._engine.changes
-            wanted = desired(self._engine.view, self._report.versions)
+            view, self._desired_at = self._engine.view, self._engine.changes
+            self._inhabited = {subnet.network for subnet in on_uplink(view)}
+            self._published = {publication.port for publication in view.all(Publication)}
+            wanted = desired(view, self._report.versions)
             subnets = () if wanted is None else wanted.candidates
             if self._chosen_for == (subnets, facts):
                 break
