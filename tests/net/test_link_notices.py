@@ -1,17 +1,21 @@
 """The filter of link notices, with a real kernel and a real ovs-vswitchd."""
 
+import asyncio
 import socket
-import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.support.reconfigurations import reconfigurations
 
 from plait.net import link_notices, links
+from plait.net.host_links import HostLinks
+from plait.net.host_uplink import link as uplink
 from plait.net.link_notices import LinkNames
 from plait.net.packet_sockets import listener
 
-from .conftest import DATAPATH, wait_for
+from .conftest import DATAPATH, run, wait_for
 
 pytestmark = pytest.mark.lab
 
@@ -60,6 +64,57 @@ def test_a_tap_with_a_links_name_is_delivered(switch: Any, notices: socket.socke
     assert links.changed_names(notices) == {OURS}
 
 
+def has_notice(notices: socket.socket) -> bool:
+    """Read all notices, and return whether there were any."""
+    count = 0
+    with suppress(BlockingIOError):
+        while notices.recv(1 << 16):
+            count += 1
+    return count > 0
+
+
+def test_a_socket_that_ignores_links_gets_nothing_of_them_and_all_other_changes(switch: Any):
+    def sysctl(setting: str) -> None:
+        run("ip", "netns", "exec", switch.netns, "sysctl", "-qw", setting)
+
+    sysctl("net.ipv6.conf.default.disable_ipv6=1")
+    with switch.inside():
+        notices = link_notices.ignoring(NAMES, uplink.subscribe)
+    with notices:
+        set_up(switch, OURS, OTHER_END)
+        switch.ip("link", "set", OTHER_END, "up")
+        switch.ip("link", "del", OURS)
+        assert not has_notice(notices)
+        set_up(switch, "veth0", "veth1")
+        assert has_notice(notices)
+        switch.ip("address", "add", "192.0.2.1/24", "dev", "veth0")
+        assert has_notice(notices)
+        for setting in (
+            "ipv4.conf.veth0.proxy_arp",
+            "ipv6.conf.veth0.forwarding",
+            "ipv6.conf.all.forwarding",
+        ):
+            sysctl(f"net.{setting}=1")
+            assert has_notice(notices), setting
+        switch.ip("link", "del", "veth0")
+        assert has_notice(notices)
+
+
+def test_a_watcher_of_links_is_woken_only_by_removals(switch: Any):
+    reports: list[list[str] | None] = []
+
+    async def watch() -> None:
+        with HostLinks().watching(reports.append):
+            set_up(switch, OURS, OTHER_END)
+            await asyncio.sleep(0.01)  # A waiting notice is read before this returns.
+            switch.ip("link", "del", OURS)
+            await asyncio.sleep(0.01)
+
+    with switch.inside():
+        asyncio.run(watch())
+    assert [set(report or ()) for report in reports] == [{OURS, OTHER_END}]
+
+
 @pytest.fixture
 def filtered(switch: Any) -> Any:
     switch.vsctl("add-br", "br0", "--", "set", "bridge", "br0", f"datapath_type={DATAPATH}")
@@ -74,16 +129,8 @@ def becomes(switch: Any, device: str, column: str, text: str) -> None:
 
 @pytest.mark.ci
 def test_the_switch_reconfigures_for_a_links_port_and_carrier_alone(filtered: Any):
-    def settled() -> int:
-        """The switch adds to its counters once a second, so a count is final when it has lasted longer."""
-        counts = list(range(-4, 0))
-        while len(set(counts[-4:])) > 1:
-            time.sleep(0.5)
-            counts.append(int(filtered.appctl("coverage/read-counter", "bridge_reconfigure")))
-        return counts[-1]
-
     def start(device: str, other_end: str) -> int:
-        before = settled()
+        before = reconfigurations(filtered)
         with filtered.inside():
             links.make_veth(device, other_end, alias="a key")
         filtered.ip("link", "set", other_end, "addrgenmode", "none")
@@ -92,7 +139,7 @@ def test_the_switch_reconfigures_for_a_links_port_and_carrier_alone(filtered: An
         filtered.ip("link", "set", other_end, "mtu", "1400", "alias", "eth0")
         filtered.ip("link", "set", other_end, "up")
         becomes(filtered, device, "link_state", "up")
-        return settled() - before
+        return reconfigurations(filtered) - before
 
     assert start(OURS, OTHER_END) <= 2 < start("veth0", "veth1")
 

@@ -116,7 +116,8 @@ def _machine_parts(driver: Driver, *, notifier: Notifier) -> Iterator[Part]:
     yield QuietLinks(config.ovs_rundir, driver.parts)
     yield KernelPackets(engine)
     yield FreeMemory(engine)
-    yield HostUplink(engine, machine_of(config), replica=driver.own.replica, on_addresses=driver.appear_again)
+    machine = machine_of(config, driver.parts.link_names)
+    yield HostUplink(engine, machine, replica=driver.own.replica, on_addresses=driver.appear_again)
     yield HealthPorts(engine)
     yield SmallMtus(
         engine, checks_routes=config.encryption is Encryption.OFF and config.ovsdb.startswith("unix:")

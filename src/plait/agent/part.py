@@ -221,6 +221,7 @@ class Parts:
         self.handlers: dict[str, Handler] = {}
         self.punts = Punts({})
         self.switch_only: list[SwitchOnly] = []
+        self.link_names: list[LinkNames] = []
         self.on_failure: OnFailure = raise_again
         self._in_turn: list[Part] = []
         self.add(*parts)
@@ -239,6 +240,7 @@ class Parts:
             for call, addition in part.additions().items():
                 self.handlers[call] = partial(_call_with_addition, self.handlers[call], addition)
             self.switch_only += part.switch_only
+            self.link_names += part.link_names
             for reason, service in part.punts().items():
                 self.punts.serve(reason, service)
             self.add(*part.subparts)

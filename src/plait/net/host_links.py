@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
-from plait.net import links
+from plait.net import link_notices, links
 from plait.net.links import Reached
 from plait.net.threads import to_its_end
 
@@ -66,6 +66,7 @@ class HostLinks:
 
         loop = asyncio.get_running_loop()
         with links.subscribe() as changes:
+            link_notices.keep_only_removals(changes)
             loop.add_reader(changes, read, changes)
             try:
                 yield

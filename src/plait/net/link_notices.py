@@ -11,6 +11,8 @@ It needs none of them, because the agent adds a link to the switch only after it
 The switch has two sockets. One follows its ports' carriers. The other only finds devices that appear after
 their ports, and would repeat each reconfiguration, so it gets just the removals of links that never return.
 
+The agent's own sockets get the same filter, or a stricter one, because each notice wakes its event loop.
+
 Source: Open vSwitch, vswitchd/bridge.c (`if_notifier_changed`) and lib/netdev-linux.c (`netdev_linux_run`);
 Documentation/networking/filter.rst of the kernel.
 """
@@ -18,8 +20,10 @@ Documentation/networking/filter.rst of the kernel.
 import ctypes
 import socket
 import struct
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 from plait.net.lent_sockets import borrow
@@ -29,9 +33,12 @@ _LOAD_WORD, _LOAD_HALF, _LOAD, _LOAD_X = 0x20, 0x28, 0x00, 0x01
 _WORD_AT_X, _HALF_AT_X, _BYTE_AT_X, _TO_X, _IF_EQUAL, _RETURN = 0x40, 0x48, 0x50, 0x07, 0x15, 0x06
 _FIND_ATTRIBUTE = -0x1000 + 12 & 0xFFFFFFFF  # SKF_AD_OFF + SKF_AD_NLATTR
 _RTM_NEWLINK, _RTM_DELLINK = 16, 17
+_RTM_NEWNETCONF, _RTM_DELNETCONF = 80, 81
 _IFLA_IFNAME, _IFLA_LINK, _IFLA_CARRIER_UP_COUNT = 3, 5, 47
-_TYPE_AT, _ATTRIBUTES_AT, _VALUE_AT = 4, 32, 4
+_NETCONFA_FORWARDING, _NETCONFA_RP_FILTER, _NETCONFA_PROXY_NEIGH = 2, 3, 5
+_TYPE_AT, _ATTRIBUTES_AT, _SETTINGS_AT, _VALUE_AT = 4, 32, 20, 4
 _RTMGRP_LINK = 1
+_CARRIERS, _REMOVAL = "from its carrier on", "its removal"
 
 _Step = tuple[int, int, str, str]
 """An instruction: its code and operand, and the labels that a comparison jumps to ("": the next step)."""
@@ -51,7 +58,31 @@ class LinkNames(NamedTuple):
 
 def hide(notices: socket.socket, kinds: Sequence[LinkNames], *, needs_carriers: bool = True) -> None:
     """Filter a netlink socket's notices about these links. It replaces an earlier filter. Raises OSError."""
-    program = _assemble(list(_program(kinds, needs_carriers=needs_carriers)))
+    shown = [_CARRIERS if needs_carriers or kind.may_return else _REMOVAL for kind in kinds]
+    _attach(notices, _program(dict(zip(kinds, shown, strict=True))))
+
+
+def ignoring(kinds: Sequence[LinkNames], subscribe: Callable[[], socket.socket]) -> socket.socket:
+    """Return the socket of `subscribe`, which gets no notice about these links. Raises what that raises.
+
+    Notices about settings name no device. So it gets none about any device's first settings, their end, or
+    `rp_filter`, which isolating a link sets. If the kernel refuses the filter, the socket gets everything.
+    """
+    notices = subscribe()
+    with suppress(OSError):
+        _attach(notices, chain(_without_first_settings(), _program(dict.fromkeys(kinds, "hide"))))
+    return notices
+
+
+def keep_only_removals(notices: socket.socket) -> None:
+    """Filter a socket so that it gets only the removals of links, unless the kernel refuses that."""
+    with suppress(OSError):
+        steps = (_LOAD_HALF, _TYPE_AT, "", ""), (_IF_EQUAL, _half(_RTM_DELLINK), "deliver", "hide")
+        _attach(notices, chain(steps, _verdicts()))
+
+
+def _attach(notices: socket.socket, steps: Iterable[_Step | str]) -> None:
+    program = _assemble(list(steps))
     code = ctypes.create_string_buffer(program)
     described = struct.pack("HP", len(program) // 8, ctypes.addressof(code))
     notices.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, described)
@@ -73,40 +104,57 @@ def _hide_if_subscribed(kinds: Sequence[LinkNames], shared: socket.socket) -> bo
     return True
 
 
-def _program(kinds: Sequence[LinkNames], *, needs_carriers: bool) -> Iterator[_Step | str]:
-    """Yield the filter's steps, and the labels between them."""
+def _without_first_settings() -> Iterator[_Step | str]:
+    """Yield the steps that hide `rp_filter`, and a new device's notice, which alone has several settings."""
+    yield _LOAD_HALF, _TYPE_AT, "", ""
+    yield _IF_EQUAL, _half(_RTM_DELNETCONF), "hide", ""
+    yield _IF_EQUAL, _half(_RTM_NEWNETCONF), "", "no settings"
+    yield from _find(_NETCONFA_RP_FILTER, _SETTINGS_AT, otherwise="no rp_filter")
+    yield _RETURN, 0, "", ""
+    yield "no rp_filter"
+    yield from _find(_NETCONFA_FORWARDING, _SETTINGS_AT)
+    yield from _find(_NETCONFA_PROXY_NEIGH, _SETTINGS_AT)
+    yield _RETURN, 0, "", ""
+    yield "no settings"
+
+
+def _program(kinds: Mapping[LinkNames, str]) -> Iterator[_Step | str]:
+    """Yield the filter's steps, and the labels between them. Each kind has the label for its switch's end."""
     yield _LOAD_HALF, _TYPE_AT, "", ""
     yield _IF_EQUAL, _half(_RTM_NEWLINK), "link", ""
     yield _IF_EQUAL, _half(_RTM_DELLINK), "", "deliver"
     yield "link"
     yield from _find(_IFLA_LINK)  # A tap has the same kind of name, but no other end.
     yield from _find(_IFLA_IFNAME)
-    for kind in kinds:
+    for kind, shown in kinds.items():
         yield from _if_named(kind.other_end, kind.length, "hide")
-        shown = "from its carrier on" if needs_carriers or kind.may_return else "its removal"
         yield from _if_named(kind.switch_end, kind.length, shown)
     yield _RETURN, 0xFFFFFFFF, "", ""
-    yield "its removal"
+    yield _REMOVAL
     yield _LOAD_HALF, _TYPE_AT, "", ""
     yield _IF_EQUAL, _half(_RTM_NEWLINK), "hide", "deliver"
-    yield "from its carrier on"
+    yield _CARRIERS
     yield _LOAD_HALF, _TYPE_AT, "", ""
     yield _IF_EQUAL, _half(_RTM_NEWLINK), "", "deliver"
     yield from _find(_IFLA_CARRIER_UP_COUNT)
     yield _WORD_AT_X, _VALUE_AT, "", ""
     yield _IF_EQUAL, 0, "hide", "deliver"
+    yield from _verdicts()
+
+
+def _verdicts() -> Iterator[_Step | str]:
     yield "hide"
     yield _RETURN, 0, "", ""
     yield "deliver"
     yield _RETURN, 0xFFFFFFFF, "", ""
 
 
-def _find(attribute: int) -> Iterator[_Step]:
-    """Yield the steps that put an attribute's offset into X, or deliver a notice that lacks it."""
-    yield _LOAD, _ATTRIBUTES_AT, "", ""
+def _find(attribute: int, first_at: int = _ATTRIBUTES_AT, *, otherwise: str = "deliver") -> Iterator[_Step]:
+    """Yield the steps that put an attribute's offset into X, or jump if the notice lacks it."""
+    yield _LOAD, first_at, "", ""
     yield _LOAD_X, attribute, "", ""
     yield _LOAD_WORD, _FIND_ATTRIBUTE, "", ""
-    yield _IF_EQUAL, 0, "deliver", ""
+    yield _IF_EQUAL, 0, otherwise, ""
     yield _TO_X, 0, "", ""
 
 

@@ -39,6 +39,7 @@ from plait.net.firewall import listing
 from plait.net.host_services import digest_of
 from plait.net.host_uplink import forwarding, link
 from plait.net.host_uplink.ruleset import TABLE
+from plait.net.link_notices import LinkNames, ignoring
 from plait.net.links import LinkUnusable
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.threads import to_its_end
@@ -67,7 +68,7 @@ def owner_of(config: Config) -> str:
     return f"host uplink {digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)}"
 
 
-def machine_of(config: Config) -> "UplinkMachine":
+def machine_of(config: Config, ignored: Sequence[LinkNames] = ()) -> "UplinkMachine":
     """Return the machine's half for the agent with these options."""
     is_plain = config.encryption is Encryption.OFF
     control = config.socket.with_name(f"{config.socket.stem}.ports.sock")
@@ -79,13 +80,21 @@ def machine_of(config: Config) -> "UplinkMachine":
             has_resolver=config.docker and config.dns and config.host_services and not config.dns_upstreams,
         ),
         HostFirewall(),
+        ignored,
     )
 
 
 class UplinkMachine:
-    """The `Machine` of this process's own host."""
+    """The `Machine` of this process's own host. `ignored`: the links of endpoints; it is read at `run`."""
 
-    def __init__(self, ports: HeldPorts, kernel: KernelUplink, firewall: HostFirewall) -> None:
+    def __init__(
+        self,
+        ports: HeldPorts,
+        kernel: KernelUplink,
+        firewall: HostFirewall,
+        ignored: Sequence[LinkNames] = (),
+    ) -> None:
+        self._subscribe = partial(ignoring, ignored, link.subscribe)
         self.report = Report(versions=link.versions())
         self.on_report: Callable[[], None] = lambda: None
         self._ports = ports
@@ -124,7 +133,7 @@ class UplinkMachine:
             self._wake.clear()
             if self._order is not None and self._order.desired is not None:
                 of_links, of_rules = partial(self._read_notices, "link"), partial(self._read_notices, "rules")
-                with notices({link.subscribe: of_links, nftables.subscribe: of_rules}):
+                with notices({self._subscribe: of_links, nftables.subscribe: of_rules}):
                     await until_one_ends(self._reconcile(), self._judge_firewall())
                 continue
             if self._order is not None and self.report.is_linked is not False:

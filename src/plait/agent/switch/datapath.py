@@ -192,8 +192,7 @@ class QuietLinks(ConnectionPart):
                 log.info("the switch reconfigures at each step of a container's link", reason=str(error))
 
     def _hide(self) -> None:
-        names = [names for part in self._parts for names in part.link_names]
-        link_notices.hide_from(listener(control_socket(self._rundir)), names)
+        link_notices.hide_from(listener(control_socket(self._rundir)), self._parts.link_names)
 
 
 class KernelPackets(UnderlayPart):

@@ -58,7 +58,7 @@ from plait.model.mesh import INTERNET_MTU_BYTES, MeshHost
 from plait.model.messages import Message
 from plait.model.view.records import Key
 from plait.model.view.screening import believed, objection_to
-from plait.net import links, netlink, nftables, own_addresses, wireguard
+from plait.net import link_notices, links, netlink, nftables, own_addresses, wireguard
 from plait.net.appctl import AppctlError
 from plait.net.namespaces import NamespaceUnusable
 from plait.net.stream import Unreachable
@@ -429,7 +429,9 @@ class Mesh(UnderlayPart):
     async def _repair(self) -> None:
         """After every change of the hosts and of the devices, see that all is as it has to be."""
         retry, guards = Retry(first_s=LAST_RETRY_S), self._look_at_guards
-        with notices({links.subscribe: self._look, netlink.subscribe: guards, nftables.subscribe: guards}):
+        of_links = partial(link_notices.ignoring, self._driver.parts.link_names, links.subscribe)
+        of_routes = partial(link_notices.ignoring, self._driver.parts.link_names, netlink.subscribe)
+        with notices({of_links: self._look, of_routes: guards, nftables.subscribe: guards}):
             while True:
                 await wait_at_most(self._wake, CHECK_EVERY_S)
                 self._wake.clear()

@@ -36,7 +36,7 @@ from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.view.hooks import FEATURE_VIEW
 from plait.model.view.records import Key, ResolvedEndpoint
-from plait.net import links
+from plait.net import link_notices, links
 from plait.net.threads import to_its_end
 from plait.net.vswitch.types import Underlay
 from plait.tasks import wait_at_most
@@ -241,6 +241,8 @@ class FrameGuards(DevicePart, UnderlayPart):
         """Follow the kernel's notices about devices, from the first guard on. Raises OSError."""
         if self._notices is None and self._guard is not None:
             self._notices = links.subscribe()
+            with suppress(OSError):  # A device that replaces a guarded one is noticed at its first carrier.
+                link_notices.hide(self._notices, self._driver.parts.link_names)
             asyncio.get_running_loop().add_reader(self._notices, self._read, self._notices)
 
     def _read(self, notices: socket.socket) -> None:
