@@ -1,5 +1,6 @@
 """A confined container has its guard when its start goes on, with no resolver and no other task running."""
 
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +19,7 @@ from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Network, Port
 from plait.model.policy import CLOSED, Group
 from plait.model.view.records import Change
-from plait.net import host_dns, namespaces
+from plait.net import dns_redirect, host_dns, namespaces
 from plait.net.dns_redirect import GuardRules
 
 pytestmark = privileged
@@ -75,6 +76,28 @@ async def test_a_start_waits_for_the_guard(sandbox, group, is_internal, has_gate
     engine.change([Change(Port, "p", None)])
     await guards.catch_up()
     assert not is_guarded(sandbox)
+
+
+@pytest.mark.parametrize("had_guard", [False, True])
+async def test_a_thread_enters_a_sandbox_only_to_remove_a_guard_that_it_has(sandbox, had_guard) -> None:
+    if had_guard:
+        guard = namespaces.inside(sandbox, dns_redirect.Guard)
+        guard.set(GuardRules((5300, 5301), None))
+        guard.owner.close()
+    interception = Interception(engine := host_with(sandbox, "o"), Path("absent"))
+    (guards,) = interception.subparts
+    guards._entries.mark_all_stale()
+    ours, resolver = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with ours, resolver, patch.object(dns_redirect, "remove_guard", wraps=dns_redirect.remove_guard) as entry:
+        interception._use(ours)
+        await interception.before_start(str(sandbox), has_gateway=True)
+        await guards.catch_up()
+        assert not is_guarded(sandbox)
+        engine.change([Change(Port, "p", None)])
+        del interception._served[str(sandbox)]
+        guards.redirect_removed(str(sandbox))
+        await guards.catch_up()
+    assert entry.call_count == had_guard
 
 
 async def test_a_guard_follows_the_names_of_its_own_networks_only(sandbox) -> None:

@@ -30,7 +30,7 @@ from contextlib import ExitStack, suppress
 from functools import lru_cache
 from typing import NamedTuple
 
-from plait.net.netlink_messages import ACKNOWLEDGE, CREATE, Request, ask, attribute, commit
+from plait.net.netlink_messages import ACKNOWLEDGE, CREATE, Request, ask, attribute, commit, exchange
 
 DOCKER = "127.0.0.11", 53
 """The address of Docker's resolver in each container."""
@@ -157,6 +157,16 @@ def remove_guard() -> None:
     if _has_guard():
         with _netlink() as kernel:
             _commit(kernel, _removal(_GUARD))
+
+
+def may_have_guard(made: Redirect) -> bool:
+    """Whether the namespace of a new redirect has a guard's table, or the kernel does not tell.
+
+    The request uses the redirect's socket, because closing another one may block for milliseconds.
+    """
+    kind, _, body = _request(_GET_TABLE, {1: _GUARD})
+    (answer,) = exchange(made.owner, (kind, 0, body))
+    return not isinstance(answer, FileNotFoundError)
 
 
 def _removal(table: bytes) -> list[Request]:

@@ -99,6 +99,8 @@ class Guards(CachePart):
         self._daemon.find()
         has_gateway |= path in self._starts and self._starts[path].has_gateway
         self._starts[path] = _Start(has_gateway, not namespaces.exists(self._daemon.path_of(path)))
+        if self._starts[path].is_early:
+            self._actual.setdefault(path, None)
         self._due.add(path)
         self._is_due.set()
 
@@ -121,14 +123,22 @@ class Guards(CachePart):
         self._derive()
         path = served.origin.path
         if self._is_known(path) and (rules := self._rules(path, served)) is not None:
+            self._actual[path] = _ANY_GUARD
             self._due.add(path)
             with suppress(OSError):  # `run` repeats and reports it.
                 self._owners[path] = self._owners.get(path) or Guard()
                 self._owners[path].set(rules)
 
-    def redirect_changed(self, path: str) -> None:
-        """Note that a sandbox was added to `served`, or removed from it."""
-        self._actual[path] = _ANY_GUARD
+    def redirect_added(self, path: str, *, may_have_guard: bool) -> None:
+        """Note that a sandbox was added to `served`. Most have no guard, and no thread has to enter them."""
+        self._actual[path] = _ANY_GUARD if may_have_guard or path in self._owners else None
+        self._due.add(path)
+        self._is_due.set()
+
+    def redirect_removed(self, path: str) -> None:
+        """Note that a sandbox was removed from `served`."""
+        if self._actual.get(path, _ANY_GUARD) is not None or path in self._owners:
+            self._actual[path] = _ANY_GUARD
         self._due.add(path)
         self._is_due.set()
 

@@ -87,7 +87,7 @@ class Interception(ContainerPart):
                 with suppress(BlockingIOError):
                     resolver.send(msgspec.msgpack.encode(self._served[path]))
                     del self._served[path]
-                    self._guards.redirect_changed(path)
+                    self._guards.redirect_removed(path)
             with ExitStack() as stack:
                 if missing:
                     with suppress(OSError):  # dockerd has just ended.
@@ -114,9 +114,9 @@ class Interception(ContainerPart):
             return dns_redirect.redirect(lambda ports: self._guards.admit(Intercepted(origin, ports)))
 
         with closing(namespaces.inside(namespace, redirect)) as sockets:
-            served = Intercepted(origin, sockets.ports)
+            served, may_have_guard = Intercepted(origin, sockets.ports), dns_redirect.may_have_guard(sockets)
             socket.send_fds(
                 resolver, [msgspec.msgpack.encode(served)], [opened.fileno() for opened in sockets]
             )
         self._served[path] = served
-        self._guards.redirect_changed(path)
+        self._guards.redirect_added(path, may_have_guard=may_have_guard)
