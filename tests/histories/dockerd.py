@@ -2,7 +2,8 @@
 
 It has the properties that the plugin depends on: an inspection waits for the container's lock and the list
 does not, a dockerd that boots answers nothing, and a call that got no answer fails the start.
-Source: moby, daemon/start.go, container_operations.go and libnetwork/endpoint.go.
+It holds a network's lock from `RequestAddress` to the end of `CreateEndpoint`.
+Source: moby, daemon/start.go, container_operations.go, libnetwork/network.go and endpoint.go.
 
 Docker 29 differs from earlier versions by these rules:
 
@@ -17,7 +18,7 @@ Rule 4: `RequestAddress` has the container's name (`createEndpoint`).
 
 import asyncio
 import json
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -109,11 +110,16 @@ class Dockerd:
     def __init__(self, chance, plugin, on_running, version, root=None):
         self.root, self.endpoint_names = root, {}
         self.chance, self.plugin, self.on_running, self.version = chance, plugin, on_running, version
-        self.containers, self.networks, self.pools = {}, {}, {}
+        self.containers, self.networks, self.pools, self.pools_v6 = {}, {}, {}, {}
         self.forgotten, self.programmed = set(), set()
         """Ids of endpoints: those of rule 2, and those that the plugin was asked to publish ports at."""
         self.images = {PLAIN_IMAGE: {}}
         """The labels of each image, by its id."""
+        self.has_files = True
+        """The plugin can read each container's files. Otherwise only those that hooks and images need."""
+        self.network_locks = defaultdict(asyncio.Lock)
+        self.macs = {}
+        """The MACs that containers ask for, by their names."""
         self.asked = Counter()
         self.shown = set()
         """The ids of the containers that were listed or inspected."""
@@ -152,11 +158,15 @@ class Dockerd:
 
     # -- commands
 
-    async def create_network(self, name, prefix, options=()):
+    async def create_network(self, name, prefix, options=(), prefix_v6=""):
         pool, id = await self.call("RequestPool", Pool=prefix), self.new_id()
         options = {GENERIC: {"plait.network": name, **dict(options)}}
         prefix = pool["Pool"] if self.version >= 29 else prefix
-        await self.call("CreateNetwork", NetworkID=id, Options=options, IPv4Data=[{"Pool": prefix}])
+        pools = {"IPv4Data": [{"Pool": prefix}]}
+        if prefix_v6:
+            self.pools_v6[name] = (await self.call("RequestPool", Pool=prefix_v6, V6=True))["PoolID"]
+            pools["IPv6Data"] = [{"Pool": prefix_v6}]
+        await self.call("CreateNetwork", NetworkID=id, Options=options, **pools)
         self.networks[name], self.pools[name] = id, pool["PoolID"]
         self.emit("network", "create", id)
 
@@ -173,6 +183,8 @@ class Dockerd:
         labels = self.images[image] | labels
         container = Container(self.new_id(), name, labels, networks, networks[0], published, image=image)
         self.containers[container.id] = container
+        if self.root is not None and self.has_files:
+            self._save(container)
         self.emit("container", "create", container.id, **labels)
         return container
 
@@ -268,7 +280,7 @@ class Dockerd:
             (folder := Path(self.root, "network/files")).mkdir(parents=True, exist_ok=True)
             with (folder / "local-kv.db").open("a") as database:
                 database.write(f'\0{{"ID":"{id}","Cid":"{container.id}","Eps":null}}')
-            if container.volumes_from or container.image != PLAIN_IMAGE:
+            if self.has_files or container.volumes_from or container.image != PLAIN_IMAGE:
                 self._save(container)
         return f"/run/docker/netns/{id[:12]}"
 
@@ -287,21 +299,24 @@ class Dockerd:
         self.has_booted.set()
 
     async def _connect(self, container, network):
-        mac = (b"\2" + self.chance.randbytes(5)).hex(":")
-        wanted = {"PoolID": self.pools[network], "Address": container.fixed_address(network)}
-        named = {"com.docker.network.endpoint.name": container.name} if self.version >= 29 else {}
-        address = (await self.call("RequestAddress", **wanted, Options={MAC: mac, **named}))["Address"]
+        mac = self.macs.get(container.name) or (b"\2" + self.chance.randbytes(5)).hex(":")
         about = {"NetworkID": self.networks[network], "EndpointID": self.new_id()}
-        endpoint = {**about, "MacAddress": mac, "IPAddress": address.partition("/")[0]}
+        endpoint = {**about, "MacAddress": mac}
         about["Options"], before, is_created = _options(container), _gateway(container.endpoints), False
+        if self.root is not None and self.has_files:
+            self._save(container)
         try:
-            await self.call("CreateEndpoint", **about, Interface={"Address": address, "MacAddress": mac})
+            async with self.network_locks[network]:
+                interface = await self._request_addresses(container, network, endpoint)
+                await self.call("CreateEndpoint", **about, Interface=interface)
             is_created, self.endpoint_names[about["EndpointID"]] = True, container.name
             endpoint["Gateway"] = (await self.call("Join", **about, SandboxKey=container.sandbox))["Gateway"]
             if _gateway(container.endpoints | {network: endpoint}) is endpoint:
                 await self._revoke(before)
                 await self._program(container, endpoint)
         except Refused:
+            if "IPAddress" not in endpoint:
+                raise
             if is_created and self.version >= 29:
                 container.networks = tuple(name for name in container.networks if name != network)
             await self._delete(container, network, endpoint)
@@ -310,6 +325,22 @@ class Dockerd:
             raise
         container.endpoints[network] = endpoint
         self.emit("network", "connect", about["NetworkID"], container=container.id)
+
+    async def _request_addresses(self, container, network, endpoint):
+        """Give an endpoint its addresses, and return the interface for `CreateEndpoint`."""
+        interface, options = {"MacAddress": endpoint["MacAddress"]}, {MAC: endpoint["MacAddress"]}
+        if self.version >= 29:
+            options["com.docker.network.endpoint.name"] = container.name
+        fixed = container.settings.get(network, {}).get("IPAMConfig", {})
+        for pools, version, given, shown in (
+            (self.pools, 4, "Address", "IPAddress"),
+            (self.pools_v6, 6, "AddressIPv6", "GlobalIPv6Address"),
+        ):
+            if network in pools:
+                wanted = {"PoolID": pools[network], "Address": fixed.get(f"IPv{version}Address", "")}
+                interface[given] = (await self.call("RequestAddress", **wanted, Options=options))["Address"]
+                endpoint[shown] = interface[given].partition("/")[0]
+        return interface
 
     async def _program(self, container, endpoint):
         if endpoint is not None and endpoint["EndpointID"] not in self.programmed:
@@ -339,6 +370,9 @@ class Dockerd:
             await self.call("DeleteEndpoint", **endpoint)
         with suppress(Refused):
             await self.call("ReleaseAddress", PoolID=self.pools[network], Address=endpoint["IPAddress"])
+        if address := endpoint.get("GlobalIPv6Address"):
+            with suppress(Refused):
+                await self.call("ReleaseAddress", PoolID=self.pools_v6[network], Address=address)
         self.emit("network", "disconnect", endpoint["NetworkID"], container=container.id)
 
     # -- the API

@@ -118,10 +118,25 @@ class Host:
         self.name = name
         self.intent, self.groups, self.disk, self.devices = intent, groups, Disk(), {}
         self.switch = Switch()
-        self.docker = Dockerd(
-            chance, lambda *call: self.agent.answer(*call), self.check_filter, version, root
-        )
+        self.traps = {}
+        self.docker = Dockerd(chance, self._answer, self.check_filter, version, root)
+        self.docker.has_files = self.bridge is None
         self.agent, self.is_cut = Agent(self), False
+
+    async def _answer(self, path, body):
+        reply = await self.agent.answer(path, body)
+        if fault := self.traps.pop(path.rpartition(".")[2], None):
+            asyncio.get_running_loop().call_soon(fault)
+        return reply
+
+    def after(self, call, fault):
+        """Let a fault happen once, between the next such call of Docker's and the one that follows it."""
+        self.traps[call] = fault
+
+    def lose_power(self):
+        self.devices, self.disk.saved = {}, dict(self.disk.synced)
+        self.docker.crash()
+        self.restart_agent()
 
     def restart_agent(self):
         self.agent.kill()
@@ -148,7 +163,7 @@ class Host:
         ports, closed = self.agent.ports(), self.groups["missing"][0]
         for endpoint in container.endpoints.values():
             port = ports[endpoint["MacAddress"]]
-            assert port.ips == (endpoint["IPAddress"],)
+            assert port.ips == tuple(filter(None, map(endpoint.get, ("IPAddress", "GlobalIPv6Address"))))
             assert closed in port.groups or port.groups == self.groups[container.labels.get("plait.groups")]
 
     async def check_settled(self):
@@ -162,6 +177,7 @@ class Host:
             for endpoint in each.endpoints.values()
         }
         assert self.devices.keys() == {port.device for port in stored}
+        assert not self.agent.own.addresses._promised
         programmed = {
             each.published: endpoint["MacAddress"]
             for each in running
@@ -252,10 +268,11 @@ async def history(seed):
     chance = random.Random(seed)
     async with docker_host(chance, VERSIONS[seed % len(VERSIONS)]) as host:
         docker = host.docker
+        docker.has_files = chance.random() < 0.7
         for number in range(16):
             some = chance.choice([*docker.containers.values()] or [None])
             commands = ("run",) * 4 + ("restart", "stop", "remove", "connect", "disconnect", "live-restore")
-            faults = ("slow", "failing", "store", "agent", "dockerd", "power", "hang", "switch")
+            faults = ("slow", "failing", "store", "agent", "dockerd", "power", "hang", "switch", "trap")
             match chance.choice(commands * docker.has_booted.is_set() + faults):
                 case "run":
                     networks = chance.choice((("back",), ("front",), ("back", "front")))
@@ -290,13 +307,15 @@ async def history(seed):
                 case "dockerd":
                     docker.crash()
                 case "power":
-                    host.devices, host.disk.saved = {}, dict(host.disk.synced)
-                    docker.crash()
-                    host.restart_agent()
+                    host.lose_power()
+                case "trap":
+                    fault = chance.choice((host.restart_agent, docker.crash, host.lose_power))
+                    host.after(chance.choice(("RequestAddress", "CreateEndpoint", "Join")), fault)
             await asyncio.sleep(chance.choice((0.001, 0.05, 0.2, 2)))
             for container in host.running():
                 host.check_filter(container)
         docker.delay_s, docker.is_failing = 0.01, False
+        host.traps.clear()
         host.set_cut(False)
         docker.release()
         host.switch.answers.set()

@@ -12,11 +12,13 @@ class Veth(msgspec.Struct, frozen=True, kw_only=True):
     """A pair of interfaces, one of them the endpoint's.
 
     In `namespace` (a name or path) it is set up. Without one it stays on the host under this name, for a
-    caller that moves it into a container and configures it by `Attached.config`.
+    caller that moves it into a container and configures it by `Attached.config`. `mtu_bytes`: the MTU that it
+    is created with; None: `Attachments.link_mtu`.
     """
 
     interface: str = "eth0"
     namespace: str | None = None
+    mtu_bytes: int | None = None
 
 
 class Tap(msgspec.Struct, frozen=True, kw_only=True):

@@ -31,7 +31,7 @@ from plait.frontends.endpoint_config import InterfaceConfig, interface_config, r
 from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import network_has_egress, publish
-from plait.intent import Intent, IntentError, NotUp
+from plait.intent import Intent, IntentError, NotUp, PortSpec
 from plait.model import ipv6_mtu
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -94,6 +94,8 @@ class Attachments(Part):
         self.containers = ContainerReconciler(site)
         self.unconfirmed: set[str] = set()
         """The ids of the ports whose containers have started without the switch."""
+        self._has_refused_link = False
+        """The last attempt to create a link has failed."""
         self._is_swept = False
         self._sweeping = asyncio.Lock()
         self.former = FormerAddresses(lambda: site.engine.view.count(Port))
@@ -106,6 +108,13 @@ class Attachments(Part):
     def device_of(self, key: str) -> str:
         """The host's end of the attachment's link, whether there is one or not."""
         return self._prefix + _digest(key, 9)
+
+    def link_mtu(self, network: str) -> int | None:
+        """Return the MTU of a new link in a network (an id); None if the replica lacks that."""
+        known = self._site.own.records.find(Network, keys.network(network))
+        mtu_bytes = None if known is None else self._site.engine.view.mtu_bytes(known)
+        # Below IPv6's minimum a device has no settings of IPv6, so it could not be sealed.
+        return mtu_bytes and max(mtu_bytes, ipv6_mtu.MIN_MTU_BYTES)
 
     async def attach(self, key: str, wanted: AttachmentSpec) -> Attached:
         """Plug an endpoint in. An existing one stays if it matches `wanted`, and is replaced if it differs.
@@ -126,10 +135,20 @@ class Attachments(Part):
             async with self._whole(key, device):
                 return await self._come_up(device, await self._claim(device, key, wanted), wanted, None)
 
-    async def begin(self, key: str, wanted: AttachmentSpec) -> Port:
+    async def promise(self, key: str, project: str, spec: PortSpec) -> Port | None:
+        """As `OwnPorts.promise`, for the port of `begin`; None also if its link might be refused."""
+        device = self.device_of(key)
+        await self._sweep()
+        if self._has_refused_link or not self._site.engine.gate.is_open or await self._may_exist(device):
+            return None
+        preferred = spec.preferred or self.former.of(device)
+        spec = msgspec.structs.replace(spec, host=self._host, device=device, preferred=preferred)
+        return await self._site.own.promise(project, spec)
+
+    async def begin(self, key: str, wanted: AttachmentSpec, *, mark: str = "") -> Port:
         """As `attach`, always anew, for callers with work to do before it is up: they call `finish` then.
 
-        Its end of the link is not set up. Raises as `attach`.
+        Its end of the link is not set up. `mark`: see the method of that name. Raises as `attach`.
         """
         device = self.device_of(key)
         await self._sweep()
@@ -137,16 +156,14 @@ class Attachments(Part):
             if await self._may_exist(device):
                 await self._remove(device)
             async with self._whole(key, device):
-                return await self._claim(device, key, wanted)
+                return await self._claim(device, f"{key} {mark}" if mark else key, wanted)
 
-    async def finish(self, key: str, port: Port, *, begun: Port | None = None) -> Attached:
+    async def finish(self, key: str, port: Port, *, needs_switch: bool = True) -> Attached:
         """Wait until the endpoint of `begin` is up. Raises NotUp; then nothing is left.
 
-        With `begun`, the port as `begin` has returned it, a silent switch leaves the endpoint `unconfirmed`
-        and cut off. But not if its groups have changed since, because the switch may have the former ones.
+        Unless it `needs_switch`, a silent switch leaves the endpoint `unconfirmed` and cut off.
         """
-        is_safe = begun is not None and begun.groups == port.groups
-        device, timeout_s = self.device_of(key), CONFIRMED_WITHIN_S if is_safe else None
+        device, timeout_s = self.device_of(key), None if needs_switch else CONFIRMED_WITHIN_S
         async with self._alone(device), self._whole(key, device):
             return await self._come_up(device, port, None, timeout_s)
 
@@ -212,13 +229,14 @@ class Attachments(Part):
                 raise NotUp(f"{key} is not up after {UP_WITHIN_S:g} s", _SEE_STATUS) from None
             raise
 
-    async def _claim(self, device: str, key: str, wanted: AttachmentSpec) -> Port:
+    async def _claim(self, device: str, alias: str, wanted: AttachmentSpec) -> Port:
         await self._site.engine.gate.opened()
-        await self._make_link(device, key, wanted.link, wanted.port.network)
+        await self._make_link(device, alias, wanted.link, wanted.port.network)
         self._unplugged.discard(device)
         # A port resolves the names of all networks in its namespace, except those of auxiliary ports.
-        link = wanted.link
-        namespace = link.namespace if isinstance(link, Veth) and not wanted.port.is_auxiliary else None
+        link, namespace = wanted.link, None
+        if isinstance(link, Veth) and not wanted.port.is_auxiliary:
+            namespace = link.namespace or wanted.port.namespace
         preferred = wanted.port.preferred or self.former.take(device)
         spec = msgspec.structs.replace(
             wanted.port, host=self._host, device=device, namespace=namespace, preferred=preferred
@@ -314,16 +332,17 @@ class Attachments(Part):
             async with asyncio.timeout(_MEETS_WITHIN_S):
                 await self._site.others.complete(port.network)
 
-    async def _make_link(self, device: str, key: str, link: Veth | Tap, network: str) -> None:
+    async def _make_link(self, device: str, alias: str, link: Veth | Tap, network: str) -> None:
         if isinstance(link, Tap):
-            await to_its_end(partial(links.make_tap, device, alias=key, owner=link.owner))
+            await to_its_end(partial(links.make_tap, device, alias=alias, owner=link.owner))
             return
-        offload = self._site.takes_offloads()
-        known = self._site.own.records.find(Network, keys.network(network))
-        mtu_bytes = None if known is None else self._site.engine.view.mtu_bytes(known)
-        # Below IPv6's minimum a device has no settings of IPv6, so it could not be sealed.
-        mtu_bytes = mtu_bytes and max(mtu_bytes, ipv6_mtu.MIN_MTU_BYTES)
-        await self._links.make_veth(device, link.interface, key, link.namespace, offload, mtu_bytes)
+        offload, mtu_bytes = self._site.takes_offloads(), link.mtu_bytes or self.link_mtu(network)
+        try:
+            await self._links.make_veth(device, link.interface, alias, link.namespace, offload, mtu_bytes)
+        except LinkUnusable:
+            self._has_refused_link = True
+            raise
+        self._has_refused_link = False
 
     async def _set_up(self, wanted: AttachmentSpec, attached: Attached) -> None:
         """Configure the endpoint's interface; the default route goes to a network with egress.
@@ -480,7 +499,7 @@ class Attachments(Part):
                 return
             await own.loaded()
             ports = own.records.find_all(Port, keys.bound.prefix(self._host))
-            linked = await self._links.aliases(self._prefix)
+            linked = await self._links.aliases(self._prefix) if ports else {}
             for port in (known for known in ports if is_attached(known) and not self._has_tap(known)):
                 if port.device and port.device.startswith(self._prefix) and port.device not in linked:
                     await self._delete(port.device, port)

@@ -20,6 +20,11 @@ class FormerAddresses:
         """Note that the port of a device was removed."""
         self._removed.put(device, port)
 
+    def of(self, device: str) -> tuple[str, ...]:
+        """Return the former addresses of a device."""
+        port = self._removed.get(device)
+        return () if port is None else port.ips
+
     def take(self, device: str) -> tuple[str, ...]:
         """Return the former addresses of a device, and forget them."""
         port = self._removed.pop(device)

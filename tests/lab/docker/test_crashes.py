@@ -97,9 +97,10 @@ def test_endpoint_is_removed_when_dockerd_never_finished_it(
 ) -> None:
     web = network("--subnet", "10.12.0.0/24", hosts=("h1",))
     plugin = lab.host("h1").directory / "plugins" / "plait.sock"
-    options = {MAC: "02:00:00:00:00:12"}
-    given = ask(plugin, "POST", "/IpamDriver.RequestAddress", {"PoolID": "10.12.0.0/24", "Options": options})
-    assert given["Address"] == "10.12.0.2/24"
+    request = {"PoolID": "10.12.0.0/24", "Address": "10.12.0.2", "Options": {MAC: "02:00:00:00:00:12"}}
+    assert ask(plugin, "POST", "/IpamDriver.RequestAddress", request)["Address"] == "10.12.0.2/24"
+    promised = {"PoolID": "10.12.0.0/24", "Options": {MAC: "02:00:00:00:00:14"}}
+    assert ask(plugin, "POST", "/IpamDriver.RequestAddress", promised)["Address"] == "10.12.0.3/24"
     begun = {"NetworkID": "f" * 64, "Options": {GENERIC: {"plait.network": "never"}}}
     assert ask(plugin, "POST", "/NetworkDriver.CreateNetwork", begun) == {}
     assert len(ports(lab, web)) == 1
@@ -126,6 +127,7 @@ def test_endpoint_is_removed_when_dockerd_never_finished_it(
 
     wait_until(lambda: "never" not in networks(), "the network that Docker does not know is gone")
     assert web in networks()
+    assert start(engines["h1"], web, "heir", "--ip", "10.12.0.3") == "10.12.0.3"
 
 
 def test_an_agent_killed_while_a_container_starts_leaves_nothing_half_done(

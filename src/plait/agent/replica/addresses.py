@@ -6,26 +6,28 @@ Rule 1: a new container gets an unused address while there is one, because clien
 Rule 2: the host keeps as many used addresses as it has had containers at once, so all start after a reboot.
 Rule 3: an address is marked on disk before it is returned, because the store's answer may be lost.
 Rule 4: the address of a stopped container is the last choice for another, and none during an outage.
+Rule 5: an address that is promised to a starting container is neither free nor returned, even if recalled.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 
 from plait.agent.replica import scope
 from plait.agent.replica.replica import Replica
-from plait.intent import IntentError, PortSpec
+from plait.intent import IntentError, PortSpec, Taken
 from plait.intent.commit import spares
 from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, in_flight
-from plait.intent.lookup.network_view import load
+from plait.intent.lookup.network_view import NetworkView, load
 from plait.intent.ports.draft import PortDraft
-from plait.model import addresses
+from plait.model import addresses, spelling
 from plait.model.checks import Invalid
 from plait.model.codec import decode
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network, Port, ReachMode, Subnet
+from plait.model.entities import FixedAddress, Network, Port, ReachMode, Subnet
 from plait.model.recent import memo
 from plait.store import keys
 
@@ -64,6 +66,8 @@ class HeldAddresses:
         """By subnet, the most unused addresses that the host might hold when it last counted the claims."""
         self._removed: dict[bytes, Port | None] = {}
         """The last result of `_removed_ports`, by the stored values."""
+        self._promised: dict[FixedAddress, str] = {}
+        """The addresses of rule 5, each with the MAC of its container."""
         self.networks = self._records.notes(_NETWORKS, bool)
         """The ids of the networks of podman and CNI, which have no record like `DockerNetwork`."""
         self.reserved: Callable[[str], Collection[str]] = lambda subnet: ()
@@ -78,7 +82,7 @@ class HeldAddresses:
         self._records.note(_NETWORKS, network.id, True)
 
     def free(self, subnet: str) -> set[str]:
-        """Return the addresses in a subnet (an id) that the host holds, and that none of its ports has."""
+        """Return the addresses in a subnet (an id) that the host holds, and that no container has."""
         listed = self._records.folder(keys.spare.prefix(self._host, subnet))
         held = {address for address, value in listed.items() if value != spares.RECALLED}
         held |= {
@@ -87,7 +91,34 @@ class HeldAddresses:
             for fixed in port.addresses
             if fixed.subnet == subnet
         }
-        return held.difference(self._claims(subnet))
+        return held.difference(self._claims(subnet), self._promised_in(subnet))
+
+    def promise(self, promised: Collection[FixedAddress], mac: str) -> None:
+        """Keep addresses for the future port with a MAC, until `end_promise`."""
+        self._promised |= dict.fromkeys(promised, mac)
+
+    def end_promise(self, promised: Collection[FixedAddress]) -> None:
+        for fixed in promised:
+            self._promised.pop(fixed, None)
+
+    def promised_to(self, mac: str | None, network: str) -> list[FixedAddress]:
+        """Return the addresses that are promised to a MAC in a network (an id)."""
+        own = (fixed for fixed, holder in self._promised.items() if holder == mac)
+        return [fixed for fixed in own if keys.subnet(network, fixed.subnet) in self._records.items]
+
+    def refuse_promised(self, spec: PortSpec, view: NetworkView) -> None:
+        """Raises Taken if a new port asks for the MAC or an address of a starting container."""
+        subnets = {subnet.id for subnet in view.subnets}
+        asked = {str(spelling.address(text)) for text in spec.addresses or ()}
+        for fixed, mac in self._promised.items():
+            if fixed.subnet in subnets and (fixed.address in asked or mac == (spec.mac or "").lower()):
+                taken = f"address {fixed.address}" if fixed.address in asked else f"MAC {mac}"
+                raise Taken(
+                    f"{taken} is taken by a container that is starting", "choose another or leave it out"
+                )
+
+    def _promised_in(self, subnet: str) -> set[str]:
+        return {fixed.address for fixed in self._promised if fixed.subnet == subnet}
 
     def choose(self, subnet: Subnet, preferred: Sequence[str], foreign: Collection[str] = ()) -> str | None:
         """Return the address for a new port, which is not `foreign`; None if the host holds none."""
@@ -120,13 +151,15 @@ class HeldAddresses:
         prefix, surplus = keys.spare.prefix(self._host), list[str]()
         for folder in records.folders(prefix):
             id = folder.removeprefix(prefix).removesuffix("/")
-            idle = set(records.folder(folder)).difference(self._claims(id))
+            idle = set(records.folder(folder)).difference(self._claims(id), self._promised_in(id))
             if id in subnets:
                 idle -= self._worth_keeping(subnets[id])
             surplus += (folder + address for address in idle)
         records.change(dict.fromkeys(sorted(surplus)))
         for id, usage in list(self._usage.items()):
-            for address in usage.used.keys() - self._claims(id).keys() - self.free(id):
+            for address in (
+                usage.used.keys() - self._claims(id).keys() - self.free(id) - self._promised_in(id)
+            ):
                 del usage.used[address]
             if id not in subnets:
                 del self._usage[id]
@@ -151,6 +184,23 @@ class HeldAddresses:
         low = list(filter(self._is_low, self._subnets()))
         await in_flight(low, self._refill_subnet, at_once=len(low))  # So their requests are joined.
 
+    def lacks_for(self, network: str, starts: int) -> bool:
+        """Whether so many starts in a network (an id) would use up the addresses of one of its subnets."""
+        return bool(self._short_subnets(network, starts))
+
+    async def refill_for(self, network: str, starts: int) -> None:
+        """Claim addresses for so many starts, and the unused ones that follow. Raises StoreError."""
+        short = self._short_subnets(network, starts)
+        await in_flight(short, partial(self._refill_subnet, starts=starts), at_once=len(short))
+
+    def _short_subnets(self, network: str, starts: int) -> list[Subnet]:
+        return [
+            subnet
+            for subnet in self._subnets()
+            if subnet.network == network
+            and len(self.free(subnet.id)) < min(starts, self._shares.get(subnet.id, starts))
+        ]
+
     def _unused_in(self, subnet: Subnet) -> int:
         return len(self.free(subnet.id).difference(self._usage.get(subnet.id, _Usage()).used, self.withheld))
 
@@ -158,9 +208,9 @@ class HeldAddresses:
         ports = self._ports_in(subnet.id)
         return 2 * self._unused_in(subnet) <= max(MIN_SPARES, min(ports, self._shares.get(subnet.id, ports)))
 
-    async def _refill_subnet(self, subnet: Subnet) -> None:
-        wanted, pool = max(MIN_SPARES, self._ports_in(subnet.id)), addresses.space(subnet)
-        unused = self._unused_in(subnet)
+    async def _refill_subnet(self, subnet: Subnet, *, starts: int = 0) -> None:
+        wanted = starts + max(MIN_SPARES, self._ports_in(subnet.id) + starts)
+        pool, unused = addresses.space(subnet), self._unused_in(subnet)
         if pool.size <= _COUNTED_SIZE:
             claims = (await self._replica.snapshot(keys.address.prefix(subnet.id))).items
             held = (key for key, claim in claims.items() if claim.value != spares.ENDED_OWNER)
@@ -208,7 +258,7 @@ class HeldAddresses:
     def _ports_in(self, subnet: str) -> int:
         ports = self._records.folder(keys.bound.prefix(self._host))
         owners = map(bytes.decode, self._claims(subnet).values())
-        return sum(map(ports.__contains__, owners))
+        return sum(map(ports.__contains__, owners)) + len(self._promised_in(subnet))
 
     def _removed_ports(self) -> list[Port]:
         """Return the removed ports that the store still has. After a boot, these are all former ones."""

@@ -1,8 +1,8 @@
 """A burst of starts, during which the work that no container waits for is put off.
 
-An engine builds a port in several calls, and the container's names come last. So a port without names is a
-start that is under way, and a burst is over when no such port is left. A single container ends its own burst,
-and waits for no timer. The times only bound the wait for a start that never ends.
+An engine builds a port in several calls, and the container's names come last. So a promised address or a port
+without names is a start that is under way, and a burst is over when none is left. A single container ends its
+own burst, and waits for no timer. The times only bound the wait for a start that never ends.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from plait.agent.replica.records import ReplicaRecords
 from plait.intent.commit import spares
-from plait.model.entities import OtherNames, Port
+from plait.model.entities import FixedAddress, OtherNames, Port
 from plait.store import keys
 from plait.tasks import wait_at_most
 
@@ -28,7 +28,7 @@ class Burst:
     def __init__(self, records: ReplicaRecords) -> None:
         self._records = records
         self._deadlines: dict[str, float] = {}
-        """By the key of its port, when a start counts as stalled."""
+        """By the key of its port or promised address, when a start counts as stalled."""
         self._unfinished: set[str] = set()
         """The keys of the last burst's ports that Docker is still building, even if they have stalled."""
         self._is_shorter = asyncio.Event()
@@ -42,28 +42,41 @@ class Burst:
             if key.startswith(keys.BOUND) and key in records.pending:
                 if key in records.items and records.items[key].value == records.stored_value(key):
                     continue  # Only the store has caught up.
-                before = self._ends_at
-                self._note_port(key, asyncio.get_running_loop().time())
-                if self._ends_at < before:
-                    self._is_shorter.set()
+                self._note_step(key, _timeout_s(records.find(Port, key)))
             elif key.startswith(keys.SPARES) and records.stored_value(key) == spares.RECALLED:
                 self._is_shorter.set()
 
-    def _note_port(self, key: str, now: float) -> None:
+    def note_promise(self, promised: Collection[FixedAddress]) -> None:
+        """Note a step of a start that has addresses, and no port yet."""
+        for fixed in promised:
+            self._note_step(keys.address(fixed.subnet, fixed.address), NEXT_CALL_S)
+
+    def end_promise(self, promised: Collection[FixedAddress]) -> None:
+        for fixed in promised:
+            self._note_step(key := keys.address(fixed.subnet, fixed.address), 0.0)
+            del self._deadlines[key]
+
+    def _note_step(self, key: str, timeout_s: float) -> None:
         """A stalled start that goes on shows that Docker was only slow, so the others get more time, too.
 
         Before version 28, Docker joins the networks of all containers, and then starts these one by one.
         """
+        now, before = asyncio.get_running_loop().time(), self._ends_at
         is_late = key in self._unfinished and self._deadlines.get(key, now) <= now
-        if key not in self._unfinished and self._ends_at <= now:
+        if key not in self._unfinished and before <= now:
             self._unfinished.clear()  # A start that hangs must not delay later bursts.
         self._deadlines = {other: at for other, at in self._deadlines.items() if at > now}
         if is_late:
-            self._deadlines |= dict.fromkeys(self._unfinished & self._records.items.keys(), now + NEXT_CALL_S)
-        timeout_s = _timeout_s(self._records.find(Port, key))
+            items = self._records.items
+            stalled = (
+                other for other in self._unfinished if other in items or other.startswith(keys.ADDRESSES)
+            )
+            self._deadlines |= dict.fromkeys(stalled, now + NEXT_CALL_S)
         self._deadlines[key] = now + timeout_s
         (self._unfinished.add if timeout_s == NEXT_CALL_S else self._unfinished.discard)(key)
         (self._are_built.clear if self._unfinished else self._are_built.set)()
+        if self._ends_at < before:
+            self._is_shorter.set()
 
     async def over(self) -> None:
         """Return once no start is under way, or after `LONGEST_S`."""

@@ -25,11 +25,12 @@ from plait.agent.state_cache_journal import DiskView
 from plait.intent import Full, Intent, IntentError, PortSpec
 from plait.intent.commit import spares
 from plait.intent.lookup.network_view import NetworkView, load
+from plait.intent.ports.creation import PortCreation
 from plait.intent.ports.draft import candidate_subnets, subnet_around
 from plait.model import fault_kinds, spelling
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
-from plait.model.entities import Network, Port, Subnet
+from plait.model.entities import FixedAddress, Network, Port, Subnet
 from plait.model.external import Publication
 from plait.model.services import Service
 from plait.retry import Retry
@@ -125,7 +126,52 @@ class OwnPorts(Part):
 
     async def create(self, project: str, spec: PortSpec) -> Port:
         """Create a port of this host. Raises IntentError, Invalid, StoreError."""
+        promised = self.addresses.promised_to(spec.mac, spec.network)
+        if (
+            promised
+            and not spec.subnets
+            and {fixed.address for fixed in promised} == {*(spec.addresses or ())}
+        ):
+            self._note_promise(promised)
+            return await self._locally(project, lambda intent: intent.ports.create(spec))
         return await self._with_addresses(project, spec, lambda intent, held: intent.ports.create(held))
+
+    async def promise(self, project: str, spec: PortSpec) -> Port | None:
+        """Return the port that `create` would make now, and keep its addresses until `end_promise`.
+
+        `spec` has a MAC, asks for `subnets`, and names only addresses that were promised to that MAC. None:
+        the host holds no such address, or `create` might refuse. This waits for no commit.
+        """
+        with suppress(IntentError, Invalid):
+            async with self._choosing:
+                view = await load(self.records, project, spec.network)
+                if (held := self._with_held_addresses(replace(spec, addresses=None), view)) is None:
+                    return None
+                held = replace(held, addresses=(*(spec.addresses or ()), *(held.addresses or ())))
+                plan = await PortCreation(self.records, project, {}, {}, {}, on_progress=None).plan(held)
+                if self.records.satisfies(plan.compares):
+                    (port,) = plan.result
+                    self.addresses.promise(port.addresses, port.mac)
+                    self._note_promise(port.addresses)
+                    self.addresses.note_use(port)
+                    return port
+        return None
+
+    def _note_promise(self, promised: Collection[FixedAddress]) -> None:
+        if self.has_gossip:
+            self.burst.note_promise(promised)
+
+    def end_promise(self, promised: Collection[FixedAddress]) -> None:
+        """Free promised addresses, unless a port has them by now. A recalled one is returned then."""
+        self.addresses.end_promise(promised)
+        self.burst.end_promise(promised)
+        self._is_due.set()
+
+    async def prepare_starts(self, network: str, count: int) -> None:
+        """Claim addresses for so many starts in a network (an id), if it lacks them. Raises StoreError."""
+        if self._may_write and not self.replica.outage and self.addresses.lacks_for(network, count):
+            async with self._writing:
+                await self.addresses.refill_for(network, count)
 
     async def create_assigned(self, project: str, spec: PortSpec) -> Port:
         """As `create`, with addresses that a swarm has assigned, so that the host need not hold them."""
@@ -173,7 +219,8 @@ class OwnPorts(Part):
     ) -> Port:
         async def from_held(intent: Intent) -> Port | None:
             async with self._choosing:
-                held = self._with_held_addresses(spec, await load(self.records, project, spec.network))
+                self.addresses.refuse_promised(spec, view := await load(self.records, project, spec.network))
+                held = self._with_held_addresses(spec, view)
                 return None if held is None else await make(intent, held)
 
         async def from_store(intent: Intent) -> Port:

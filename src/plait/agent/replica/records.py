@@ -107,6 +107,10 @@ class ReplicaRecords(MemoryStore):
     def port(self, id: str) -> Port | None:
         return self.find(Port, keys.bound(self.host, id))
 
+    def satisfies(self, compares: Sequence[Compare]) -> bool:
+        """Whether a commit with these compares would succeed now."""
+        return not isinstance(self._contents.commit(compares, ()), Conflict)
+
     def is_of_swarm(self, network: str) -> bool:
         """Whether a swarm assigns addresses in a network (an id)."""
         dockers = self.find_all(DockerNetwork, keys.docker.prefix(self.host))

@@ -4,6 +4,7 @@ follower        follows the events, and inspects containers
 identities      who a container is: its image's labels, and the service of a hook
 describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one
+expected_starts containers that are created: the host claims addresses for them
 failures        the rule by which a Compose container is a problem
 health          the host's report of those problems, and of its services' states
 listing         the records that `plait ps` lists

@@ -124,15 +124,22 @@ class DnsServers:
         resolvers = resolvers_in(Lens(self._site.engine.view), networks)
         return Upstream.PLAIT if resolvers.issuperset(servers) else Upstream.OWN
 
+    def other_names(self, container: Container, networks: Iterable[str]) -> OtherNames:
+        """Return how the resolver answers a container in these networks (ids) for names outside Plait."""
+        return (
+            OtherNames.REFUSE if self._upstream(container, networks) is Upstream.OWN else OtherNames.FORWARD
+        )
+
     async def follow(self, container: Container, ports: Sequence[Port]) -> None:
         """Prepare a container's ports for the queries that Docker passes on. Raises NotFound, StoreError."""
-        has_own = self._upstream(container, (port.network for port in ports)) is Upstream.OWN
-        wanted = OtherNames.REFUSE if has_own else OtherNames.FORWARD
+        wanted = self.other_names(container, (port.network for port in ports))
         reason = (
             "" if self._has_agent else _loopback_problem(container, ports) or self._ndots_problem(container)
         )
         for port in ports:
-            if port.other_names is not wanted:
+            if (
+                port.other_names is not wanted
+            ):  # It is written with the port's names, unless these are refused.
                 await self._site.own.intent(port.project).ports.set(port.id, other_names=wanted)
             if reason and self._site.config.dns:
                 self._problems[port.id] = NO_REMOTE_NAMES(container=container.name, reason=reason)

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.docker.containers.describing import Describer, lacks_default_route, member_of
 from plait.docker.containers.dns_servers import DnsServers
+from plait.docker.containers.expected_starts import ExpectedStarts
 from plait.docker.containers.failures import may_change_silently
 from plait.docker.containers.guests import Guest, Guests
 from plait.docker.containers.health import ApplicationHealth
@@ -121,6 +122,7 @@ class ContainerFollower:
         self._dns_servers = DnsServers(site, networks, self._engine)
         self._health = ApplicationHealth(site.own.records, site.engine.faults)
         self._listing = Listing(site, networks)
+        self._expected = ExpectedStarts(site.own, networks, self._queue, roster.saved)
         self.guard = PlacementGuard(site, self._engine, self._queue, endpoints, identities)
         self.guard.on_change = self.guard.data.on_change = self._judge_again
         self._running: dict[str, Container] = {}
@@ -201,6 +203,7 @@ class ContainerFollower:
     def _note_missed_events(self) -> None:
         self._starting.has_started = False
         self._joining.clear()
+        self._expected.clear()
         self._leftovers.abandon()
         self._signals.clear()  # Their containers may start again.
 
@@ -211,6 +214,8 @@ class ContainerFollower:
             self._health.note_attempt(event.actor.id)
         if (event.kind, event.action) == ("container", "create"):
             self._created.add(event.actor.id)
+            if self._gateway is None:  # A controller can't read Docker's files.
+                self._expected.add(event.actor.id)
             asyncio.get_running_loop().call_later(CREATED_FOR_S, self._list_later, event.actor.id)
         if (changed := _changed_container(event)) is not None:
             self._on_event(changed, event)
@@ -236,6 +241,8 @@ class ContainerFollower:
                 faults.clear(_ENGINE)
 
     def _on_event(self, id: str, event: DockerEvent) -> None:
+        if event.action in ("start", "destroy"):
+            self._expected.discard(id)
         if event.kind == "network" and id not in self._started:
             # The event of its start follows, or that of its end has come. A start that fails has neither.
             if event.action == "connect":
@@ -498,6 +505,8 @@ class ContainerFollower:
         record, described = await self._describer.describe(
             container, [guest.member for guest in sharing], self._refused.losses.get(id, ())
         )
+        networks = (endpoint.network for endpoint in record.endpoints)
+        record = replace(record, other_names=self._dns_servers.other_names(container, networks))
         self._listing.note_ports(id, (endpoint.port for endpoint in record.endpoints))
         described += await self._published.follow(
             container, record, self._reconciler.record(id), inspected_at

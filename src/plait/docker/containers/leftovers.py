@@ -24,7 +24,7 @@ log = structlog.get_logger("plait.docker")
 class Search:
     """The objects that existed before Docker was asked, and that Docker has not shown since.
 
-    `endpoints`: the ids of ports by the keys of their attachments. `networks`: the ids of Plait's networks by
+    `endpoints`: the serials of attachments by their keys. `networks`: the ids of Plait's networks by
     those of Docker's. `awaited`: the containers that are still to be inspected.
     """
 
@@ -55,7 +55,7 @@ class Leftovers:
 
     async def existing(self) -> Search:
         """Return all that may be a leftover. Raises OSError, StoreError."""
-        endpoints = {key: await self._port_id(key) for key in await self._endpoints.existing()}
+        endpoints = {key: await self._endpoints.serial(key) for key in await self._endpoints.existing()}
         return Search(endpoints, {docker.id: docker.network for docker in await self._networks.all()})
 
     def begin(self, search: Search, containers: Collection[str]) -> None:
@@ -85,8 +85,9 @@ class Leftovers:
     async def _remove_unclaimed(self, _: str) -> bool:
         if (search := self.search) is None or search.awaited:
             return True
-        for key, port in search.endpoints.items():
-            if await self._port_id(key) == port:  # A container with a fixed MAC may have the key again.
+        for key, serial in search.endpoints.items():
+            # A container with a fixed MAC may have the key again.
+            if await self._endpoints.serial(key) == serial:
                 await self._detach(key)
         if search is self.search:
             self._endpoints.may_have_leftovers = False
@@ -97,10 +98,6 @@ class Leftovers:
         if search is self.search:
             self.search = None
         return True
-
-    async def _port_id(self, key: str) -> str | None:
-        port = await self._attachments.port(key)
-        return None if port is None else port.id
 
     async def _detach(self, key: str) -> None:
         self._on_removal()

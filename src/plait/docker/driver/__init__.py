@@ -5,6 +5,7 @@ plugin          answers the calls
 networks        the network in Plait behind each Docker network of this host, and Docker's address pools
 starting        the container that is starting
 endpoints       a container's endpoint is an attachment of this host
+promises        endpoints that have addresses, but no port yet
 routes          the routes that an endpoint gives its container
 published       `docker run -p`
 former_gateway  the containers from before a host without an agent had the host uplink

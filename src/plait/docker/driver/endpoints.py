@@ -1,8 +1,8 @@
 """A container's endpoint in a Docker network is an attachment of this host.
 
-    RequestAddress     begun: address, MAC and device are claimed, and the link stands
+    RequestAddress     an address that the host holds is promised (`promises.py`)
     CreateEndpoint     known by the endpoint's id, too
-    Join               up; Docker gets the settings of the container's end, and moves it there
+    Join               link and port are created, and up; Docker moves the container's end, and sets it up
     DeleteEndpoint     taken out, with all that it had
 
 The first two calls both carry the MAC, which correlates them. From `CreateEndpoint` on the
@@ -11,22 +11,27 @@ restarted. From `Join` on it is Docker's to remove. Before, and without a link, 
 given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
 address may be another container's by then.
 
-Docker requests an address before it names the endpoint or its container. The plugin creates the port at once,
-so that the link and the address are removed together. A restarted container's former address is a preference.
+Docker requests an address before it names the endpoint or its container. Whatever can't be promised gets its
+link and port in that call, and so its refusal: after one at `Join`, Docker 29 drops the container's network.
+A restarted container's former address is a preference.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from math import inf
+from typing import cast
+
+from msgspec.structs import replace
 
 from plait.agent.frontend import Site
 from plait.docker.containers.roster import Roster, returning_addresses
 from plait.docker.driver.networks import DockerNetworks
+from plait.docker.driver.promises import Promise, Promises
 from plait.docker.driver.protocol import Interface, interface_prefix
 from plait.docker.driver.routes import Sibling, plan_routes
 from plait.docker.driver.starting import StartingContainers
@@ -54,9 +59,9 @@ _NAMED = "docker-"
 
 class _State(Enum):
     BEGINNING = auto()
-    """Its port is being created."""
+    """Its address is being chosen."""
     ADDRESSED = auto()
-    """It has a port, and Docker has not named the endpoint yet."""
+    """It has a promise or a port, and Docker has not named the endpoint yet."""
     CREATED = auto()
     JOINED = auto()
     INHERITED = auto()
@@ -68,7 +73,8 @@ class _Endpoint:
     """An attachment. `preferred`: its container's former addresses. `groups`: the ids in its options.
 
     `interface_name`: the one in its options. `revoked_at`: when Docker last revoked its published ports.
-    `routes`: those that this agent has given it.
+    `routes`: those that this agent has given it. `serial`: that of its promise, also after this has ended.
+    `mtu_bytes`: that of its link, if it is known.
     """
 
     key: str
@@ -79,11 +85,17 @@ class _Endpoint:
     interface_name: str = ""
     revoked_at: float = -inf
     routes: list[Route] | None = None
+    serial: str = ""
+    mtu_bytes: int | None = None
     has_begun: asyncio.Event = field(default_factory=asyncio.Event)
+    fulfilling: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class DockerEndpoints:
-    """The endpoints of this host's containers, by Docker's ids."""
+    """The endpoints of this host's containers, by Docker's ids.
+
+    Without `has_agent` nothing is promised, because the next call may reach another controller.
+    """
 
     def __init__(
         self,
@@ -92,6 +104,8 @@ class DockerEndpoints:
         networks: DockerNetworks,
         starting: StartingContainers,
         roster: Roster,
+        *,
+        has_agent: bool,
     ) -> None:
         self.may_have_leftovers = True
         """Docker's calls may have been lost, and its containers have not been inspected since."""
@@ -100,6 +114,7 @@ class DockerEndpoints:
         self._networks = networks
         self._starting = starting
         self._roster = roster
+        self._has_agent = has_agent
         self._own = site.own
         # While dockerd itself starts, every container is one that returns.
         self._reserved: Callable[[str], Mapping[str, str]] = lambda id: (
@@ -114,6 +129,16 @@ class DockerEndpoints:
         """The last endpoints that Docker has deleted. An inspection from a moment ago may still list them."""
         self._to_release: set[tuple[str, str]] = set()
         """Addresses (network, address) of deleted endpoints, which Docker has yet to give back."""
+        self._promises = Promises(site.own)
+        for key, promise in self._promises.by_key.items():
+            known = self._by_key[key] = _Endpoint(key, _State.ADDRESSED, serial=promise.serial)
+            if promise.endpoint:
+                self._note_creation(known, promise.endpoint, promise.groups, promise.interface_name)
+        site.own.records.watchers.append(self._records_changed)
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        for key in self._promises.without_network(changed):
+            self._forget(key)
 
     async def remember(self) -> None:
         """Read the endpoints' ids from the links that an earlier agent left. Raises OSError."""
@@ -123,12 +148,23 @@ class DockerEndpoints:
                 self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
 
     async def existing(self) -> list[str]:
-        """Return the keys of all attachments, also of calls that outlive their dockerd. Raises OSError."""
+        """Return the keys of all endpoints, also of calls that outlive their dockerd. Raises OSError.
+
+        Call this when Docker answers again: a dockerd that has ended gives no address back any more.
+        """
+        self._to_release.clear()
         for has_ended in list(self._reservations):
             await has_ended.wait()
         for endpoint in [known for known in self._by_key.values() if known.state is _State.BEGINNING]:
             await endpoint.has_begun.wait()
-        return list(await self._attachments.keys(PREFIX))
+        return list(dict.fromkeys((*self._by_key, *await self._attachments.keys(PREFIX))))
+
+    async def serial(self, key: str) -> str | None:
+        """Return a value that differs for the next attachment with the same key. Raises StoreError."""
+        if key in self._by_key and self._by_key[key].serial:
+            return self._by_key[key].serial
+        port = await self._attachments.port(key)
+        return None if port is None else port.id
 
     async def check_mtu(self, network: str) -> None:
         """Raises IntentError if a Docker network has IPv6, but too small an MTU for it; StoreError."""
@@ -140,7 +176,7 @@ class DockerEndpoints:
             refuse_small_mtu(self._site.engine.view, found)
 
     async def reserve(self, pool_id: str, address: str, mac: str) -> str:
-        """Handle RequestAddress: plug in an endpoint with `address` ("": any), and return it as a CIDR.
+        """Handle RequestAddress: give an endpoint `address` ("": any), and return it as a CIDR.
 
         For an address of the other family, the MAC identifies the endpoint. A repeated call gets the
         same answer. Raises IntentError, Invalid, StoreError, LinkUnusable.
@@ -157,24 +193,34 @@ class DockerEndpoints:
         asked = str(checks.ip(address)) if address else None
         mac = checks.mac(mac)
         key = key_of(docker.network, mac)
-        port = await self._existing_port(key)
-        if port is None:
-            subnets = (pool.subnet,) if asked is None else ()
-            port = await self._create_port(docker, mac, (asked,) if asked else (), subnets)
+        wanted = PortSpec(
+            network=docker.network,
+            addresses=(asked,) if asked else None,
+            subnets=() if asked else (pool.subnet,),
+        )
+        holder = self._promises.by_key.get(key) or await self._existing_port(key)
+        if holder is None:
+            holder = await self._begin(docker, replace(wanted, mac=mac))
         elif self._has_endpoint(key):
             raise _duplicate_mac(mac)
-        if (fixed := _find_address(port, pool, asked)) is None:
-            preferred = self._by_key[key].preferred if key in self._by_key else ()
-            more = PortSpec(
-                network=port.network,
-                addresses=(asked,) if asked else (),
-                subnets=() if asked else (pool.subnet,),
-                preferred=preferred,
-            )
-            port = await self._own.add_address(port, more)
-            fixed = _find_address(port, pool, asked)
+        if (fixed := _find_address(holder, pool, asked)) is None:
+            wanted = replace(wanted, preferred=self._by_key[key].preferred if key in self._by_key else ())
+            fixed = _find_address(await self._add_address(docker, holder, wanted), pool, asked)
         assert fixed is not None
         return f"{fixed.address}/{checks.prefix(pool.prefix).prefixlen}"
+
+    async def _add_address(
+        self, docker: DockerNetwork, holder: Promise | Port, wanted: PortSpec
+    ) -> Promise | Port:
+        """Give an endpoint its address of the other family."""
+        if isinstance(holder, Promise):
+            key = key_of(docker.network, holder.mac)
+            both = replace(wanted, mac=holder.mac, addresses=holder.ips, groups=docker.groups)
+            if wanted.subnets and (port := await self._attachments.promise(key, docker.project, both)):
+                self._promises.put(key, holder := replace(holder, addresses=port.addresses))
+                return holder
+            holder = await self._fulfil(docker, self._by_key[key], PortSpec(network=docker.network))
+        return await self._own.add_address(holder, wanted)
 
     async def release(self, pool_id: str, address: str) -> None:
         """Handle ReleaseAddress: remove the endpoint, unless a container has it. Raises StoreError."""
@@ -182,6 +228,9 @@ class DockerEndpoints:
             docker, pool = await self._networks.with_pool(pool_id)
             if (docker.network, address) in self._to_release:
                 self._to_release.remove((docker.network, address))
+                return
+            if (promised := self._promises.key_with(FixedAddress(pool.subnet, address))) is not None:
+                await self.detach(promised)
                 return
             owner = self._own.records.items.get(keys.address(pool.subnet, address))
             if owner is not None and (port := self._own.records.port(owner.value.decode())) is not None:
@@ -213,7 +262,19 @@ class DockerEndpoints:
         asked = tuple(
             str(checks.ip(cidr.partition("/")[0])) for cidr in (wanted.address, wanted.address_v6) if cidr
         )
-        port = await self._existing_port(key) or await self._create_port(docker, mac, asked, ())
+        if (promise := self._promises.by_key.get(key)) is not None:
+            if promise.endpoint not in ("", id):
+                raise _duplicate_mac(mac)
+            if set(asked) == set(promise.ips) and self._is_possible(docker, promise):
+                self._note_creation(self._by_key[key], id, filtering, interface_name)
+                self._promises.put(
+                    key, replace(promise, endpoint=id, groups=filtering, interface_name=interface_name)
+                )
+                return Interface(mac_address="" if wanted.mac_address else mac)
+            await self._fulfil(docker, self._by_key[key], PortSpec(network=docker.network))
+        if (port := await self._existing_port(key)) is None:
+            spec = PortSpec(network=docker.network, mac=mac, addresses=asked or None)
+            port = cast("Port", await self._begin(docker, spec))
         is_known = self._key_of(endpoint) == key
         if not is_known and self._has_endpoint(key):
             raise _duplicate_mac(mac)
@@ -228,9 +289,9 @@ class DockerEndpoints:
             except LinkUnusable as error:
                 raise LinkUnusable(self._own.lost.get(port.id, str(error))) from None
         if not self._has_joined(key):
-            self._by_id[id] = self._by_key[key] = _Endpoint(
-                key, _State.CREATED, port.id, groups=filtering, interface_name=interface_name
-            )
+            known = self._by_key.setdefault(key, _Endpoint(key, _State.CREATED))
+            known.port = port.id
+            self._note_creation(known, id, filtering, interface_name)
         chosen = {} if asked else await self._addresses_by_version(docker, port)
         return Interface(
             mac_address="" if wanted.mac_address else mac,
@@ -238,8 +299,18 @@ class DockerEndpoints:
             address_v6=chosen.get(6, ""),
         )
 
+    def _is_possible(self, docker: DockerNetwork, promise: Promise) -> bool:
+        """Whether the subnets and groups of a promised port still exist."""
+        subnets = (keys.subnet(promise.network, fixed.subnet) for fixed in promise.addresses)
+        return all(key in self._own.records.items for key in (*subnets, *map(keys.group, docker.groups)))
+
+    def _note_creation(self, known: _Endpoint, id: str, groups: tuple[str, ...], interface_name: str) -> None:
+        self._by_id[id], known.preferred = known, ()
+        known.state, known.groups, known.interface_name = _State.CREATED, groups, interface_name
+
     async def join(
         self,
+        docker: DockerNetwork,
         endpoint: str,
         namespace: str | None,
         groups: tuple[str, ...],
@@ -248,16 +319,30 @@ class DockerEndpoints:
     ) -> Attached:
         """Handle Join: return once it is up. `namespace` is its container's; `groups` (ids) filter it, too.
 
-        Raises NotFound, IntentError (NotUp), StoreError.
+        It comes up while the container's name and DNS servers become known. A silent switch may have this
+        device with other groups, so only an endpoint with no more than its network's starts without it.
+        Raises NotFound, IntentError (NotUp), Invalid, StoreError, LinkUnusable.
         """
-        id, port = _short_id(endpoint), await self.port(endpoint)
+        id = _short_id(endpoint)
+        if (known := self._by_id.get(id)) is not None and known.key in self._promises.by_key:
+            spec = PortSpec(
+                network=docker.network,
+                name=_NAMED + id,
+                namespace=namespace,
+                other_names=OtherNames.HOLD,
+                lacks_host_uplink=lacks_host_uplink,
+                groups=(*known.groups, *groups),
+            )
+            created = await self._fulfil(docker, known, spec)
+            known.state, needs_switch = _State.JOINED, not set(created.groups) <= set(docker.groups)
+            return await self._attachments.finish(known.key, created, needs_switch=needs_switch)
+        port = await self.port(endpoint)
         known = self._by_id.get(id)
         if known is None or port is None or known.state is _State.INHERITED:
             reason = self._own.lost.get(known.port if known else "", f"endpoint {id!r} is not known here")
             raise NotFound(reason, "start its container again")
         begun = port
         if known.state is not _State.JOINED:
-            # It comes up while the container's name and DNS servers become known.
             settings = PortSettings(name=_NAMED + id, namespace=namespace, other_names=OtherNames.HOLD)
             if lacks_host_uplink:
                 settings["lacks_host_uplink"] = True
@@ -265,7 +350,7 @@ class DockerEndpoints:
                 settings["groups"] = (*named_groups(port), *known.groups, *groups)
             port = await self._own.intent(port.project).ports.set(port.id, **settings)
         known.state = _State.JOINED
-        return await self._attachments.finish(known.key, port, begun=begun)
+        return await self._attachments.finish(known.key, port, needs_switch=port.groups != begun.groups)
 
     async def routes(
         self, attached: Attached, others: AbstractSet[str | None], *, is_gateway: bool
@@ -330,19 +415,28 @@ class DockerEndpoints:
         self._deleted.append(_short_id(endpoint))
         if (key := self._key_of(endpoint)) is not None:
             with suppress(StoreError):
-                if (port := await self._attachments.port(key)) is not None:
-                    self._to_release |= {(port.network, address) for address in port.ips}
+                if holder := self._promises.by_key.get(key) or await self._attachments.port(key):
+                    self._to_release |= {(holder.network, address) for address in holder.ips}
             await self.detach(key)
 
     async def detach(self, key: str) -> None:
         """Remove the attachment with that name."""
-        self._by_key.pop(key, None)
-        self._by_id = {id: known for id, known in self._by_id.items() if known.key != key}
+        self._forget(key)
         await self._attachments.detach(key)
 
-    def interface(self, attached: Attached) -> str:
-        """Return the name of the container's interface while it is on the host."""
-        return other_end(attached.device)
+    def _forget(self, key: str) -> None:
+        self._promises.end(key)
+        self._by_key.pop(key, None)
+        self._by_id = {id: known for id, known in self._by_id.items() if known.key != key}
+
+    async def hand_over(self, attached: Attached) -> str:
+        """Give the container's interface its MTU, and return its name on the host. Raises LinkUnusable."""
+        interface, mtu_bytes = other_end(attached.device), attached.config.end.mtu_bytes
+        known = self._by_key.get(key_of(attached.port.network, attached.port.mac))
+        # The kernel's lock for this is the one that Docker's moves of links hold.
+        if mtu_bytes is not None and (known is None or known.mtu_bytes != mtu_bytes):
+            await self._site.links.set_mtu(interface, mtu_bytes)
+        return interface
 
     async def _existing_port(self, key: str) -> Port | None:
         """Return the port of an attachment that has its link."""
@@ -381,10 +475,9 @@ class DockerEndpoints:
         recorded = tuple(address for address, name in stopped.items() if name in starting)
         return next((former.take(device) for name, device in devices.items() if name in starting), recorded)
 
-    async def _create_port(
-        self, docker: DockerNetwork, mac: str, asked: tuple[str, ...], subnets: tuple[str, ...]
-    ) -> Port:
-        key = key_of(docker.network, mac)
+    async def _begin(self, docker: DockerNetwork, wanted: PortSpec) -> Promise | Port:
+        """Begin an endpoint. Only one that leaves its address in a subnet to the plugin may be promised."""
+        key = key_of(docker.network, mac := wanted.mac or "")
         if key in self._by_key and self._by_key[key].state is _State.BEGINNING:
             raise _duplicate_mac(mac)
         new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
@@ -395,25 +488,57 @@ class DockerEndpoints:
                 self._roster.fixed_in(docker.network).union(self._own.addresses.withheld) if former else ()
             )
             new.preferred = tuple(address for address in former if address not in fixed)
-            spec = PortSpec(
-                network=docker.network,
-                mac=mac,
-                addresses=asked or None,
-                subnets=subnets,
-                groups=docker.groups,
-                preferred=new.preferred,
-            )
-            link = Veth(interface=other_end(self._attachments.device_of(key)))
-            wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
-            port = await self._attachments.begin(key, wanted)
-        except BaseException as error:
+            spec = replace(wanted, groups=docker.groups, preferred=new.preferred)
+            holder = await self._promise(docker, new, spec) or await self._create_port(docker, new, spec)
+        except BaseException:
             self._by_key.pop(key, None)
-            if isinstance(error, NotFound):
-                await self._networks.get(docker.id)  # The network itself may have been deleted.
             raise
         finally:
             new.has_begun.set()
-        new.state, new.port = _State.ADDRESSED, port.id
+        new.state = _State.ADDRESSED
+        return holder
+
+    async def _promise(self, docker: DockerNetwork, new: _Endpoint, spec: PortSpec) -> Promise | None:
+        if not self._has_agent or docker.is_of_swarm or not spec.subnets:
+            return None
+        if (port := await self._attachments.promise(new.key, docker.project, spec)) is None:
+            return None
+        self._by_key[new.key], new.serial = new, port.id
+        promise = Promise(
+            serial=port.id, docker=docker.id, network=port.network, mac=port.mac, addresses=port.addresses
+        )
+        self._promises.put(new.key, promise)
+        return promise
+
+    async def _fulfil(self, docker: DockerNetwork, known: _Endpoint, wanted: PortSpec) -> Port:
+        """Create the link and the port of a promise, and end it. After a refusal Docker's calls end it."""
+        async with known.fulfilling:
+            if (promise := self._promises.by_key.get(known.key)) and promise.serial == known.serial:
+                groups = (*docker.groups, *wanted.groups)
+                spec = replace(wanted, mac=promise.mac, addresses=promise.ips, groups=groups)
+                await self._create_port(docker, known, spec, mark=promise.endpoint)
+            if self._by_key.get(known.key) is known and (port := self._own.records.port(known.port)):
+                self._promises.end(known.key)
+                return port
+        if known.key not in self._by_key:
+            await self._attachments.detach(known.key)
+        raise NotFound(
+            self._own.lost.get(known.port, "its endpoint was removed"), "start its container again"
+        )
+
+    async def _create_port(
+        self, docker: DockerNetwork, known: _Endpoint, spec: PortSpec, *, mark: str = ""
+    ) -> Port:
+        # A relay creates its links with the default MTU.
+        known.mtu_bytes = self._attachments.link_mtu(docker.network) if self._has_agent else None
+        link = Veth(interface=other_end(self._attachments.device_of(known.key)), mtu_bytes=known.mtu_bytes)
+        wanted = AttachmentSpec(port=spec, project=docker.project, link=link, is_owned=True)
+        try:
+            port = await self._attachments.begin(known.key, wanted, mark=mark)
+        except NotFound:
+            await self._networks.get(docker.id)  # The network itself may have been deleted.
+            raise
+        known.port = port.id
         return port
 
     async def _addresses_by_version(self, docker: DockerNetwork, port: Port) -> dict[int, str]:
@@ -458,9 +583,9 @@ def _duplicate_mac(mac: str) -> Taken:
     return Taken(f"MAC {mac} is another container's on this host", "choose another, or leave it out")
 
 
-def _find_address(port: Port, pool: DockerPool, asked: str | None) -> FixedAddress | None:
-    """The address of a port that was asked for, or else the one of a pool."""
-    for fixed in port.addresses:
+def _find_address(holder: Promise | Port, pool: DockerPool, asked: str | None) -> FixedAddress | None:
+    """The address of an endpoint that was asked for, or else the one of a pool."""
+    for fixed in holder.addresses:
         if fixed.address == asked if asked is not None else fixed.subnet == pool.subnet:
             return fixed
     return None

@@ -110,10 +110,13 @@ class DockerPlugin(Part):
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
         self._roster = Roster(site, self._reconciler.needs)
-        self._starting = StartingContainers(self._engine, self._roster.owner_of)
+        files = (self._roster.owner_of, self._roster.saved) if bridge is None else ()  # A relay reads them.
+        self._starting = StartingContainers(self._engine, *files)
         self._identities = Identities(site, self._engine, self._roster.saved)
         self._identities.has_started = lambda: self._starting.has_started
-        self.endpoints = DockerEndpoints(site, attachments, self.networks, self._starting, self._roster)
+        self.endpoints = DockerEndpoints(
+            site, attachments, self.networks, self._starting, self._roster, has_agent=bridge is None
+        )
         self.gateway: FormerGateway | None = None
         if bridge is not None:
             self.gateway = FormerGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
@@ -371,7 +374,11 @@ class DockerPlugin(Part):
             port = msgspec.structs.replace(port, namespace=request.sandbox_key)
             is_withheld = await self.gateway.withholds(docker, port, starting, groups, request.published)
         attached = await self.endpoints.join(
-            request.endpoint_id, request.sandbox_key or None, tuple(groups), lacks_host_uplink=is_withheld
+            docker,
+            request.endpoint_id,
+            request.sandbox_key or None,
+            tuple(groups),
+            lacks_host_uplink=is_withheld,
         )
         others = other_networks(starting, docker.id, self.networks.names)
         if docker.has_docker_gateway:
@@ -386,9 +393,7 @@ class DockerPlugin(Part):
         gateways = attached.config.gateways if is_gateway else ()
         await self._site.before_start(request.sandbox_key, has_gateway=bool(gateways))
         routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
-        interface = self.endpoints.interface(attached)
-        if (mtu_bytes := attached.config.end.mtu_bytes) is not None:
-            await self._site.links.set_mtu(interface, mtu_bytes)
+        interface = await self.endpoints.hand_over(attached)
         return {
             "InterfaceName": {
                 "SrcName": interface,

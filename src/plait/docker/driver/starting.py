@@ -1,7 +1,9 @@
 """The container that Docker is starting, or connecting, when it asks the plugin for an endpoint.
 
-The request names neither the container nor its labels. Docker's list of containers has the candidates.
-At `Join`, the network's inspection names the one that has the endpoint.
+The request names neither the container nor its labels. At `Join`, Docker's files have the container of the
+sandbox. They are no interface of Docker's, so without them its list of containers has the candidates, and the
+network's inspection names the one that has the endpoint. Docker writes a container's name, labels and
+networks to the file before its list shows them.
 
 An address is requested before there is an endpoint. But Docker holds the container's lock until the plugin
 answers, so a candidate whose inspection returns is another one. That is enough to prefer an address.
@@ -10,7 +12,7 @@ Rule 1: the list costs both daemons time for each container. So on a crowded hos
 of it where that is sure to have the container, and does not inspect the crowd.
 
 Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go;
-network.go (`buildContainerAttachments`).
+network.go (`buildContainerAttachments`); container/container.go (`CheckpointTo`).
 """
 
 import asyncio
@@ -40,15 +42,22 @@ CROWD = 32
 class StartingContainers:
     """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
 
-    `owner_of` returns the id of the container that has a sandbox, or "". `running` returns the names of the
-    containers that run, as the events say, and `outsiders` the ids of those that are not in a network.
+    `owner_of` returns the id of the container that has a sandbox, or "", and `saved` that container from
+    Docker's files. `running` returns the names of the containers that run, as the events say, and `outsiders`
+    the ids of those that are not in a network.
     """
 
-    def __init__(self, engine: DockerEngine, owner_of: Callable[[str], str] = lambda sandbox: "") -> None:
+    def __init__(
+        self,
+        engine: DockerEngine,
+        owner_of: Callable[[str], str] = lambda sandbox: "",
+        saved: Callable[[str], ListedContainer | None] = lambda id: None,
+    ) -> None:
         self.has_started = False
         self.running: Callable[[], Collection[str | None]] = set
         self.outsiders: Callable[[str], Collection[str]] = lambda network: ()
         self._owner_of = owner_of
+        self._saved = saved
         self._engine = engine
         self._listing = SharedWork(partial(self._list, only_stopped=False))
         self._listing_of_stopped = SharedWork(partial(self._list, only_stopped=True))
@@ -76,7 +85,7 @@ class StartingContainers:
         found = None
         with suppress(*TROUBLE):
             async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
-                possible = await self._owner_in_crowd(sandbox) or [
+                possible = await self._owner(sandbox) or [
                     listed for listed in await self._listing.after_now() if listed.may_join(network, names)
                 ]
                 found = [Starting(listed, None) for listed in possible]
@@ -86,11 +95,13 @@ class StartingContainers:
                     return [candidate for candidate in found if candidate.container.name == title] or found
         return found
 
-    async def _owner_in_crowd(self, sandbox: str) -> list[ListedContainer]:
-        """Return the container of a sandbox, if the host is crowded and that container is known."""
-        if self.has_started and len(self.running()) > CROWD and (id := self._owner_of(sandbox)):
-            return await self._engine.containers_with_id(id)
-        return []
+    async def _owner(self, sandbox: str) -> list[ListedContainer]:
+        """Return the container of a sandbox, if that is cheaper than the whole list."""
+        if not self.has_started or not (id := self._owner_of(sandbox)):
+            return []
+        if (saved := self._saved(id)) is not None:
+            return [saved]
+        return await self._engine.containers_with_id(id) if len(self.running()) > CROWD else []
 
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""

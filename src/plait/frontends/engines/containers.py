@@ -23,6 +23,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.checks import Invalid
+from plait.model.entities import OtherNames
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.services import Readiness
@@ -85,6 +86,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `workload`, `foreign_networks` and `has_foreign_egress`: see `Port`. `namespace`: the container is gone
     when this file is; "" if its engine says so.
     `gateways`: Docker's ids of its endpoints that have a gateway, the preferred one first.
+    `other_names`: see `Port`; None: its ports keep theirs.
     """
 
     id: str
@@ -95,6 +97,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     foreign_networks: tuple[str, ...] = ()
     has_foreign_egress: bool = False
     gateways: tuple[str, ...] = ()
+    other_names: OtherNames | None = None
 
 
 class NetworkFacts(msgspec.Struct, frozen=True):

@@ -376,6 +376,8 @@ class ContainerReconciler(Part):
         settings = PortSettings(
             foreign_networks=container.foreign_networks, has_foreign_egress=container.has_foreign_egress
         )
+        if container.other_names is not None:
+            settings["other_names"] = container.other_names
         if aliases is not None:
             settings |= PortSettings(
                 aliases=aliases,

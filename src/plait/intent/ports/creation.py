@@ -110,6 +110,10 @@ class PortCreation:
                 raise outcome
         return [self.created[position] for position in range(len(specs))]
 
+    async def plan(self, spec: PortSpec) -> Plan[list[Port]]:
+        """Return the commit that would create a port whose addresses need no search. Raises as `run`."""
+        return await self._plan([PortDraft(spec, 0)], frozenset())
+
     async def _refuse_too_many(self, specs: Sequence[PortSpec]) -> None:
         """Raises Full where a network has fewer addresses than ports are asked for, taken or not."""
         choosing = Counter(spec.network for spec in specs if spec.addresses is None and not spec.subnets)
@@ -135,36 +139,15 @@ class PortCreation:
                 raise
 
     async def _create(self, drafts: list[PortDraft]) -> None:
-        networks = dict.fromkeys(draft.spec.network for draft in drafts)
-        hosts = dict.fromkeys(draft.spec.host for draft in drafts if draft.spec.host is not None)
         last: list[Port] = []
 
         async def make(failed: Failed) -> Plan[list[Port]]:
             nonlocal last
             if failed:
                 await self._learn(drafts, last, failed)
-            views = {network: await self._view(network) for network in networks}
-            known_hosts = await self._prepare(views, list(hosts))
-            wanted = [group for draft in drafts for group in draft.spec.groups]
-            groups = await look_up(self._store, self._project, wanted, self._groups)
-            ids = {ref: known.id for ref, known in groups.items()}
-            for draft in drafts if wanted else ():
-                refuse_mixed(draft.spec.name or "", (groups[each].group for each in draft.spec.groups))
-            parents = await self._parents(drafts)
-            last = [
-                await self._placed(draft, await self._port(draft, views[draft.spec.network], ids), parents)
-                for draft in drafts
-            ]
-            compares, writes = _new_records(last)
-            writes.extend(self._cursors(drafts))
-            compares.extend(await self._spelling.check(last, failed))
-            compares.extend(await self._check(last, views))
-            writes.extend(_with_pairs(last, views))
-            writes.extend(_annexes(drafts, last))
-            compares += (each.unchanged for each in views.values())
-            compares += (each.unchanged for each in groups.values())
-            compares += (each for parent in parents.values() for each in parent.compares)
-            return Plan(last, (*known_hosts, *compares), writes)
+            plan = await self._plan(drafts, failed)
+            last = plan.result
+            return plan
 
         what = f"port {drafts[0].spec.name or ''} of network {drafts[0].spec.network!r}"
         ports = await carry_out(self._store, make, what)
@@ -172,6 +155,32 @@ class PortCreation:
             self.created[draft.position] = port
         if self._on_progress is not None:
             self._on_progress(len(self.created))
+
+    async def _plan(self, drafts: list[PortDraft], failed: Failed) -> Plan[list[Port]]:
+        networks = dict.fromkeys(draft.spec.network for draft in drafts)
+        hosts = dict.fromkeys(draft.spec.host for draft in drafts if draft.spec.host is not None)
+        views = {network: await self._view(network) for network in networks}
+        known_hosts = await self._prepare(views, list(hosts))
+        wanted = [group for draft in drafts for group in draft.spec.groups]
+        groups = await look_up(self._store, self._project, wanted, self._groups)
+        ids = {ref: known.id for ref, known in groups.items()}
+        for draft in drafts if wanted else ():
+            refuse_mixed(draft.spec.name or "", (groups[each].group for each in draft.spec.groups))
+        parents = await self._parents(drafts)
+        ports = [
+            await self._placed(draft, await self._port(draft, views[draft.spec.network], ids), parents)
+            for draft in drafts
+        ]
+        compares, writes = _new_records(ports)
+        writes.extend(self._cursors(drafts))
+        compares.extend(await self._spelling.check(ports, failed))
+        compares.extend(await self._check(ports, views))
+        writes.extend(_with_pairs(ports, views))
+        writes.extend(_annexes(drafts, ports))
+        compares += (each.unchanged for each in views.values())
+        compares += (each.unchanged for each in groups.values())
+        compares += (each for parent in parents.values() for each in parent.compares)
+        return Plan(ports, (*known_hosts, *compares), writes)
 
     async def _parents(self, drafts: Sequence[PortDraft]) -> Mapping[str, Parent]:
         refs = [draft.spec.parent for draft in drafts if draft.spec.parent is not None]
