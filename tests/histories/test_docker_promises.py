@@ -8,12 +8,14 @@ from tests.histories.dockerd import Refused
 from tests.histories.test_docker import restart
 from tests.histories.test_docker_faults import on_host, run
 
+from plait.agent.replica.addresses import MIN_SPARES
 from plait.docker.driver import promises
 from plait.docker.driver.protocol import MAC
 from plait.intent import IntentError, PortSpec
 from plait.model.entities import AddressPair
 from plait.net.links import LinkUnusable
 from plait.store import keys
+from plait.store.api import Delete
 
 OWN_MAC, ENDPOINT = "02:00:00:00:00:01", "e" * 64
 
@@ -170,6 +172,28 @@ async def test_no_other_port_gets_a_promised_address_or_mac(host, docker):
         await host.agent.own.create("default", PortSpec(network="back", host="h1", mac=OWN_MAC))
     others = await asyncio.gather(*(run(docker, f"c{number}") for number in range(20)))
     assert len({address, *map(address_of, others)}) == 21
+
+
+@on_host
+async def test_a_host_without_the_store_promises_each_of_its_addresses_once(host, docker):
+    host.set_cut(True)
+    await asyncio.sleep(2)
+    addresses = {await request(docker, f"02:00:00:00:01:0{number}") for number in range(MIN_SPARES)}
+    assert len(addresses) == MIN_SPARES
+    with pytest.raises(Refused, match="does not hold a free address"):
+        await request(docker)
+
+
+@on_host
+async def test_a_subnet_that_is_deleted_after_the_promise_is_refused_before_join(host, docker):
+    address = await request(docker)
+    (subnet,) = await host.intent.subnets.list("back")
+    await host.intent.store.commit([], [Delete(keys.subnet(subnet.network, subnet.id))])
+    await asyncio.sleep(1)
+    with pytest.raises(Refused, match="outside the subnets"):
+        await create(docker, address)
+    await release(docker, address)
+    assert (promised(host), host.devices) == (set(), {})
 
 
 @pytest.mark.parametrize(
