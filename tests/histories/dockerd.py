@@ -123,7 +123,7 @@ class Dockerd:
         self.asked = Counter()
         self.shown = set()
         """The ids of the containers that were listed or inspected."""
-        self.delay_s, self.is_failing = 0.01, False
+        self.delay_s, self.is_failing, self.crashes = 0.01, False, 0
         self.tasks, self.hangs, self.listeners = set(), [], []
         self.has_booted = asyncio.Event()
         self.has_booted.set()
@@ -269,6 +269,7 @@ class Dockerd:
         for listener in self.listeners:
             listener.put_nowait(None)
         self.has_booted.clear()
+        self.crashes += 1
         running = [each for each in self.containers.values() if each.state == "running" or each.error]
         for container in self.containers.values():
             container.state, container.endpoints = "exited", {}
@@ -387,6 +388,7 @@ class Dockerd:
                 await asyncio.sleep(self.chance.uniform(0, self.delay_s / 10))
                 yield json.dumps(event).encode() + b"\n"
             return
+        crashes = self.crashes
         await asyncio.sleep(self.chance.uniform(0, self.delay_s))
         if self.is_failing:
             raise HttpError(500, "Docker is failing")
@@ -398,6 +400,8 @@ class Dockerd:
             self.shown.add(path[1])
         answer = json.dumps(content).encode()
         await asyncio.sleep(self.chance.uniform(0, self.delay_s))
+        if self.crashes != crashes:
+            raise ConnectionResetError("dockerd has ended")
         yield b""
         yield answer
 

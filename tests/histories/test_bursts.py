@@ -117,3 +117,10 @@ async def test_a_spare_address_is_returned_during_a_burst(intent, h1, h2):
     address = max(h1.own.addresses.free(subnet.id))
     assert (await intent.ports.create(PortSpec(network="web", addresses=(address,)))).ips == (address,)
     await starts
+
+
+@in_cluster()
+async def test_a_burst_is_over_when_only_a_rounding_error_is_left(intent, h1, h2):
+    h1.own.burst._deadlines["port"] = asyncio.get_running_loop().time() + 1e-12
+    with pytest.raises(StopIteration):
+        h1.own.burst.over().send(None)

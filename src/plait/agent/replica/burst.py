@@ -20,6 +20,8 @@ NEXT_CALL_S = 3.0
 NAMES_S = 0.1
 """How long any other port may wait for names, or a removed one for its successor."""
 LONGEST_S = 10.0
+_INSTANT_S = 1e-6
+"""A timer may fire a rounding error early. Waiting for that rest would spin until the clock moves."""
 
 
 class Burst:
@@ -82,7 +84,7 @@ class Burst:
         """Return once no start is under way, or after `LONGEST_S`."""
         clock = asyncio.get_running_loop().time
         latest = clock() + LONGEST_S
-        while (left_s := min(latest, self._ends_at) - clock()) > 0 and not self._owes_address():
+        while (left_s := min(latest, self._ends_at) - clock()) > _INSTANT_S and not self._owes_address():
             self._is_shorter.clear()
             await wait_at_most(self._is_shorter, left_s)
 
