@@ -140,6 +140,17 @@ async def test_a_late_release_leaves_an_address_to_its_next_promise(host, docker
 
 
 @on_host
+async def test_a_release_that_a_dead_dockerd_owes_is_not_taken_from_the_next_one(host, docker):
+    await docker.call("DeleteEndpoint", **await create(docker, address := await request(docker)))
+    docker.crash()
+    await asyncio.sleep(5)
+    with patch.object(host.agent.own.addresses, "choose", return_value=address):
+        assert await request(docker, "02:00:00:00:00:02") == address
+    await release(docker, address)
+    assert promised(host) == set()
+
+
+@on_host
 async def test_a_recalled_address_stays_with_its_promise(host, docker):
     about = await create(docker, address := await request(docker))
     with pytest.raises(IntentError, match="h1"):
