@@ -87,7 +87,7 @@ async def test_a_restart_asks_docker_only_for_its_former_address(host, docker):
     web = await run(docker, "web", {"plait.groups": "jail"})
     async with counted(host) as counts:
         await restart(docker, web)
-    check(counts, commits=2, changes=7, threads=2, lists=1, syncs=4, store_reads=9, store_commits=3)
+    check(counts, commits=2, changes=7, threads=2, lists=1, syncs=4, store_reads=4, store_commits=2)
 
 
 @on_host
@@ -96,7 +96,7 @@ async def test_a_removal_commits_nothing_in_the_replica(host, docker):
     web = await run(docker, "web", {"plait.groups": "jail"})
     async with counted(host) as counts:
         await docker.stop(web, remove=True)
-    check(counts, commits=0, changes=2, threads=1, lists=0, syncs=3, store_reads=7, store_commits=3)
+    check(counts, commits=0, changes=2, threads=1, lists=0, syncs=2, store_reads=2, store_commits=2)
 
 
 @on_host
