@@ -79,6 +79,30 @@ class TestFormerServers(Followed):
         subnet = self.another_subnet("10.0.1.0/24", dns_nameservers=["10.0.0.2"])
         assert subnet in (former_ports(get_admin_context())[port] or "")
 
+    def test_a_port_stays_if_a_dhcp_option_of_a_port_in_its_network_names_it(self) -> None:
+        self.another_subnet("fd00::/64", ipv6_ra_mode="dhcpv6-stateful", ipv6_address_mode="dhcpv6-stateful")
+        dns, hop, v6, unused = (
+            self.former(DHCP, each)["id"] for each in ("10.0.0.2", "10.0.0.3", "fd00::2", "10.0.0.4")
+        )
+
+        def port(network: str, *options: tuple[int, str, str]) -> str:
+            extra = [{"ip_version": at, "opt_name": name, "opt_value": value} for at, name, value in options]
+            return str(self.cloud.create("port", network_id=network, extra_dhcp_opts=extra)["id"])
+
+        user = port(
+            self.inside,
+            (4, "dns-server", "{10.0.0.40, 10.0.0.2}"),
+            (4, "classless-static-route", "10.0.0.4/32,10.0.0.3"),
+            (6, "dns-server", "[FD00:0::2]"),
+        )
+        port(self.outside, (4, "dns-server", "10.0.0.4"))
+        reasons = former_ports(get_admin_context())
+        assert reasons.pop(unused) is None
+        assert reasons == {
+            id: f"port {user} names {address} in a DHCP option"
+            for id, address in ((dns, "10.0.0.2"), (hop, "10.0.0.3"), (v6, "fd00::2"))
+        }
+
     def test_a_port_with_a_multicast_mac_is_no_former_server_and_stops_no_sync(self) -> None:
         port, admin = self.former(DHCP, "10.0.0.2")["id"], get_admin_context()
         with db_api.CONTEXT_WRITER.using(admin):  # Other drivers accept it.

@@ -1,8 +1,12 @@
 """What the leases of dnsmasq and OVN give guests beyond `kinds/former_servers.py`, and when that ends."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
 
 import sqlalchemy
+from neutron.db.extra_dhcp_opt.models import ExtraDhcpOpt
 from neutron.db.models.allowed_address_pair import AllowedAddressPair
 from neutron.db.models.dns import PortDNS
 from neutron.db.models_v2 import IPAllocation, Port, Subnet
@@ -31,6 +35,13 @@ def former_ports(context: Context) -> dict[str, str | None]:
         reasons: dict[str, str | None] = {id: None for (id,) in found}
         networks = sqlalchemy.select(Port.network_id).where(IS_OF_DNSMASQ | IS_OF_OVN)
         ids = [id for (id,) in context.session.query(Subnet.id).filter(Subnet.network_id.in_(networks))]
+        options = context.session.query(Port.network_id, Port.id, ExtraDhcpOpt.opt_value)
+        options = options.join(ExtraDhcpOpt, ExtraDhcpOpt.port_id == Port.id)
+        named_by = {
+            (network, address): id
+            for network, id, value in options.filter(Port.network_id.in_(networks)).order_by(Port.id)
+            for address in _addresses_in(value)
+        }
     subnets = list(SubnetKind().read(context, ids)) if ids else []
     of_network: dict[str, list[FormerPort]] = {}
     for subnet in subnets:
@@ -39,7 +50,16 @@ def former_ports(context: Context) -> dict[str, str | None]:
         for port in of_network[subnet["network_id"]]:
             if use := former_servers.lasting_use(subnet, port.server):
                 reasons[port.id] = f"subnet {subnet['id']} {use}"
+            elif user := named_by.get((subnet["network_id"], port.server.address)):
+                reasons[port.id] = f"port {user} names {port.server.address} in a DHCP option"
     return reasons
+
+
+def _addresses_in(value: str) -> Iterator[str]:
+    """Yield the addresses in the value of a DHCP option, as dnsmasq or ML2/OVN take it."""
+    for word in re.findall(r"[\w.:/]+", value):
+        with suppress(ValueError):
+            yield str(ip_address(word))
 
 
 def lost_services(context: Context) -> Iterator[str]:
