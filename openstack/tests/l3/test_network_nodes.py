@@ -127,6 +127,22 @@ class TestHostWithoutUplink(Followed):
         with pytest.raises(Impossible, match="disable its agent"):
             self.l3.remove_router_from_l3_agent(admin, agents()[0]["id"], router)
 
+    def test_an_agent_lists_a_router_of_which_it_serves_only_a_further_gateway(self) -> None:
+        admin, router = get_admin_context(), self.add_router()
+        self.told.ask = lambda read: self.do(read(self.plait))
+        place = {"provider:network_type": "vlan", "provider:physical_network": "physnet2"}
+        partner = self.cloud.create("network", **{"router:external": True}, **place)["id"]
+        self.add_subnet(partner, "198.51.100")
+        for host, uplink in (("host1", "physnet1"), ("host2", "physnet2")):
+            self.driver.create_or_update_agent(admin, agent(host, uplink))
+        further = {"router": {"external_gateways": [{"network_id": partner}]}}
+        self.l3.add_external_gateways(admin, router, further)
+        self.agree()
+        assert self.do(self.plait.routers.get(router)).gateway.hosts == ("host1",)
+        (serving,) = self.driver.get_agents(admin, {"host": ["host2"]})
+        hosted = self.l3.list_routers_on_l3_agent(admin, serving["id"])["routers"]
+        assert [each["id"] for each in hosted] == [router]
+
     def test_a_routers_vlan_is_reported_while_a_host_of_its_machines_lacks_the_uplink(self) -> None:
         admin, router = get_admin_context(), self.add_router()
 

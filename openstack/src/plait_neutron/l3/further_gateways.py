@@ -80,6 +80,13 @@ def gateway_ports_of(context: Context, router: str) -> list[str]:
         return [id for (id,) in found.filter_by(port_type=constants.DEVICE_OWNER_ROUTER_GW)]
 
 
+def routers_of(context: Context, names: Collection[str]) -> set[str]:
+    """Return the ids of Neutron's routers for these names of routers in Plait."""
+    ports = [name.removeprefix(exits.PREFIX) for name in names if name.startswith(exits.PREFIX)]
+    owners = _further(context, RouterPort.port_id.in_(ports)) if ports else {}
+    return {name for name in names if not name.startswith(exits.PREFIX)} | set(owners.values())
+
+
 def _further(context: Context, *conditions: object) -> dict[str, str]:
     """Return the router of each further gateway that meets conditions of SQL."""
     with db_api.CONTEXT_READER.using(context):

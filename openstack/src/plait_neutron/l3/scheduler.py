@@ -12,6 +12,7 @@ from plait.intent import Intent
 from plait.intent.cluster.gateway_hosts import GatewayHost, Role, read_gateway_hosts
 from plait.intent.errors import NotFound
 from plait_neutron import sync
+from plait_neutron.l3.further_gateways import routers_of
 from plait_neutron.ml2.agents import AGENT_TYPE
 from plait_neutron.sync.kind import Row
 
@@ -47,10 +48,11 @@ class GatewayHostsApi:
         }
 
     def list_routers_on_l3_agent(self, context: Context, agent_id: str) -> dict[str, list[Row]]:
-        """Return the routers for which an agent's host is active or a standby."""
+        """Return the routers for which an agent's host is active or a standby, at any of their gateways."""
         agent = directory.get_plugin().get_agent(context, agent_id)
         is_plait = agent["agent_type"] == AGENT_TYPE
-        ids = sync.worker.ask(partial(_routers_on, agent["host"])) if is_plait else []
+        names = sync.worker.ask(partial(_routers_on, agent["host"])) if is_plait else []
+        ids = sorted(routers_of(context, names))
         return {"routers": self.get_routers(context, filters={"id": ids}) if ids else []}
 
     def add_router_to_l3_agent(self, *_: object, **__: object) -> NoReturn:
