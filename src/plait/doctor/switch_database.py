@@ -10,7 +10,7 @@ from plait.wire.ovsdb.replica import RowChange
 
 _COLUMNS = {
     **MONITORED,
-    "Open_vSwitch": (*MONITORED["Open_vSwitch"], "other_config"),
+    "Open_vSwitch": (*MONITORED["Open_vSwitch"], "other_config", "external_ids"),
     "Port": (*MONITORED["Port"], "qos"),
     "Interface": (*MONITORED["Interface"], "ingress_policing_rate"),
     "Controller": ("target", "is_connected"),

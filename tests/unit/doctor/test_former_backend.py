@@ -31,6 +31,7 @@ class Host:
         )
         self._bridges = {"br-int": {"fail_mode": "secure"}, "br-ex": {}}
         self._rows = []
+        self.in_verdict = set()
 
     def bridge(self, name, target=None, *, is_connected=False, **columns):
         self._bridges[name] = columns
@@ -45,6 +46,9 @@ class Host:
             Uuid(f"has-{name}")
         }
 
+    def switch(self, **columns):
+        self._rows.append(("Open_vSwitch", "root", columns))
+
     def file(self, path, text="", *, to=None):
         (file := self.root / path).parent.mkdir(parents=True, exist_ok=True)
         file.symlink_to(to) if to else file.write_text(text)
@@ -56,11 +60,11 @@ class Host:
         facts = Facts(config=self.config, address="", database=index, vswitchd="", living={})
 
         async def check():
-            return [
-                each.fault async for each in former_backend.former_backend(facts) if isinstance(each, Finding)
-            ]
+            return [each async for each in former_backend.former_backend(facts) if isinstance(each, Finding)]
 
-        return {fault.kind.code: fault.text for fault in asyncio.run(check())}
+        findings = asyncio.run(check())
+        self.in_verdict = {each.fault.kind.code for each in findings if not each.is_advice}
+        return {each.fault.kind.code: each.fault.text for each in findings}
 
 
 @pytest.fixture
@@ -106,6 +110,68 @@ def test_a_mapped_bridge_is_reported_if_it_would_boot_without_flows(host, target
     host.bridge("br-ex", target, **columns)
     remedies = [text.rpartition(": ")[2] for text in host.findings().values()]
     assert remedies == ["ovs-vsctl del-controller br-ex -- del-fail-mode br-ex"] * is_reported
+
+
+def test_a_secure_bridge_with_static_flows_is_no_part_of_the_verdict(host):
+    host.bridge("br-ex", fail_mode="secure")
+    assert ": unless a script installs its flows" in host.findings()["bridge-uncontrolled"]
+    assert host.in_verdict == set()
+    host.bridge("br-ex", **NEUTRONS)
+    assert "unless" not in host.findings()["bridge-uncontrolled"]
+    assert host.in_verdict == {"bridge-uncontrolled"}
+
+
+@pytest.mark.parametrize(
+    ("target", "own"), [("tcp:192.0.2.9:6653", "br-int"), ("tcp:127.0.0.1:6633", "br-plait")]
+)
+def test_the_remedy_for_a_controller_that_may_be_wanted_is_to_start_it(host, target, own):
+    host.config.bridge = own
+    host.bridge("br-ex", target, **NEUTRONS)
+    assert ": start that controller; " in host.findings()["bridge-uncontrolled"]
+    assert host.in_verdict == {"bridge-uncontrolled"}
+
+
+def test_the_name_of_a_bridge_is_quoted_in_its_remedy(host):
+    for name in ("a;b", "c$d"):
+        host.bridge(name, "tcp:127.0.0.1:6633", **NEUTRONS)
+    host.port("patch-int", "c$d", type="patch")
+    findings = host.findings()
+    assert findings["bridge-uncontrolled"].endswith("del-controller 'a;b' -- del-fail-mode 'a;b'")
+    assert findings["former-tunnels"].endswith("del-br 'c$d'")
+
+
+def test_nothing_is_reported_beside_ovn_on_a_bridge_of_another_name(untidy):
+    untidy.switch(external_ids={"ovn-bridge": "br-ovn"})
+    assert untidy.findings() != {}
+    untidy.bridge("br-ovn")
+    assert untidy.findings() == {}
+
+
+def test_nothing_is_reported_beside_neutrons_agent_on_a_bridge_of_another_name(untidy):
+    untidy.bridge("br-neutron", "tcp:127.0.0.1:6633", is_connected=True, **NEUTRONS)
+    assert untidy.findings() == {}
+
+
+def test_patch_ports_that_only_have_such_names_are_not_reported(host):
+    host.bridge("br-dmz")
+    for near, far, ids in (("int-dmz", "to-plait", {}), ("int-lan", "phy-lan", VIF), ("lab", "phy-lab", {})):
+        host.port(near, type="patch", options={"peer": far}, external_ids=ids)
+        host.port(far, "br-dmz", type="patch", options={"peer": near})
+    assert host.findings() == {}
+
+
+def test_both_ends_of_a_former_uplink_are_reported(host):
+    host.port("int-br-ex", type="patch", options={"peer": "phy-br-ex"})
+    host.port("phy-br-ex", "br-ex", type="patch", options={"peer": "int-br-ex"})
+    assert "2 ports (int-br-ex, phy-br-ex)" in host.findings()["former-ports"]
+
+
+def test_the_tunnels_bridge_is_never_made_a_normal_switch(host):
+    host.bridge("br-tun", "tcp:127.0.0.1:6633", **NEUTRONS)
+    assert host.findings().keys() == {"former-tunnels"}
+    host.port("patch-tun", type="patch", options={"peer": "patch-int"})
+    host.port("patch-int", "br-tun", type="patch", options={"peer": "patch-tun"})
+    assert "1 port (patch-tun)" in host.findings()["former-ports"]
 
 
 def test_each_leftover_is_reported_with_its_command(untidy):

@@ -5,6 +5,7 @@ then nothing of theirs is reported. Source of the names: Neutron 26 to 29, and o
 """
 
 import re
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
@@ -28,7 +29,7 @@ _ID = "[0-9a-f]{8}-[0-9a-f]"
 _ROUTER_PORT = re.compile(f"(qr|qg|ha|sg|fg)-{_ID}[0-9a-f]")
 _TAP = re.compile(f"tap{_ID}[0-9a-f]")
 _PATCH = re.compile("patch-tun|int-.+|patch-br-int-to-.+")
-_FAR_PATCH = re.compile("phy-.+|patch-provnet-.+-to-br-int")
+_FAR_PATCH = re.compile("phy-.+|patch-.+-to-br-int")
 _NAMESPACES = "(qrouter|qdhcp|snat|fip|ovnmeta)-[0-9a-f-]{36}"
 
 _AGENTS = (
@@ -46,8 +47,9 @@ async def former_backend(facts: Facts) -> Results:
     if facts.is_agentless:
         yield "no agent"
         return
-    findings = list(_mapped_bridges(index, {each.bridge for each in config.bridge_mappings}))
-    if _is_in_force(index, config.bridge):
+    is_in_force, mapped = _is_in_force(index, config.bridge), {each.bridge for each in config.bridge_mappings}
+    findings = list(_mapped_bridges(index, mapped, is_in_force=is_in_force))
+    if is_in_force:
         yield "another controller uses this switch"
     else:
         findings += (*_other_bridges(facts, index), *_ports(facts, index), *_limits(index, config.bridge))
@@ -60,18 +62,36 @@ async def former_backend(facts: Facts) -> Results:
 def _is_in_force(index: SwitchIndex, own: str) -> bool:
     """Whether such a back end still has its integration bridge."""
     rows = {name: row for name, (_, row) in index.bridges.items()}
-    is_beside = own != _THEIR_BRIDGE and _THEIR_BRIDGE in rows and not is_owned(rows[_THEIR_BRIDGE])
+    of_ovn = as_map(index.root[1].get("external_ids")).get("ovn-bridge") if index.root else None
     return (
-        is_beside or bool(as_set(rows.get(own, {}).get("controller"))) or any(map(ovn_zones, rows.values()))
+        any(
+            name in (_THEIR_BRIDGE, of_ovn) and name != own and not is_owned(row)
+            for name, row in rows.items()
+        )
+        or bool(as_set(rows.get(own, {}).get("controller")))
+        or any(map(ovn_zones, rows.values()))
+        or any(_awaits_neutron(index, name) and _is_controlled(index, name) for name in rows)
     )
 
 
-def _mapped_bridges(index: SwitchIndex, mapped: set[str]) -> Iterator[Finding]:
-    """A secure bridge starts without flows. Source: ovs-vswitchd.conf.db(5), `fail_mode`."""
+def _mapped_bridges(index: SwitchIndex, mapped: set[str], *, is_in_force: bool) -> Iterator[Finding]:
+    """A secure bridge starts without flows. Source: ovs-vswitchd.conf.db(5), `fail_mode`.
+
+    The command makes it switch all frames, so the remedy has a condition unless the bridge was Neutron's.
+    """
     for name in sorted(mapped & index.bridges.keys()):
         is_secure = optional(index.bridges[name][1].get("fail_mode")) == "secure"
-        if (is_secure or _awaits_neutron(index, name)) and not _is_controlled(index, name):
-            yield Finding(faults.BRIDGE_UNCONTROLLED(bridge=name))
+        if not (is_secure or _awaits_neutron(index, name)) or _is_controlled(index, name):
+            continue
+        fault = faults.BRIDGE_UNCONTROLLED(bridge=shlex.quote(name))
+        targets = {each.get("target") for each in index.controllers_of(name)}
+        if not targets and not _has_their_protocols(index, name):
+            remedy = f"unless a script installs its flows at each boot: {fault.remedy}"
+            yield Finding(fault.with_remedy(remedy), is_advice=True)
+        elif targets and (is_in_force or targets != {_THEIR_CONTROLLER}):
+            yield Finding(fault.with_remedy(f"start that controller; if you have removed it: {fault.remedy}"))
+        else:
+            yield Finding(fault)
 
 
 def _other_bridges(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
@@ -79,8 +99,10 @@ def _other_bridges(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
     known = {facts.config.bridge, *(each.bridge for each in facts.config.bridge_mappings)}
     for name in sorted(index.bridges.keys() - known):
         if _awaits_neutron(index, name) and not _is_controlled(index, name):
-            has_tunnels = any(each.name == "patch-int" for each in index.on_bridge(name))
-            yield Finding((faults.FORMER_TUNNELS if has_tunnels else faults.BRIDGE_UNCONTROLLED)(bridge=name))
+            # As a normal switch, it would flood between its tunnels, and make a loop.
+            has_tunnels = name == "br-tun" or any(each.name == "patch-int" for each in index.on_bridge(name))
+            kind = faults.FORMER_TUNNELS if has_tunnels else faults.BRIDGE_UNCONTROLLED
+            yield Finding(kind(bridge=shlex.quote(name)))
 
 
 def _is_controlled(index: SwitchIndex, bridge: str) -> bool:
@@ -90,7 +112,11 @@ def _is_controlled(index: SwitchIndex, bridge: str) -> bool:
 def _awaits_neutron(index: SwitchIndex, bridge: str) -> bool:
     """Other controllers listen at that address, too, but Neutron's agent also sets the protocols."""
     has_target = any(each.get("target") == _THEIR_CONTROLLER for each in index.controllers_of(bridge))
-    return has_target and as_set(index.bridges[bridge][1].get("protocols")) >= _THEIR_PROTOCOLS
+    return has_target and _has_their_protocols(index, bridge)
+
+
+def _has_their_protocols(index: SwitchIndex, bridge: str) -> bool:
+    return as_set(index.bridges[bridge][1].get("protocols")) >= _THEIR_PROTOCOLS
 
 
 def _ports(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
@@ -104,9 +130,11 @@ def _is_former(index: SwitchIndex, port: Interface, own: str) -> bool:
     """Whether a port is that of a router, a DHCP or metadata server, or a former uplink."""
     if port.type == "patch":
         peer = index.interfaces.get(port.options.get("peer", ""))
-        if port.bridge == own:
-            return bool(_PATCH.fullmatch(port.name))
-        return bool(_FAR_PATCH.fullmatch(port.name)) and (peer is None or peer.bridge == own)
+        near, far = (port, peer) if port.bridge == own else (peer, port)
+        is_near = near is None or (near.bridge == own and not near.foreign_id and _PATCH.fullmatch(near.name))
+        # `patch-int` goes with its bridge, which it tells from a mapped one.
+        is_far = far is None or _FAR_PATCH.fullmatch(far.name) or (far is peer and far.name == "patch-int")
+        return bool(is_near and is_far)
     if port.bridge != own or port.foreign_id is None:
         return False
     if not _TAP.fullmatch(port.name):
