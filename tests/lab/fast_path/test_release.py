@@ -6,7 +6,7 @@ import sys
 _LEAVE = """
 import socket
 from plait.features.fastpath.bpf.guard import Guard
-from plait.features.fastpath.bpf.release import release_devices
+from plait.features.fastpath.release import release_devices
 for device in ("tap1", "shared", "other"):
     Guard.alone(is_kernel=True).attach(socket.if_nametoindex(device), is_kernel=True)
 release_devices({"tap1", "shared", "gone"})

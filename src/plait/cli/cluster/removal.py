@@ -16,7 +16,7 @@ from plait.features.dns.launcher import socket_of
 from plait.features.encryption.kernel import mesh_path
 from plait.features.encryption.kernel.mesh_guards import remove_switch_route
 from plait.features.fastpath.bpf import veth
-from plait.features.fastpath.bpf.release import release_devices
+from plait.features.fastpath.release import release_devices
 from plait.frontends.host_networks import interface_of, qualified
 from plait.model.mesh import Encryption
 from plait.net import host_networks_guard, links, namespaces, nftables
