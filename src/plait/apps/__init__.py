@@ -42,6 +42,7 @@ NAT
     snat                 distributed SNAT, and IPv6 egress without NAT
     floating_ips         one-to-one NAT
     floating_relay       floating IPs that a gateway host carries for hosts without an uplink
+    floating_association  connections that began before their endpoint got its floating IP
     gateway_hosts        centralized SNAT, and its failover
     gateway_routes       the routes from a gateway host to the inside
     published            DNAT of published ports
