@@ -130,7 +130,6 @@ class TestConflicts(Followed):
 
         two = routes(("198.51.100.0/24", "203.0.113.1"), ("198.51.100.0/24", "203.0.113.2"))
         refused(cloud.update("router", router, routes=two), "can't share the load")
-        refused(cloud.update("router", router, routes=routes(("10.0.0.0/24", "10.0.0.9"))), "itself")
         refused(
             cloud.update("router", router, routes=routes(("fd00::/64", "10.0.0.9"))), "different IP versions"
         )
@@ -145,6 +144,11 @@ class TestConflicts(Followed):
         with pytest.raises(NeutronException, match="overlaps"):
             self.l3.add_router_interface(get_admin_context(), router, subnet)
         assert self.agree() == []
+
+    def test_a_route_to_the_routers_own_subnet_is_accepted_with_a_warning(self) -> None:
+        self.cloud.update("router", self.add_router(), routes=routes(("10.0.0.0/24", "10.0.0.9")))
+        (warning,) = self.agree()
+        assert "on 10.0.0.0/24 itself" in warning
 
     @pytest.mark.slow
     def test_a_route_is_left_out_once_the_router_is_on_its_destination(self) -> None:

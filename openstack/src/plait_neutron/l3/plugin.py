@@ -54,6 +54,7 @@ from plait_neutron.l3.further_gateways import GatewayKind, gateway_ports_of
 from plait_neutron.l3.gateway_hosts import follow_uplinks, read_turns, read_uplinks
 from plait_neutron.l3.load_balancers import follow_load_balancers
 from plait_neutron.l3.router import RouterKind, router_hops, routes
+from plait_neutron.l3.routes import Shadowed
 from plait_neutron.l3.scheduler import GatewayHostsApi
 from plait_neutron.ml2.zones import refuse_unknown
 from plait_neutron.sync.kind import Row
@@ -144,14 +145,17 @@ class PlaitRouterPlugin(
         return updated
 
     def _update_extra_routes(self, context: Context, router: models.Router, wanted: list[Row]) -> Any:
-        """Refuse a new route that Plait can't follow. Removing routes is always possible."""
+        """Refuse a new route that Plait can't follow. Removing routes is always possible.
+
+        A route to one of the router's own subnets only gets a warning, because Neutron's API tests add one.
+        """
         (row,) = RouterKind().read(context.elevated(), [router.id])
         added, removed = super()._update_extra_routes(context, router, wanted)
         if added:
             hops = router_hops(context, [each["nexthop"] for each in wanted])
             known = routes(row).left_out
             for to, why in routes({**row, "routes": wanted, "router_hops": hops}).left_out.items():
-                if to not in known:
+                if to not in known and not isinstance(why, Shadowed):
                     raise sync.Impossible(reason=f"the route to {to[0]} by {to[1]} is not possible: {why}")
         return added, removed
 

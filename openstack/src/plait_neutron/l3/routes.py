@@ -19,17 +19,21 @@ class Links(NamedTuple):
     routers: frozenset[str]
 
 
+class Shadowed(Invalid):
+    """A route's destination is one of the router's own subnets, whose connected route wins."""
+
+
 class Routes(NamedTuple):
     """One route for each destination; `left_out`: the reason, by destination and next hop."""
 
     followed: frozenset[StaticRoute]
-    left_out: dict[tuple[str, str], str]
+    left_out: dict[tuple[str, str], Invalid]
 
 
 def routes_of(rows: Iterable[Row], links: Links) -> Routes:
     """Sort Neutron's routes, which have one next hop each."""
     hops: dict[str, list[str]] = {}
-    left_out: dict[tuple[str, str], str] = {}
+    left_out: dict[tuple[str, str], Invalid] = {}
     asked = {(str(checks.prefix(each["destination"])), str(checks.ip(each["nexthop"]))) for each in rows}
     # Next hops that can share the load have priority.
     for destination, hop in sorted(asked, key=lambda each: (_is_alone(each[1], links), each)):
@@ -40,7 +44,7 @@ def routes_of(rows: Iterable[Row], links: Links) -> Routes:
             elif len(hops) == MAX_ROUTES:
                 raise Invalid(f"a router has at most {MAX_ROUTES} routes: remove some")
         except Invalid as error:
-            left_out[destination, hop] = str(error)
+            left_out[destination, hop] = error
         else:
             hops.setdefault(destination, []).append(hop)
     return Routes(frozenset(StaticRoute(to, tuple(each)) for to, each in hops.items()), left_out)
@@ -59,7 +63,7 @@ def _check_hop(destination: str, hop: str, links: Links) -> None:
     if link is None:
         raise Invalid(f"the router is on no subnet with {hop}: remove the route")
     if prefix in links.inside or (prefix in links.outside and link in links.outside):
-        raise Invalid(f"the router is on {prefix} itself: choose another prefix, or a longer one")
+        raise Shadowed(f"the router is on {prefix} itself: choose another prefix, or a longer one")
     ends = (link.network_address, link.broadcast_address) if link.version == 4 and link.prefixlen < 31 else ()
     if hop in links.own or address in ends:
         raise Invalid(f"{hop} is not the address of a neighbour: choose another next hop")
