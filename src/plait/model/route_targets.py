@@ -15,6 +15,8 @@ ANNOUNCES_ALL = f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS}"
 
 It looks like a private target, which reflectors pass on, and which no router or older agent imports.
 """
+RETURNED = f"{_PRIVATE_AS}:{_PRIVATE_NUMBERS + 1}"
+"""On a type 2 route: its port came with its host's boot, so it ranks below other routes of its address."""
 
 
 def private_target(id: str) -> str:

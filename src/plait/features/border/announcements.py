@@ -29,7 +29,7 @@ from plait.features.border.view import (
 from plait.flows.pipeline import Table
 from plait.flows.punt import Punt
 from plait.flows.registers import NETWORK
-from plait.model.route_targets import has_private_target
+from plait.model.route_targets import RETURNED, has_private_target
 from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -87,11 +87,19 @@ class BorderAnnouncements(Part):
 
     def _pass_inward(self, punted: Punted) -> None:
         try:
-            address = decode_announcement(punted.frame).address
+            announced = decode_announcement(punted.frame)
         except MalformedMessage:
             return  # The switch can't tell an ordinary request from an announcement.
         lens, network = Lens(self._engine.view), network_with_vni(self._engine.view, punted.vni)
         if network is None or punted.table != Table.BORDER:
+            return
+        address = announced.address
+        owner = foreign_owner(lens, network.id, address)
+        if (
+            owner is not None
+            and owner.mac != announced.mac
+            and announced.mac in _returned(lens, network.id, address)
+        ):
             return
         if any(span(subnet.prefix).covers(span(address)) for subnet in lens.subnets(network.id)):
             self._send_inward(punted.frame, lens.ofports_on(network.id))
@@ -140,7 +148,9 @@ class BorderAnnouncements(Part):
             if (owner := foreign_owner(lens, id, address)) is None:
                 continue
             mac = owner.mac
-            if self._last_macs.pop(place, mac) != mac and (network := lens.network(id)) is not None:
+            # A returned port may have announced itself before its route came.
+            is_stale = self._last_macs.pop(place, mac) != mac or bool(_returned(lens, id, address) - {mac})
+            if is_stale and (network := lens.network(id)) is not None:
                 as_foreign = NETWORK.set(network.vni) + resubmit(Table.BORDER)
                 self._queue(encode_announcement(Announcement(mac, address)), as_foreign)
             self._remember(place, mac)
@@ -153,3 +163,8 @@ class BorderAnnouncements(Part):
     def _queue(self, frame: bytes, actions: bytes) -> None:
         self._packets.append((frame, actions))
         self._wake.set()
+
+
+def _returned(lens: Lens, network: str, address: str) -> set[str]:
+    """Return the MACs of the foreign ports with an address that came with their hosts' boot."""
+    return {machine.mac for machine in foreign_holders(lens, network, address) if RETURNED in machine.targets}

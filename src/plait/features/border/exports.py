@@ -3,12 +3,13 @@
 They have only MACs and addresses: names and security groups stay inside the cluster.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from plait.features.border.moves import outranking_sequence
 from plait.features.border.view import OwnAddress, own_addresses, stretching_routers
+from plait.model.entities import Port
 from plait.model.flooding import REQUESTS
-from plait.model.route_targets import ANNOUNCES_ALL
+from plait.model.route_targets import ANNOUNCES_ALL, RETURNED
 from plait.model.routers import router_mac
 from plait.model.view.lens import Lens
 from plait.model.view.records import ResolvedEndpoint
@@ -17,9 +18,17 @@ from plait.reach.evpn.routes import Distinguishers, FloodRoute, MacRoute, Prefix
 
 
 def own_routes(
-    view: View, networks: Mapping[str, Segment], vtep: str, distinguishers: Distinguishers
+    view: View,
+    networks: Mapping[str, Segment],
+    vtep: str,
+    distinguishers: Distinguishers,
+    *,
+    returned_in: Callable[[str], Collection[str]] = lambda network: (),
 ) -> Iterator[Route]:
-    """Yield the routes of the networks that are shared, or whose routers are."""
+    """Yield the routes of the networks that are shared, or whose routers are.
+
+    `returned_in` returns the MACs of a network that came with the boot (`moves.py`, rule 4).
+    """
     for id, segment in networks.items():
         if not (segment.is_open or segment.routed):
             continue
@@ -28,10 +37,13 @@ def own_routes(
             rd, vni, targets = distinguishers.of(segment.vni), segment.vni, segment.exports
             marks = frozenset(() if _needs_requests(view, id) else (ANNOUNCES_ALL,))
             yield FloodRoute(rd=rd, vni=vni, vtep=vtep, targets=targets | marks)
-            sequences = _sequences(Lens(view), id, addresses)
+            returned = returned_in(id)
+            sequences = _sequences(view, id, addresses, returned)
             for _, mac, ip, _ in addresses:
-                sequence = sequences[mac]
-                yield MacRoute(rd=rd, vni=vni, vtep=vtep, targets=targets, mac=mac, ip=ip, sequence=sequence)
+                own = targets | {RETURNED} if mac in returned else targets
+                yield MacRoute(
+                    rd=rd, vni=vni, vtep=vtep, targets=own, mac=mac, ip=ip, sequence=sequences[mac]
+                )
         for subnet in segment.routed:
             for prefix in {prefix for own in addresses if own.ip for prefix in subnet.prefixes(own.ip)}:
                 yield PrefixRoute(
@@ -55,9 +67,14 @@ def _needs_requests(view: View, network: str) -> bool:
     )
 
 
-def _sequences(lens: Lens, network: str, addresses: Iterable[OwnAddress]) -> dict[str, int]:
+def _sequences(
+    view: View, network: str, addresses: Iterable[OwnAddress], returned: Collection[str]
+) -> dict[str, int]:
     """Return one sequence for each MAC, because GoBGP refuses a route below another one of its MAC."""
     sequences: dict[str, int] = {}
+    lens, ports = Lens(view), (view.get(Port, id) for id in view.members("plugged in", network))
+    yielding = {ip for port in ports if port is not None and port.mac in returned for ip in port.ips}
     for _, mac, ip, sequence in addresses:
-        sequences[mac] = max(sequences.get(mac, 0), sequence, outranking_sequence(lens, network, ip))
+        outranking = 0 if ip in yielding else outranking_sequence(lens, network, ip)
+        sequences[mac] = max(sequences.get(mac, 0), sequence, outranking)
     return sequences

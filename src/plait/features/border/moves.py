@@ -4,6 +4,8 @@ Rule 1: a new route outranks those of other clusters for its address, by its MAC
 host follows a move at once, even while it still has the routes of a host that has died.
 Rule 2: a port gives up a virtual IP or a learned address to another cluster's route that outranks its own.
 Rule 3: every other address stays with its port. It is a duplicate once it has outlasted any move.
+Rule 4: a port that comes with its host's boot may have been replaced meanwhile. Its routes are marked as
+`RETURNED`, and rank last, until the host has heard its neighbours and none has an address of the port.
 
 A rack's machine is never outranked, because its leaf would give the address up.
 """
@@ -11,17 +13,20 @@ A rack's machine is never outranked, because its leaf would give the address up.
 from collections.abc import Callable, Iterable, Iterator
 
 from plait.features.border.model import HOLD_S
-from plait.features.border.view import foreign_holders
+from plait.features.border.view import foreign_holders, foreign_vteps
 from plait.model.border import ForeignMac
+from plait.model.entities import Port
 from plait.model.faults import Fault
 from plait.model.flooding import REQUESTS
-from plait.model.route_targets import has_private_target
+from plait.model.route_targets import RETURNED, has_private_target
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Claim, LearnedAddresses, ResolvedEndpoint
 from plait.model.view.view import View
 
 MOVE_S = HOLD_S + 6
 """The time for which a moved address may still have its former route: a dead host's ends with its session."""
+BOOT_S = 120
+"""The time after a boot in which a new port counts as one that has returned."""
 
 
 def foreign_owner(lens: Lens, network: str, address: str) -> ForeignMac | None:
@@ -29,8 +34,28 @@ def foreign_owner(lens: Lens, network: str, address: str) -> ForeignMac | None:
     return min(foreign_holders(lens, network, address), key=_rank, default=None)
 
 
-def _rank(machine: ForeignMac) -> tuple[int, str]:
-    return -machine.sequence, machine.mac
+def _rank(machine: ForeignMac) -> tuple[bool, int, str]:
+    return RETURNED in machine.targets, -machine.sequence, machine.mac
+
+
+def returned_macs(
+    view: View, network: str, is_marked: Callable[[str], bool | None], *, uptime_s: float, is_complete: bool
+) -> set[str]:
+    """Return the MACs of rule 4 in a network.
+
+    `is_marked` returns whether this host's routes of a MAC have the mark, or None if there are none.
+    `is_complete`: whether all neighbours have sent their routes.
+    """
+    lens, macs = Lens(view), set()
+    has_heard = is_complete and any(foreign_vteps(lens, network))
+    for id in view.members("plugged in", network):
+        if (port := view.get(Port, id)) is None:
+            continue
+        marked = is_marked(port.mac)
+        may_be_replaced = uptime_s < BOOT_S if marked is None else marked
+        if may_be_replaced and (not has_heard or any(foreign_holders(lens, network, ip) for ip in port.ips)):
+            macs.add(port.mac)
+    return macs
 
 
 def outranking_sequence(lens: Lens, network: str, address: str) -> int:
@@ -55,7 +80,8 @@ def given_up(view: View, sequence_of: Callable[[str, str], int | None]) -> Itera
         if endpoint is None:
             return False
         mac = endpoint.mac_of(address)
-        rival = min(map(_rank, _in_clusters(lens, endpoint.network, address)), default=None)
+        rivals = _in_clusters(lens, endpoint.network, address)
+        rival = min(((-machine.sequence, machine.mac) for machine in rivals), default=None)
         sequence = None if rival is None else sequence_of(mac, address)
         return rival is not None and sequence is not None and rival < (-sequence, mac)
 

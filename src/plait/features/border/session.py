@@ -6,6 +6,7 @@ from time import monotonic
 
 from msgspec.structs import replace
 
+from plait.model.route_targets import RETURNED
 from plait.reach.evpn.codec import EVPN, Withdrawal, decode, encode, withdrawal_of
 from plait.reach.evpn.gobgp import END_OF_INIT, NAMELESS, Gobgp
 from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
@@ -138,8 +139,16 @@ class Session:
 
     def sequence_of(self, mac: str, address: str) -> int | None:
         """Return the highest sequence of this host's routes of a MAC; None unless one has the address."""
-        own = [route for route in self.table.of_mac(mac) if self.senders[route.key] in NAMELESS]
+        own = self._own_routes(mac)
         return max(route.sequence for route in own) if any(route.ip == address for route in own) else None
+
+    def is_marked(self, mac: str) -> bool | None:
+        """Return whether this host announces a MAC as `RETURNED`; None if it does not announce it."""
+        own = self._own_routes(mac)
+        return any(RETURNED in route.targets for route in own) if own else None
+
+    def _own_routes(self, mac: str) -> list[MacRoute]:
+        return [route for route in self.table.of_mac(mac) if self.senders[route.key] in NAMELESS]
 
     def _outranking(self, route: Route) -> Route:
         if not isinstance(route, MacRoute):

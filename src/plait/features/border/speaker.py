@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
 from itertools import islice
-from time import monotonic, process_time
+from time import CLOCK_BOOTTIME, clock_gettime, monotonic, process_time
 from typing import Any
 
 from plait.agent.api.calls import NotNow
@@ -22,7 +22,7 @@ from plait.features.border.daemon import Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
 from plait.features.border.imports import Imports, Scope, Underlay
 from plait.features.border.model import HOLD_S, BgpNeighbour
-from plait.features.border.moves import LastingDuplicates, given_up
+from plait.features.border.moves import LastingDuplicates, given_up, returned_macs
 from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
@@ -30,7 +30,7 @@ from plait.model.border import ForeignPrefix
 from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
-from plait.model.route_targets import excess_targets, private_target
+from plait.model.route_targets import RETURNED, excess_targets, private_target
 from plait.model.routers import Router
 from plait.net.source_address import source_towards
 from plait.net.threads import to_its_end
@@ -194,10 +194,20 @@ class Speaker:
             began = process_time()
             self._import_routes(session)
             networks = self._imports.scope.networks
-            routes = [*own_routes(self._engine.view, networks, self._vtep, session.distinguishers)]
+            view, uptime_s = self._engine.view, clock_gettime(CLOCK_BOOTTIME)
+            returned = partial(
+                returned_macs,
+                view,
+                is_marked=session.is_marked,
+                uptime_s=uptime_s,
+                is_complete=session.is_complete,
+            )
+            routes = [*own_routes(view, networks, self._vtep, session.distinguishers, returned_in=returned)]
             pause_s = _LEAST_PAUSE_S + _PAUSE_PER_WORK * (process_time() - began)
             new = [
-                route for route in await session.announce(routes) if isinstance(route, MacRoute) and route.ip
+                route
+                for route in await session.announce(routes)
+                if isinstance(route, MacRoute) and route.ip and RETURNED not in route.targets
             ]
             for vni in {route.vni for route in new}:
                 addresses = {route.ip for route in new if route.vni == vni}

@@ -10,14 +10,17 @@ from tests.trace.scenes.scene import ME, known
 from tests.trace.test_border import INSIDE, OPEN, PORT, SHARED, TARGETS, put, view_with
 
 from plait.agent.engine import Engine
+from plait.agent.evpn_segments import network_segments
 from plait.features.border import faults
 from plait.features.border.announcements import BorderAnnouncements
+from plait.features.border.exports import own_routes
 from plait.features.border.model import HOLD_S
-from plait.features.border.moves import MOVE_S, LastingDuplicates, given_up
+from plait.features.border.moves import BOOT_S, MOVE_S, LastingDuplicates, given_up, returned_macs
 from plait.model.border import ForeignMac, ForeignVtep
-from plait.model.entities import AddressPair, Port
-from plait.model.route_targets import ANNOUNCES_ALL, private_target
+from plait.model.entities import AddressPair, Network, Port
+from plait.model.route_targets import ANNOUNCES_ALL, RETURNED, private_target
 from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
+from plait.reach.evpn.routes import Distinguishers, MacRoute
 from plait.wire.announcement import Announcement, decode_announcement
 from plait.wire.openflow.actions import output
 
@@ -131,3 +134,36 @@ def test_a_duplicate_is_reported_once_it_has_outlasted_a_dead_host_s_routes() ->
     assert duplicates.deadline is None
     assert duplicates.filter([], 100) == duplicates.filter(found, 101) == []
     assert LastingDuplicates().filter(found, 0) == found, "a restart hides none"
+
+
+@pytest.mark.parametrize("mac", ["02:aa:00:00:00:01", "02:cc:00:00:00:01"])
+@pytest.mark.parametrize("sequence", [0, 1])
+async def test_a_third_host_stays_with_the_replacement_of_a_returned_port(host: Host, mac, sequence) -> None:
+    returned = replace(THEIRS, mac=mac, vtep="192.0.2.61", targets=(*OF_CLUSTER, RETURNED), sequence=sequence)
+    await host.after(*put(THEIRS))
+    assert [mac for mac, _ in await host.after(*put(returned))] == [THEIRS.mac]
+    assert [mac for mac, _ in await host.after(Change(ForeignMac, THEIRS.id, None))] == [returned.mac]
+
+
+@pytest.mark.parametrize(
+    ("marked", "uptime_s", "is_complete", "has_rival", "expected"),
+    [
+        (None, 20, False, False, (True, 0)),
+        (None, 20, True, True, (True, 0)),
+        (True, BOOT_S, True, True, (True, 0)),
+        (True, 20, True, False, (False, 0)),
+        (None, BOOT_S, True, True, (False, 1)),
+        (False, 20, True, True, (False, 1)),
+    ],
+)
+def test_a_port_that_comes_with_the_boot_outranks_nothing(
+    marked, uptime_s, is_complete, has_rival, expected
+) -> None:
+    foreign = put(ForeignVtep("web", OTHER, targets=OF_CLUSTER), *[THEIRS] * has_rival)
+    view = view_with(*OPEN, *SHARED, *known(MOVER), *foreign)
+    macs = returned_macs(view, "web", lambda mac: marked, uptime_s=uptime_s, is_complete=is_complete)
+    segments = network_segments(view, view.all(Network), derives=lambda network: False)
+    completed = {id: segment.completed(65000) for id, segment in segments.items()}
+    routes = own_routes(view, completed, "192.0.2.1", Distinguishers("192.0.2.1"), returned_in=lambda _: macs)
+    own = (route for route in routes if isinstance(route, MacRoute) and route.mac == MOVER.mac)
+    assert {(RETURNED in route.targets, route.sequence) for route in own} == {expected}
