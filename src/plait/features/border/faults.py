@@ -263,9 +263,10 @@ def duplicates(view: View) -> Iterator[Fault]:
             else:
                 rival = view.get(ForeignMac, f"{network.id}/{own.mac}")
             if rival is not None and not rival.is_withdrawn:
-                yield DUPLICATE(
+                fault = DUPLICATE(
                     address=own.ip or own.mac, owner=own.owner, network=network.name, vtep=rival.vtep
                 )
+                yield fault if own.ip else fault.with_remedy("give one of the two another MAC")
 
 
 def hidden_gateways(view: View) -> Iterator[Fault]:

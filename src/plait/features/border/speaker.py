@@ -13,6 +13,8 @@ from itertools import islice
 from time import CLOCK_BOOTTIME, clock_gettime, monotonic, process_time
 from typing import Any
 
+import structlog
+
 from plait.agent.api.calls import NotNow
 from plait.agent.driver import Driver
 from plait.agent.evpn_segments import network_segments, open_by_derived_target
@@ -44,6 +46,8 @@ from plait.store import keys
 from plait.store.follow import Changes, Full, follow
 from plait.store.kinds import object_at
 from plait.tasks import next_tick, until_one_ends, wait_until
+
+log = structlog.get_logger("plait.border")
 
 MAX_LISTED = 2000
 """The routes of each neighbour that `plait bgp routes` reads beside the imported ones."""
@@ -137,6 +141,9 @@ class Speaker:
             up = await session.established()
             for address in up - was_up:
                 self._daemon.endings.pop(address, None)
+                log.info("BGP session is up", neighbor=address)
+            for address in was_up - up:
+                log.warning("BGP session is down", neighbor=address)
             was_up = up
             self._on_sessions(bool(up))
             # GoBGP reloads in the background, so it may still list the session of a replaced setting.

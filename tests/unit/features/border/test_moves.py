@@ -167,3 +167,8 @@ def test_a_port_that_comes_with_the_boot_outranks_nothing(
     routes = own_routes(view, completed, "192.0.2.1", Distinguishers("192.0.2.1"), returned_in=lambda _: macs)
     own = (route for route in routes if isinstance(route, MacRoute) and route.mac == MOVER.mac)
     assert {(RETURNED in route.targets, route.sequence) for route in own} == {expected}
+
+
+def test_the_remedy_for_a_duplicate_mac_names_no_pool() -> None:
+    view = view_with(*OPEN, *SHARED, *known(MOVER), *put(replace(THEIRS, mac=MOVER.mac, ips=())))
+    assert [fault.remedy for fault in faults.duplicates(view)] == ["give one of the two another MAC"]

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from plait.agent.engine import Engine
 from plait.features.border import speaker
@@ -79,3 +80,12 @@ async def test_the_session_of_a_replaced_as_does_not_count(host: Host) -> None:
 
 async def test_a_neighbour_s_new_list_of_hosts_raises_no_alarm(host: Host) -> None:
     assert await host.declare(replace(FIRST, hosts=("h1",))) == await host.check() == set()
+
+
+async def test_each_change_of_a_session_is_logged_once(host: Host) -> None:
+    with capture_logs() as logs:
+        for established in (set(), set(), {FIRST.address}, {FIRST.address}):
+            host.established = established
+            await host.check()
+    events = [entry["event"] for entry in logs if "neighbor" in entry]
+    assert events == ["BGP session is down", "BGP session is up"]
