@@ -188,6 +188,21 @@ async def test_a_container_starts_while_the_switch_is_silent_unless_it_could_be_
 
 
 @on_host
+async def test_a_container_starts_in_a_disabled_network_and_the_switch_is_not_blamed(host, docker):
+    await run(docker, "first")
+    await host.intent.networks.set("back", enabled=False)
+    await asyncio.sleep(1)
+    plain = await run(docker, "plain", published=80)
+    jailed = await run(docker, "jailed", {"plait.groups": "jail"})
+    assert (plain.state, jailed.state) == ("running", "running")
+    assert "switch" not in host.status()
+    await host.intent.networks.set("back", enabled=True)
+    await asyncio.sleep(30)
+    await host.check_settled()
+    assert host.status() == "ok"
+
+
+@on_host
 @pytest.mark.ci
 async def test_a_port_that_an_operator_has_unpublished_is_reported_and_stays_closed(host, docker):
     await run(docker, "web", networks=("back", "front"), published=80)

@@ -161,7 +161,8 @@ class Attachments(Part):
     async def finish(self, key: str, port: Port, *, needs_switch: bool = True) -> Attached:
         """Wait until the endpoint of `begin` is up. Raises NotUp; then nothing is left.
 
-        Unless it `needs_switch`, a silent switch leaves the endpoint `unconfirmed` and cut off.
+        Unless it `needs_switch`, a silent switch leaves the endpoint `unconfirmed` and cut off. In a
+        disabled network it stays, and comes up when that is enabled.
         """
         device, timeout_s = self.device_of(key), None if needs_switch else CONFIRMED_WITHIN_S
         async with self._alone(device), self._whole(key, device):
@@ -289,6 +290,8 @@ class Attachments(Part):
             self.unconfirmed.add(port.id)
             self.containers.queue.add(port.id, self._await_switch)
             return attached
+        if status.state is PortState.DOWN and wanted is None:
+            return attached  # Its network is disabled.
         if status.state is not PortState.UP:
             raise NotUp(f"port {port.name!r} can't be used", status.reason)
         if self._site.host_uplink is not None and network is not None and network.is_host_routed:
@@ -305,6 +308,8 @@ class Attachments(Part):
         if own.records.port(port.id) is None:
             raise NotUp(own.lost.get(port.id, f"port {port.name!r} was deleted"), "start the container again")
         status = await reporting.in_force(port)
+        if status.state is PortState.DOWN:
+            return status
         with suppress(TimeoutError):
             async with asyncio.timeout(_MEETS_WITHIN_S):
                 return await reporting.decided(port) if is_stored else status

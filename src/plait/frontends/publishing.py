@@ -18,7 +18,7 @@ from plait.intent.lookup.names import network_names
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import load_external
 from plait.intent.lookup.uses import uses_of
-from plait.model.entities import Port
+from plait.model.entities import Network, Port
 from plait.model.external import Publication
 from plait.model.host_uplink import is_host_uplink
 
@@ -45,7 +45,8 @@ async def publish_here(
 ) -> None:
     """Publish all of these ports at this host, or none; on the host uplink, wait until they are in force.
 
-    Nothing is awaited for a port that is not up yet. Raises IntentError, Invalid, StoreError.
+    Nothing is awaited for a port that is not up yet, or in a disabled network.
+    Raises IntentError, Invalid, StoreError.
     """
     if not numbers:
         return
@@ -70,8 +71,9 @@ async def publish_here(
         lambda intent: intent.published.publish_all(wanted, network=external, port=port.id, host=port.host)
     )
     ids = [publication.id for publication in made]
+    inside = site.engine.view.get(Network, port.network)
     try:
-        if uplink is not None and is_up:
+        if uplink is not None and is_up and (inside is None or inside.enabled):
             await uplink.in_force(ids)
         await site.own.shared()
     except BaseException:

@@ -20,7 +20,7 @@ from plait.agent.report.own_records import OwnRecords
 from plait.agent.report.port_state import PortEvaluator, PortVerdict
 from plait.model import codec
 from plait.model.checks import Invalid
-from plait.model.entities import Endpoint, Port, PortState, PortStatus
+from plait.model.entities import Endpoint, Network, Port, PortState, PortStatus
 from plait.model.view.announced import with_backends
 from plait.model.view.records import Key
 from plait.reach.api import Reach, ReachUnavailable
@@ -109,12 +109,17 @@ class Reporting(ConnectionPart):
         self._judge_again(ports)
 
     async def in_force(self, port: Port) -> PortStatus:
-        """Return a port's status once the switch has it with its groups, or once it can't come up."""
+        """Return a port's status once the switch has it with its groups, or once it can't come up.
+
+        It is DOWN only if the port's network is disabled.
+        """
         while True:
             known = self._engine.view.get(Port, port.id)
             if known is not None and {*port.groups, *port.ips} <= {*known.groups, *known.ips}:
                 verdict = self._judge.judge_all([port.id])[port.id]
-                if verdict and verdict.status and verdict.status.state is not PortState.DOWN:
+                network = self._engine.view.get(Network, known.network)
+                is_disabled = network is not None and not network.enabled
+                if verdict and verdict.status and (is_disabled or verdict.status.state is not PortState.DOWN):
                     return verdict.status
             self._progress.clear()
             await self._progress.wait()
