@@ -131,6 +131,8 @@ class Printer:
             shown.insert(shown.index("name") + 1, "title")
         if self.form == "wide":
             shown += columns.wide
+        else:
+            shown += (each for each in columns.if_off if any(row.get(each) is False for row in rows))
         return table(rows, shown, width=self._width and self._width - len(indent), spare=columns.spare)
 
 

@@ -140,7 +140,7 @@ class FaultyPort(NamedTuple):
 class BoundPorts:
     """The ports that have a host. `counts` and `faulty` are by host, `hosts` and `up` by port id.
 
-    `notices`: the ports whose machines are shut off.
+    `notices`: the ports whose machines are shut off, and the disabled networks that have ports here.
     """
 
     counts: dict[str, Counter[str]] = field(default_factory=dict)
@@ -165,7 +165,7 @@ async def bound_ports(store: Store) -> BoundPorts:
         else:
             not_up.append((host, decode(Port, item.value), status))
     networks = await read_all(store, list({keys.network(port.network) for _, port, _ in not_up}))
-    disabled = {network.id for network in readable(Network, networks) if not network.enabled}
+    disabled = {network.id: network for network in readable(Network, networks) if not network.enabled}
     shut_off = {port.id for _, port, status in not_up if status and status.reason.startswith(NO_INTERFACE)}
     for host, port, status in not_up:
         is_disabled = not port.enabled or port.network in disabled
@@ -177,7 +177,15 @@ async def bound_ports(store: Store) -> BoundPorts:
             ports.notices.append(replace(faulty.problem, is_notice=True))
         else:
             ports.faulty.setdefault(host, []).append(faulty)
+    cut_off = Counter(port.network for _, port, _ in not_up)
+    ports.notices += (_disabled_notice(disabled[id], cut_off[id]) for id in sorted(disabled))
     return ports
+
+
+def _disabled_notice(network: Network, ports: int) -> Problem:
+    project = "" if network.project == DEFAULT_PROJECT else f" --project {network.project}"
+    fault = fault_kinds.NETWORK_DISABLED(ports=counted(ports, "port"), network=network.name, options=project)
+    return fault.of(Network.kind, network.name, network.project)
 
 
 def _current_status(reported: Item | None, port: Item) -> PortStatus | None:

@@ -682,6 +682,11 @@ SERVICE_DEAD = FaultKind(
     "service-dead", "no living backend, {count} dead ({reason})", _SHOW, explained_by=_CAUSES
 )
 SERVICE_UNREADY = FaultKind("service-unready", "no living backend, all are draining or not ready", _SHOW)
+NETWORK_DISABLED = _notice(
+    "network-disabled",
+    "it is disabled, with {ports} down",
+    "enable it with 'plait network set {network} --enabled{options}'",
+)
 SUBNET_NEARLY_FULL = _notice(
     "subnet-nearly-full",
     "{used} of {size} addresses are in use by {holders}",

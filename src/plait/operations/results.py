@@ -28,6 +28,8 @@ class Columns(NamedTuple):
     """Left out, in this order, until the table fits the terminal."""
     roomy: Sequence[str] = ()
     """Left out whenever the table has to fit a terminal."""
+    if_off: Sequence[str] = ()
+    """Those of `wide` that are also shown if a row is false there."""
 
 
 class Headline(NamedTuple):

@@ -132,6 +132,19 @@ def test_a_port_that_is_down_is_a_problem_unless_it_is_disabled(world) -> None:
     assert problems(world) == []
 
 
+def test_a_disabled_network_with_ports_is_a_notice_and_shows_in_its_list(world) -> None:
+    network = port_of(world, "a").network
+    assert "ENABLED" not in world.ok("network", "list").out
+    world.ok("network", "set", network, "--disabled")
+    down = PortStatus(port=port_of(world, "a").id, host="h1", state=PortState.DOWN, reason="disabled")
+    world.put(Put(keys.status("h1", down.port), encode(down)))
+    (notice,) = world("status", "-o", "json").json["notices"]
+    assert "it is disabled, with 1 port down" in notice
+    assert "ENABLED" in world.ok("network", "list").out
+    world.ok(*notice.split("'")[1].split()[1:])
+    assert world("status", "-o", "json").json["notices"] == []
+
+
 def test_a_published_port_is_a_problem_until_a_host_has_an_address_for_it(world) -> None:
     address = publish(world)
     assert problems(world) == [("published", "8080/tcp", "error")]

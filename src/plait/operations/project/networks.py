@@ -24,6 +24,7 @@ LIST = ListOf(
         ("name", "id", "vni", "transport", "mtu", "subnets"),
         if_any=("external", "vlan", "other_segments"),
         wide=("internal", "reach", "enabled", "qos"),
+        if_off=("enabled",),
         spare=("id", "transport", "vni"),
     ),
     filters={"address": ("subnets",)},
