@@ -194,3 +194,11 @@ def test_both_remedies_for_a_network_with_a_router_work_and_connect_warns_until_
     plait.ok("router", "peer", "add", "left", "right")
     plait.ok("router", "peer", "add", "right", "left")
     assert not plait.ok("connect", "left", "all-right").err
+
+
+def test_the_printed_command_takes_a_router_off_a_network_that_is_to_be_deleted(plait):
+    plait.ok("network", "create", "lan", "--subnet", "10.8.0.0/24", "--subnet", "fd00:8::/64")
+    plait.ok("router", "create", "out")
+    plait.ok("router", "interface", "add", "out", "--network", "lan")
+    plait.ok(*plait("network", "delete", "lan").err.split("'")[-2].split()[1:])
+    plait.ok("network", "delete", "lan", "--force")

@@ -21,7 +21,7 @@ from plait.features.border.view import (
 from plait.intent.lookup.additions import own_router
 from plait.model.border import ForeignMac, ForeignPrefix
 from plait.model.containers import Egress, egress_of, takes_default_route
-from plait.model.entities import LiveHost, Network, Port, Subnet
+from plait.model.entities import DEFAULT_PROJECT, LiveHost, Network, Port, Subnet
 from plait.model.faults import Fault, FaultKind
 from plait.model.host_address import resolver_of
 from plait.model.ipv6_mtu import MIN_MTU_BYTES
@@ -242,9 +242,22 @@ def refused_routes(refusals: "Iterable[Refusal]", owners: Mapping[str, Network |
             by_vrf[id, vni] = OTHER_VRF(router=owner.name, vni=vni, own=owner.vni, target=targets[0])
             continue
         fault = REFUSED_ROUTE(vtep=vtep, segment=f"{owner.kind} {owner.name!r}", reason=reason)
-        remedy = f"add its target, or '{wildcard}' for all leaves"
-        by_vtep[id, vtep] = fault.with_remedy(remedy) if wildcard else fault
+        if wildcard:
+            fault = fault.with_remedy(f"add its target, or '{wildcard}' for all leaves")
+        elif vni:
+            fault = fault.with_remedy(_vni_remedy(owner, vni))
+        by_vtep[id, vtep] = fault
     yield from (*by_vtep.values(), *by_vrf.values())
+
+
+def _vni_remedy(owner: Network | Router, vni: int) -> str:
+    """No command changes a VNI."""
+    first = "remove its containers, " if isinstance(owner, Network) else ""
+    project = "" if owner.project == DEFAULT_PROJECT else f" --project {owner.project}"
+    return (
+        f"give the other side VNI {owner.vni}; or {first}run 'plait {owner.kind} delete {owner.name} "
+        f"--force{project}', and create and share it again with '--vni {vni}'"
+    )
 
 
 def _are_of_other_vrf(imported: Iterable[str], router: Router) -> bool:

@@ -12,6 +12,7 @@ from plait.intent.commit.transactions import Failed, Plan, born, carry_out, gone
 from plait.intent.errors import IntentError, InUse, some
 from plait.intent.external.snat_addresses import leave_network
 from plait.intent.lookup import listing, names
+from plait.intent.lookup.additions import own_router
 from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
 from plait.intent.lookup.route_targets import check_targets
@@ -38,6 +39,7 @@ from plait.model.entities import (
 )
 from plait.model.external import Publication
 from plait.model.numbers import Space
+from plait.model.routers import RouterInterface
 from plait.model.segments import place_of
 from plait.store import keys, screened
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
@@ -280,13 +282,24 @@ class Networks(NamedObjects[Network]):
         if network.is_internal:
             await self._refuse_joined(network)
 
-    async def _refuse_joined(self, network: Network) -> None:
+    async def _refuse_joined(self, network: Network, *, is_deletion: bool = False) -> None:
         """Raises InUse if a router is on the network."""
-        if called := [each.name for each in await listing.routers_on(self.store, network.id)]:
+        if not (routers := await listing.routers_on(self.store, network.id)):
+            return
+        called = [router.name for router in routers]
+        problem = f"network {network.name!r} is joined to {some('router', called)}"
+        docked = await self.store.snapshot(keys.docked.prefix(network.id))
+        if is_deletion and docked.items and own_router(network) in called:
             raise InUse(
-                f"network {network.name!r} is joined to {some('router', called)}",
-                "run 'plait router interface remove ROUTER SUBNET' first",
+                problem, "first remove its containers and engine networks, as 'docker compose down' does"
             )
+        if is_deletion and network.is_kept:
+            raise InUse(
+                problem, "add --force, which also deletes its ports and subnets, and takes routers off"
+            )
+        interfaces = await read_below(self.store, RouterInterface, keys.router_on_network.prefix(network.id))
+        subnets = " ".join(each.subnet for each in interfaces if each.router == routers[0].id)
+        raise InUse(problem, f"run 'plait router interface remove {called[0]} {subnets}' first")
 
     async def _unused_outside(self, network: Network) -> tuple[Compare, ...]:
         """Return compares that hold while an external network has no egress or ingress. Raises InUse."""
@@ -315,7 +328,7 @@ class Networks(NamedObjects[Network]):
 
     async def _emptied(self, network: Network, *, cascade: bool) -> Revision:
         """A revision at which the network had neither ports nor subnets."""
-        await self._refuse_joined(network)
+        await self._refuse_joined(network, is_deletion=True)
         services = await self.store.snapshot(keys.service_on_network.prefix(network.id))
         if services.items and not cascade:
             raise _not_empty(

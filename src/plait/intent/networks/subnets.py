@@ -151,7 +151,7 @@ class Subnets(NamedObjects[Subnet]):
                 router = await self._router_of(interface)
                 raise InUse(
                     f"subnet {subnet.prefix} is joined to {router}",
-                    f"run 'plait router interface remove ROUTER {subnet.prefix}' first",
+                    f"run 'plait router interface remove {interface.router} {subnet.prefix}' first",
                 )
             await refuse_docked(self.store, subnet)
             claims = await self.store.snapshot(keys.address.prefix(subnet.id))
@@ -192,7 +192,7 @@ class Subnets(NamedObjects[Subnet]):
             router = await self._router_of(at)
             raise InUse(
                 f"{router} has the gateway {before.gateway} of subnet {before.prefix}",
-                f"run 'plait router interface remove ROUTER {before.prefix}' first",
+                f"run 'plait router interface remove {at.router} {before.prefix}' first",
             )
         is_routers = any(each.address == after.gateway for each in interfaces)
         if after.gateway is None or after.has_gateway_port or is_routers:

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from plait.features.border import faults
 from plait.features.border import imports as module
-from plait.features.border.imports import Imports, Scope, Underlay
+from plait.features.border.imports import Imports, Refusal, Scope, Underlay
 from plait.model.border import ForeignMac
 from plait.model.codec import encode
-from plait.model.entities import Endpoint, LiveHost
+from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.route_targets import private_target
 from plait.model.routers import Router
 from plait.reach.evpn.routes import FloodRoute, MacRoute, PrefixRoute, Route, Segment
@@ -190,3 +190,12 @@ def test_single_changes_give_the_records_of_the_whole_table(segment: Segment) ->
         imports.take_changes(is_complete=True)
         whole = imported(*filter(None, table.values()), segment=segment)
         assert (imports.records, imports.refusals) == (whole.records, whole.refusals)
+
+
+def test_the_remedy_for_another_vni_creates_the_network_again() -> None:
+    refusal = Refusal("n", "192.0.2.50", "its VNI is 100, not 4097", other_vni=100)
+    lan = Network(id="n", name="lan", project="default", vni=4097)
+    (fault,) = faults.refused_routes([refusal], {"n": lan})
+    assert (
+        "'plait network delete lan --force', and create and share it again with '--vni 100'" in fault.remedy
+    )
