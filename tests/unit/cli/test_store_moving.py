@@ -47,6 +47,7 @@ def test_no_rollback_replaces_a_dump_only_by_a_later_one_of_the_same_store(plait
     for number in range(9):  # The other store is further than the dump.
         plait.ok("group", "create", f"group{number}")
     refused(*dump, says="was emptied, restored or replaced")
+    refused(*dump, says="since that dump: rename the file if the store is right")
     assert file.read_text() == good
     plait.ok("store", "dump", str(file))
 

@@ -64,7 +64,8 @@ def dump(session: Session, file: str, refuses_rollback: bool) -> None:
     if earlier is not None and (reason := backup.rollback_from(earlier)):
         raise click.ClickException(
             f"{file!r} is kept, because the store {reason} since that dump: "
-            "load the file into an empty store, or rename it if the store is right"
+            "rename the file if the store is right, as after 'plait store load'; "
+            "otherwise load it into an empty store"
         )
     if file == "-":
         click.echo(dump_file.encode(backup), nl=False)
