@@ -31,6 +31,10 @@ class DaemonUnusable(PlaitError):
     """GoBGP can't be started."""
 
 
+class AddressMissing(DaemonUnusable):
+    """No device has the address for GoBGP. `port.py` reports that."""
+
+
 class Daemon:
     """The GoBGP of the agent that listens at `agent_socket`. Calls block.
 
@@ -89,8 +93,9 @@ class Daemon:
         except OSError as error:
             reason, _ = sockets.refusal("tcp", BGP_PORT, error.errno or 0, address)
             problem = f"GoBGP can't listen at TCP port {BGP_PORT} of {address}, because {reason}"
-            is_missing = error.errno == errno.EADDRNOTAVAIL
-            raise DaemonUnusable(problem, "add that address" if is_missing else "free that port") from None
+            if error.errno == errno.EADDRNOTAVAIL:
+                raise AddressMissing(problem) from None
+            raise DaemonUnusable(problem, "free that port") from None
         self.folder.mkdir(mode=0o700)
         write_secret(self._config, json.dumps(config).encode())
         options = ["--config-type=json", f"--config-file={self._config}", f"--api-hosts={self.api}"]

@@ -1,6 +1,8 @@
 """The options of a host's border: its address, and the limit of its imported routes."""
 
+from contextlib import suppress
 from dataclasses import dataclass
+from ipaddress import ip_interface
 from typing import Annotated
 
 from plait.agent.options.option import ConfigError, FeatureOptions, Option
@@ -17,7 +19,8 @@ class BorderOptions(FeatureOptions):
         Option(
             "This host's address for its BGP sessions and for plain VXLAN to foreign machines. It can be on "
             "[a second NIC, a loopback or a VPN's device](../how-to/evpn.md#use-another-address), and may "
-            "appear after the agent has started. The reach plane `evpn` does not use it.",
+            "appear after the agent has started. The reach plane `evpn` does not use it. A prefix length "
+            "is ignored.",
             automatic="the underlay address",
         ),
     ] = None
@@ -36,10 +39,10 @@ class BorderOptions(FeatureOptions):
         if self.border_address is None:
             return
         try:
-            checks.ip(self.border_address, "option border_address")
+            address = _address_in(self.border_address)
         except checks.Invalid as error:
             raise ConfigError(error) from None
-        if not is_routable(self.border_address):
+        if not is_routable(address):
             raise ConfigError(
                 f"option border_address: other machines can't reach {self.border_address}",
                 "choose a unicast address that is neither link-local nor in 127.0.0.0/8",
@@ -48,7 +51,15 @@ class BorderOptions(FeatureOptions):
     @property
     def address(self) -> str | None:
         """`border_address` as BGP and the kernel write it."""
-        return self.border_address and str(checks.ip(self.border_address))
+        return self.border_address and _address_in(self.border_address)
+
+
+def _address_in(text: str) -> str:
+    """Return an address without the prefix length that `ip address` shows with it. Raises Invalid."""
+    with suppress(ValueError):
+        if "%" not in text:
+            return str(ip_interface(text).ip)
+    return str(checks.ip(text, "option border_address"))
 
 
 OPTIONS = BorderOptions

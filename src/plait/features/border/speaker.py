@@ -20,7 +20,7 @@ from plait.agent.driver import Driver
 from plait.agent.evpn_segments import network_segments, open_by_derived_target
 from plait.features.border import faults
 from plait.features.border.announcements import BorderAnnouncements
-from plait.features.border.daemon import Daemon, DaemonUnusable
+from plait.features.border.daemon import AddressMissing, Daemon, DaemonUnusable
 from plait.features.border.exports import own_routes
 from plait.features.border.imports import Imports, Scope, Underlay
 from plait.features.border.model import HOLD_S, BgpNeighbour
@@ -121,6 +121,9 @@ class Speaker:
                 await until_one_ends(
                     session.follow(self._changed.set), self._exchange(session), self._check_sessions(session)
                 )
+            except AddressMissing:
+                self._engine.faults.clear(_SESSIONS)
+                self._on_sessions(False)
             except (GobgpError, DaemonUnusable, OSError) as error:
                 self._engine.faults.set(_SESSIONS, faults.DAEMON.quoting(error))
                 self._on_sessions(False)

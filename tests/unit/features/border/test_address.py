@@ -13,13 +13,20 @@ from plait.model.view.view import View
 
 
 @pytest.mark.parametrize(
-    "text", ["", "wg0", "10.99.0.1/24", "10.99.0.256", "127.0.0.1", "0.0.0.0", "224.0.0.1", "fe80::1"]
+    "text",
+    ["", "wg0", "10.99.0.1/33", "127.0.0.1/8", "10.99.0.256", "127.0.0.1", "0.0.0.0", "224.0.0.1", "fe80::1"],
 )
 def test_the_option_refuses_an_address_that_no_neighbour_can_reach(text: str) -> None:
     with pytest.raises(ConfigError, match="option border_address") as refusal:
         BorderOptions(border_address=text).check()
     assert text in str(refusal.value)
     assert refusal.value.remedy
+
+
+def test_the_address_may_have_its_prefix_length() -> None:
+    options = BorderOptions(border_address="10.77.0.2/24")
+    options.check()
+    assert options.address == "10.77.0.2"
 
 
 def test_the_address_is_spelled_as_in_routes() -> None:

@@ -1,10 +1,12 @@
 """GoBGP's configuration and log. The labs of the border show their effect."""
 
+import errno
 import json
+from unittest.mock import Mock
 
 import pytest
 
-from plait.features.border.daemon import BgpNeighbour, configuration
+from plait.features.border.daemon import AddressMissing, BgpNeighbour, Daemon, configuration
 from plait.features.border.endings import endings_in
 from plait.features.border.faults import no_session
 
@@ -43,3 +45,10 @@ def test_the_fault_quotes_why_a_session_has_ended(entry, says):
     assert no_session(neighbour, endings.get(neighbour.address), vtep="", is_alone=True).problem.endswith(
         says
     )
+
+
+def test_a_missing_address_is_no_fault_of_gobgp(tmp_path, monkeypatch):
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    monkeypatch.setattr("plait.net.sockets.bound", Mock(side_effect=OSError(errno.EADDRNOTAVAIL, "")))
+    with pytest.raises(AddressMissing):
+        Daemon(tmp_path / "agent.sock")._start("10.77.0.11", {})
