@@ -62,12 +62,13 @@ START = "one more start"
 
 
 class CrowdedHost:
-    """A host with Docker and the containers `names`. `who` is `PLAIT` or `BRIDGE`."""
+    """A host with Docker and the containers `names`. `who` is `BRIDGE`, or a version of Plait."""
 
     def __init__(self, lab: Lab, who: str) -> None:
         self.lab, self.who, self.host = lab, who, lab.host("h1")
+        self.has_plait = who != BRIDGE
         self.names: list[str] = []
-        if who == PLAIT:
+        if self.has_plait:
             self.start_agent()
         else:
             self.host.switch.kill_vswitchd()
@@ -76,7 +77,7 @@ class CrowdedHost:
         self.engine.kill_dockerd(signal.SIGTERM)
         self.engine.inside("sh", "-c", START_CONTAINERD, "sh", str(self.host.directory))
         self.engine.start_dockerd(*DOCKERD)
-        if who == PLAIT:
+        if self.has_plait:
             create_network("web", SUBNET, self.engine)
         else:
             self.engine.docker("network", "create", SUBNET, "web")
@@ -162,7 +163,7 @@ class CrowdedHost:
 
     def settle(self) -> None:
         """Wait until the agent has stopped working, for example on the inspections after a restart."""
-        if self.who != PLAIT:
+        if not self.has_plait:
             return
         agent = self.daemons()[AGENT]
 
