@@ -21,6 +21,7 @@ from plait.doctor.facts import Listings, gather_local
 from plait.doctor.faults import CHECKS_FAILED, OPTIONS_REFUSED
 from plait.doctor.switch_database import DatabaseReader
 from plait.model.entities import LiveHost, Port, Problem
+from plait.model.fault_kinds import LAST_VALID_OPTIONS
 from plait.model.faults import Fault
 from plait.net import netlink
 from plait.tasks import closed_after
@@ -85,6 +86,9 @@ class SelfChecks(Part):
             facts = await gather_local(self._load(), self._engine.view.all(LiveHost), self._database)
             of_options = [("options", fault) for fault in self._overruled()]
         except ConfigError as refusal:
+            at_start = LAST_VALID_OPTIONS(refusal=refusal).text
+            if any(problem.text == at_start for problem in self._engine.faults.reported):
+                return []
             return [("options", OPTIONS_REFUSED.quoting(refusal, after="its options are invalid, "))]
         except Exception as error:  # A broken host may answer anything, and the agent has to go on.
             return [("options", CHECKS_FAILED(error=error))]
