@@ -32,7 +32,7 @@ class DaemonUnusable(PlaitError):
 
 
 class AddressMissing(DaemonUnusable):
-    """No device has the address for GoBGP. `port.py` reports that."""
+    """No device has the address for GoBGP."""
 
 
 class Daemon:

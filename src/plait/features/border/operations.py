@@ -146,8 +146,8 @@ async def list_(listed: Listing) -> Result[list[BgpPeerRow]]:
 async def neighbors(listed: Listing) -> Result[list[NeighborRow]]:
     """List the BGP neighbors of this host's GoBGP, and how many routes they exchange.
 
-    REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why. A route that several
-    neighbors send counts for one of them.
+    REFUSED counts routes that the agent can't use: 'plait bgp routes' shows why. ACCEPTED is GoBGP's count
+    without these. It may include routes of networks that are not shared here.
     """
     return await listed.ask(lambda: listed.context.ask("bgp_neighbours"))
 

@@ -75,13 +75,20 @@ class Session:
         """Return `table` with the routes that GoBGP does not import, out of `most` of each neighbour."""
         table = Table(Refusals())
         for peer in await self.gobgp.neighbours():
-            for path in await self.gobgp.received(peer.conf.neighbor_address, EVPN, most=most):
-                with suppress(MalformedMessage):
-                    if isinstance(route := decode(path, self.gobgp.wrapping), Route):
-                        table.put(route)
+            for route in await self.sent_by(peer.conf.neighbor_address, most):
+                table.put(route)
         for route in self.table:
             table.put(route)
         return table
+
+    async def sent_by(self, neighbour: str, most: int) -> list[Route]:
+        """Return `most` routes of a neighbour, also those that GoBGP does not import or prefer."""
+        routes = []
+        for path in await self.gobgp.received(neighbour, EVPN, most=most):
+            with suppress(MalformedMessage):
+                if isinstance(route := decode(path, self.gobgp.wrapping), Route):
+                    routes.append(route)
+        return routes
 
     def _receive(self, event: pb.WatchEventResponse) -> None:
         if event.HasField("peer"):

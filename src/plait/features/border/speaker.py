@@ -5,7 +5,6 @@ grows with its duration, so an unsteady fabric takes a bounded share of the agen
 """
 
 import asyncio
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
@@ -122,7 +121,8 @@ class Speaker:
                     session.follow(self._changed.set), self._exchange(session), self._check_sessions(session)
                 )
             except AddressMissing:
-                self._engine.faults.clear(_SESSIONS)
+                # It equals the port's fault, so it shows once. It lasts until the sessions are checked.
+                self._engine.faults.set(_SESSIONS, faults.ADDRESS_MISSING(address=self._vtep))
                 self._on_sessions(False)
             except (GobgpError, DaemonUnusable, OSError) as error:
                 self._engine.faults.set(_SESSIONS, faults.DAEMON.quoting(error))
@@ -288,10 +288,19 @@ class Speaker:
         session = self._connected()
         try:
             peers = await session.gobgp.neighbours(counts_advertised=True)
+            addresses = [peer.conf.neighbor_address for peer in peers]
+            refused = {address: await self._count_refused(session, address) for address in addresses}
         except GobgpError as error:
             raise NotNow(str(error)) from None
-        unused = {*self._imports.refused, *self._imports.waiting}
-        return [*report.neighbours(peers, Counter(session.senders.get(key, "") for key in unused))]
+        return [*report.neighbours(peers, refused)]
+
+    async def _count_refused(self, session: Session, neighbour: str) -> int:
+        """The session's table lacks the routes with other targets, and has only one sender of each route."""
+        listed = await session.sent_by(neighbour, MAX_LISTED)
+        keys, imports = {route.key for route in listed}, self._imports
+        unused = (*imports.refused, *imports.waiting)
+        own = {key for key in unused if key in keys or session.senders.get(key) == neighbour}
+        return len(own.union(Imports(imports.scope, listed).refused))
 
     async def route_rows(self) -> list[dict[str, Any]]:
         """Return the rows of `plait bgp routes`. Raises NotNow."""

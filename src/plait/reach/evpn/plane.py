@@ -117,7 +117,8 @@ class EvpnReach:
                 peers = await self._gobgp.neighbours(counts_advertised=True)
             except GobgpError as error:
                 raise ReachUnavailable(str(error)) from None
-        return [*report.neighbours(peers, self._stale_routes.refused())]
+        routes = self._stale_routes
+        return [*report.neighbours(peers, routes.refused(), malformed=routes.malformed)]
 
     async def routes(self) -> list[dict[str, Any]]:
         """See report.py."""

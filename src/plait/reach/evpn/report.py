@@ -28,19 +28,25 @@ _SESSIONS = ("unknown", "idle", "connect", "active", "opensent", "openconfirm", 
 _TYPES: Mapping[type[Route], str] = {MacRoute: "mac", FloodRoute: "flood", PrefixRoute: "prefix"}
 
 
-def neighbours(peers: Iterable[pb.Peer], refused: Mapping[str, int]) -> Iterator[dict[str, Any]]:
-    """A row for each neighbour of the daemon; counts are of EVPN routes, `refused` those of no use here."""
+def neighbours(
+    peers: Iterable[pb.Peer], refused: Mapping[str, int], *, malformed: Mapping[str, int] | None = None
+) -> Iterator[dict[str, Any]]:
+    """A row for each neighbour of the daemon; counts are of EVPN routes, `refused` those of no use here.
+
+    The daemon counts these as accepted. `malformed`: the part of `refused` that may be withdrawn by now.
+    """
     for peer in peers:
         counted = next((each.state for each in peer.afi_safis if each.state.family == EVPN), None)
-        session = peer.state.session_state
+        session, address = peer.state.session_state, peer.conf.neighbor_address
+        unused = refused.get(address, 0) - (malformed or {}).get(address, 0)
         yield {
-            "neighbor": peer.conf.neighbor_address,
+            "neighbor": address,
             "asn": peer.conf.peer_asn,
             "state": _SESSIONS[session] if session < len(_SESSIONS) else str(session),
             "received": counted and counted.received,
-            "accepted": counted and counted.accepted,
+            "accepted": counted and max(0, counted.accepted - unused),
             "advertised": counted and counted.advertised,
-            "refused": refused.get(peer.conf.neighbor_address, 0),
+            "refused": refused.get(address, 0),
         }
 
 

@@ -10,12 +10,17 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from plait.agent.engine import Engine
-from plait.features.border import speaker
+from plait.features.border import faults, speaker
 from plait.features.border.agent import HostBorder
+from plait.features.border.daemon import AddressMissing
+from plait.features.border.imports import Imports, Scope, Underlay
 from plait.features.border.model import BgpNeighbour
 from plait.features.border.options import BorderOptions
 from plait.model.mesh import Encryption
 from plait.model.view.records import Change
+from plait.reach.evpn.codec import EVPN
+from plait.reach.evpn.gobgp_pb import gobgp_pb2 as pb
+from plait.reach.evpn.routes import MacRoute, Segment
 
 FIRST = BgpNeighbour(address="192.0.2.12", asn=65000, local_asn=65000)
 SECOND = replace(FIRST, address="192.0.2.15")
@@ -89,3 +94,37 @@ async def test_each_change_of_a_session_is_logged_once(host: Host) -> None:
             await host.check()
     events = [entry["event"] for entry in logs if "neighbor" in entry]
     assert events == ["BGP session is down", "BGP session is up"]
+
+
+async def test_a_missing_address_shows_once_and_until_the_sessions_are_checked(
+    host: Host, monkeypatch
+) -> None:
+    monkeypatch.setattr(speaker, "to_its_end", AsyncMock(side_effect=AddressMissing("no device has it")))
+    host.engine.faults.set("port", fault := faults.ADDRESS_MISSING(address="192.0.2.11"))
+    await host.check()
+    assert [problem.text for problem in host.engine.faults.reported] == [fault.text]
+    host.engine.faults.clear("port")
+    assert host.engine.faults.reported, "the address is back, but GoBGP does not run yet"
+
+
+async def test_a_refused_route_is_accepted_from_none_of_its_neighbours(host: Host) -> None:
+    def route(number: int, vni: int, target: str) -> MacRoute:
+        mac, targets = f"02:aa:00:00:00:0{number}", frozenset({target})
+        return MacRoute(rd="192.0.2.50:1", vni=vni, vtep="192.0.2.50", targets=targets, mac=mac, ip="")
+
+    used, other_vni, other_target = route(1, 100, "1:100"), route(2, 7, "1:100"), route(3, 100, "1:7")
+    sent = [used, other_vni, other_target, route(4, 7, "1:7")]  # The last is another network's.
+    targets = frozenset({"1:100"})
+    scope = Scope({"web": Segment(vni=100, imports=targets, named=targets)}, {}, Underlay("192.0.2.11"))
+    peers = [pb.Peer(conf={"neighbor_address": neighbour.address}) for neighbour in (FIRST, SECOND)]
+    for peer in peers:
+        peer.afi_safis.add(state={"family": EVPN, "received": 4, "accepted": 4})
+    running = host.border._running_speaker()
+    running._imports = Imports(scope, [used, other_vni])
+    running._imports.take_changes(is_complete=True)
+    running._session = Mock(
+        gobgp=Mock(neighbours=AsyncMock(return_value=peers)),
+        sent_by=AsyncMock(return_value=sent),
+        senders={other_vni.key: FIRST.address},
+    )
+    assert [(row["accepted"], row["refused"]) for row in await running.neighbour_rows()] == [(2, 2)] * 2
