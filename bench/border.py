@@ -21,7 +21,7 @@ from tests.lab.observe.conftest import do
 
 from frame.meters import cpu_s, memory_mb, pids
 from frame.record import Record
-from plait.intent.lookup.network_view import foreign_machines
+from plait.intent.lookup.network_view import border_reports, foreign_machines
 from plait.lab.demo.demo_evpn import PROJECT, WEB
 from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
@@ -48,7 +48,12 @@ def costs_of(routes: int) -> dict[str, tuple[float, float]]:
                 speaker.announce(f"02:aa:00:00:0{turn}:0{number}")
             wait_until(
                 lambda: (
-                    len(lab.frontend.run(lambda intent: foreign_machines(intent.store, web.id))) == 2 * turn
+                    len(
+                        foreign_machines(
+                            lab.frontend.run(lambda intent: border_reports(intent.store, web.id))
+                        )
+                    )
+                    == 2 * turn
                 ),
                 "the host has the wanted MACs",
                 timeout_s=600,

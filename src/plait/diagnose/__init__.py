@@ -3,6 +3,7 @@
 question.py      the ports, routers and security groups that a question is about
 connection.py    would a connection come about? Judged by policy and routes, without a packet
                  (from_outside.py, to_outside.py, service.py: the parts of its path)
+border_faults.py the faults that explain a connection with a foreign machine
 path.py          a packet's path through the flows of each host that it passes
 tracing.py       the packets of a trace, one after the other
 why.py, trace.py, status.py

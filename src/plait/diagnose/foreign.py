@@ -1,5 +1,6 @@
 """The machines and prefixes beyond the border that a port can reach, by the reports of the port's host."""
 
+from collections.abc import Container, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -21,10 +22,23 @@ from plait.store.reads import read_all, readable
 
 
 class ForeignEndpoint(msgspec.Struct, frozen=True):
-    """An endpoint in a rack or another cluster, and the host behind its VTEP."""
+    """An endpoint in a rack or another cluster, and the host behind its VTEP.
+
+    `outranked`: its further addresses, whose packets the port's host sends to another machine.
+    """
 
     endpoint: Endpoint
     host: LiveHost
+    outranked: tuple[str, ...] = ()
+
+
+def location(endpoints: Iterable[ForeignEndpoint], networks: Container[str], address: str) -> str:
+    """Return the VTEP that gets the packets for an announced address, in words; "" if there is none."""
+    near = [foreign for foreign in endpoints if foreign.endpoint.network in networks]
+    used = sorted({foreign.host.vtep for foreign in near if address in foreign.endpoint.ips})
+    unused = sorted({foreign.host.vtep for foreign in near if address in foreign.outranked})
+    rivals = f" (which outranks its duplicate behind {' and '.join(unused)})" if unused else ""
+    return f"VTEP {' or '.join(used)}{rivals}" if used else ""
 
 
 class Origin(NamedTuple):
@@ -50,12 +64,10 @@ class Beyond(NamedTuple):
         around = (origin for origin in self.origins if span(origin.prefix).covers(span(address)))
         return sorted(around, key=lambda origin: (-span(origin.prefix).bits, not origin.vteps))
 
-    def vteps_of(self, origin: Origin, address: str) -> tuple[str, ...]:
-        """Return the VTEPs behind which an address is, or may be."""
-        for foreign in self.endpoints:
-            if foreign.endpoint.network == origin.segment.id and address in foreign.endpoint.ips:
-                return (foreign.host.vtep,)
-        return origin.vteps
+    def location_of(self, origin: Origin, address: str) -> str:
+        """Return the VTEPs behind which an address is, or may be, in words; "" if there are none."""
+        possible = f"VTEP {' or '.join(origin.vteps)}" if origin.vteps else ""
+        return location(self.endpoints, {origin.segment.id}, address) or possible
 
 
 async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
@@ -66,7 +78,7 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
     shared = {id: other for id, other in stored.networks.items() if other.is_shared and not other.physical}
     if network.derives_target and not uses_border(stored):
         shared[network.id] = network
-    routers = _shared_routers(stored, port)
+    routers = shared_routers(stored, port)
     has_reports = port.host is not None and not host_refusal(stored, port)
     wanted = [keys.foreign(id, port.host or "") for id in (*shared, *routers) if has_reports]
     reports = {report.segment: report for report in readable(BorderReport, await read_all(store, wanted))}
@@ -75,12 +87,15 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
         if subnet.network in shared and (vteps or shared[subnet.network].is_shared):
             beyond.origins.append(Origin(shared[subnet.network], subnet.prefix, vteps))
     for report in reports.values():
+        owners = dict(report.owners)
         for machine in report.macs:
+            ips = tuple(ip for ip in machine.ips if owners.get(ip, machine.mac) == machine.mac)
             name = FOREIGN_HOST + machine.vtep.replace(":", "-")
             id = f"{FOREIGN_PORT}{stored.networks[report.segment].vni}-{machine.mac.replace(':', '')}"
-            endpoint = Endpoint(network=report.segment, port=id, mac=machine.mac, host=name, ips=machine.ips)
+            endpoint = Endpoint(network=report.segment, port=id, mac=machine.mac, host=name, ips=ips)
             host = LiveHost(name=name, vtep=machine.vtep, underlay_mtu_bytes=MAX_MTU_BYTES)
-            beyond.endpoints.append(ForeignEndpoint(endpoint, host))
+            outranked = tuple(ip for ip in machine.ips if ip not in ips)
+            beyond.endpoints.append(ForeignEndpoint(endpoint, host, outranked))
         for foreign in report.prefixes:
             via = tuple(RemoteRouter(vtep, mac) for vtep, mac in foreign.via)
             beyond.learned.append(RemotePrefix(report.segment, foreign.prefix, via))
@@ -91,14 +106,15 @@ async def read_beyond(store: Store, stored: Stored, port: Port) -> Beyond:
 
 async def read_other_origins(store: Store, stored: Stored, port: Port) -> list[Origin]:
     """Return the prefixes that any host has learned for a port's shared routers."""
-    routers = _shared_routers(stored, port)
+    routers = shared_routers(stored, port)
     snapshots = await store.snapshots([keys.foreign.prefix(id) for id in routers]) if routers else []
     reports = (report for snapshot in snapshots for report in readable(BorderReport, snapshot.items))
     known = {(report.segment, foreign.prefix) for report in reports for foreign in report.prefixes}
     return [Origin(stored.routers[id], prefix) for id, prefix in sorted(known)]
 
 
-def _shared_routers(stored: Stored, port: Port) -> list[str]:
+def shared_routers(stored: Stored, port: Port) -> list[str]:
+    """Return the ids of the shared routers on a port's network."""
     routers = {interface.router for interface in stored.interfaces if interface.network == port.network}
     return [id for id, router in stored.routers.items() if id in routers and router.speaks_bgp]
 

@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.foreign import Beyond, ForeignEndpoint, read_beyond, read_other_origins
+from plait.diagnose.foreign import Beyond, ForeignEndpoint, location, read_beyond, read_other_origins
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.stand_ins import is_stand_in
 from plait.diagnose.targets import Target, resolve
@@ -80,13 +80,14 @@ class QuestionRecords:
         resolved = await resolve(self.reading, self.store, project, sender, target)
         if resolved.address and (id := await self._service_at(resolved.address)) is not None:
             return Target(service=await self.reading.service(id), address=resolved.address)
+        place = location(self._foreign_endpoints, self.stored.networks, resolved.address)
         if resolved.address:
             await self.reading.hosts()
             beyond = await read_beyond(self.store, self.stored, sender)
             self._foreign_endpoints += tuple(beyond.endpoints)
             self.stored.learned += tuple(beyond.learned)
-        for foreign in self._foreign_endpoints_at(self.stored.networks, [resolved.address]):
-            note = f"{resolved.address} is behind VTEP {foreign.host.vtep}, which is treated as a Plait host"
+        if place := place or location(self._foreign_endpoints, self.stored.networks, resolved.address):
+            note = f"{resolved.address} is behind {place}, whose own rules are unknown"
             return msgspec.structs.replace(resolved, note=note)
         return resolved
 

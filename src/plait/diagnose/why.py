@@ -4,13 +4,14 @@ Little is read (`question.py`), so it takes as long in a network of ten thousand
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import product
 
 import msgspec
 from msgspec.structs import replace
 
 from plait.diagnose import confined, remedy
+from plait.diagnose.border_faults import route_faults, tunnel_fault
+from plait.diagnose.border_paths import is_foreign
 from plait.diagnose.connection import Arrival, ConnectionCheck, Passage, first_packet
 from plait.diagnose.ends import Ends, Pair
 from plait.diagnose.foreign import entry_refusal, misrouted_answer
@@ -29,12 +30,14 @@ from plait.intent.lookup.stored_view import Stored
 from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.docker import unfiltered_note
-from plait.model.entities import DEFAULT_PROJECT, Port
+from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.fault_kinds import NO_DEFAULT_ROUTE, NO_REMOTE_NAMES
 from plait.model.flooding import is_switch_port
 from plait.model.openings import stand_ins
 from plait.model.policy import Group, Protocol
+from plait.model.routers import Router
 from plait.model.services import Service
+from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement, name_refused_by
 from plait.model.view.packet_path import PacketPath, no_router_on
 from plait.store.api import Store
@@ -162,20 +165,55 @@ async def why(
             outside=lambda sender, name: _outside_target(sender, name, question),
         )
     except (NotFound, Invalid):
-        with suppress(NotFound, Invalid):
-            address = str(spelling.address(source))
-            lookup = PortLookup(store, project)
-            verdicts = []
-            for port in await lookup.ports(target):
-                for verdict in await _from_foreign(QuestionRecords(store), address, port, question):
-                    reason = verdict.reason or await misrouted_answer(lookup, verdict.stored, port, address)
-                    verdicts.append(replace(verdict, reason=reason))
-            if verdicts:
-                return min(verdicts, key=lambda verdict: (not verdict.passes, verdict.is_final))
-        raise
+        if (address := _as_address(source)) is None:
+            raise
+        return await _why_from_address(store, project, address, target, question)
     answers = [await _judge_pair(await ends.records(pair.sender), pair, target, question) for pair in pairs]
     shown = min(answers, key=lambda verdict: not verdict.passes)
     return replace(shown, notes=(*shown.notes, *ends.notes([verdict.reason for verdict in answers])))
+
+
+def _as_address(text: str) -> str | None:
+    try:
+        return str(spelling.address(text))
+    except Invalid:
+        return None
+
+
+async def _why_from_address(
+    store: Store, project: str, address: str, target: str, question: Question
+) -> WhyVerdict:
+    """Ask about a connection from a foreign address. Raises NotFound if no foreign machine can have it."""
+    lookup, verdicts, read = PortLookup(store, project), [], []
+    for port in await lookup.ports(target):
+        records = QuestionRecords(store)
+        for verdict in await _from_foreign(records, address, port, question):
+            reason = verdict.reason or await misrouted_answer(lookup, verdict.stored, port, address)
+            verdicts.append(replace(verdict, reason=reason))
+        read.append(records)
+    if not verdicts:
+        raise await _not_foreign(read[0], address, target)
+    return min(verdicts, key=lambda verdict: (not verdict.passes, verdict.is_final))
+
+
+async def _not_foreign(records: QuestionRecords, address: str, target: str) -> NotFound:
+    """Return why an address is no foreign source for a target, whose surroundings were read."""
+    stored = records.stored
+    for subnet in [*stored.subnets.values()]:
+        if not span(subnet.prefix).covers(span(address)):
+            continue
+        if await records.holders(subnet.network, address):
+            return NotFound(f"{address} is the address of a port", "name that port or its container instead")
+        if not (network := stored.networks[subnet.network]).is_shared:
+            return NotFound(
+                f"no port has the address {address}, and network {network.name!r} is not shared",
+                "'plait network share' admits foreign machines",
+            )
+    return NotFound(
+        f"no shared network or router has a path from {address} to {target!r}",
+        "'plait bgp neighbors' and 'plait bgp routes' show what a host receives; "
+        "for a client outside, use --from-outside",
+    )
 
 
 async def _from_foreign(
@@ -200,12 +238,46 @@ async def _from_foreign(
         closed = entry_refusal(stored, check, origin, port, address, target)
         verdict.reason, verdict.is_final = unready.get(port.id) or closed or arrival.reason, bool(closed)
         verdict.denial = (arrival.judgement, attempt) if arrival.is_denied and not closed else None
-        if vteps := " or ".join(beyond.vteps_of(origin, address)):
-            verdict.notes = (
-                f"{address} counts as a machine behind VTEP {vteps}, whose own rules are unknown",
-            )
-        verdicts.append(verdict)
+        if place := beyond.location_of(origin, address):
+            verdict.notes = (f"{address} counts as a machine behind {place}, whose own rules are unknown",)
+        is_announced = any(address in foreign.endpoint.ips for foreign in beyond.endpoints)
+        has_route = is_announced or (isinstance(origin.segment, Router) and bool(origin.vteps))
+        verdicts.append(
+            await _with_border_faults(records, verdict, port, [] if has_route else [origin.segment])
+        )
     return verdicts
+
+
+async def _with_border_faults(
+    records: QuestionRecords, answer: WhyVerdict, port: Port, unrouted: Sequence[Network | Router]
+) -> WhyVerdict:
+    """Add the faults at the border of a port's host. `unrouted`: the segments in which it lacks the route."""
+    notes, reason = [*answer.notes], answer.reason
+    for health in (await records.healths(filter(None, [port.host]))).values():
+        if fault := tunnel_fault(health):
+            notes += [fault] if reason else []
+            reason = reason or fault
+        elif unrouted:
+            notes += route_faults(health, answer.stored.hosts.get(health.host), unrouted)
+    return replace(answer, reason=reason, notes=tuple(notes))
+
+
+async def _with_faults_towards_border(records: QuestionRecords, answer: WhyVerdict) -> WhyVerdict:
+    """Add them to a connection that crosses the border, or that would with a route."""
+    there = answer.there
+    if there is None or answer.target is not None:
+        return answer
+    path, stored = there.path, answer.stored
+    holders = ConnectionCheck(stored, {}).holders(path.hops)
+    if path.elsewhere is not None or (holders and all(map(is_foreign, holders))):
+        return await _with_border_faults(records, answer, there.sender, [])
+    if answer.passes or holders:
+        return answer
+    networks = filter(None, (stored.networks.get(id) for id, _ in path.hops))
+    unrouted: list[Network | Router] = [network for network in networks if network.is_shared]
+    if not path.hops and path.router is not None and path.router.speaks_bgp:
+        unrouted.append(path.router)
+    return await _with_border_faults(records, answer, there.sender, unrouted) if unrouted else answer
 
 
 async def _judge_pair(records: QuestionRecords, pair: Pair, target: str, question: Question) -> WhyVerdict:
@@ -240,7 +312,7 @@ async def _judge_pair(records: QuestionRecords, pair: Pair, target: str, questio
                 other := await _judge_pair(records, within, target, replace(question, to_address=address))
             ).passes:
                 return other
-    return answer
+    return answer if resolved.domain else await _with_faults_towards_border(records, answer)
 
 
 def _outside_target(sender: Port, name: str, question: Question) -> Target:
@@ -370,6 +442,9 @@ def _while_down(judged: WhyVerdict, actual: WhyVerdict, down: Mapping[str, str])
         reason = there.reason or ("" if actual.there is None else actual.there.reason)
         there = replace(there, is_sender_up=is_up, reason=reason)
     reasons = dict.fromkeys(filter(None, (judged.reason, actual.reason)))
+    for network in judged.stored.networks.values():
+        if all(f"'plait network set {network.name} --enabled'" in reason for reason in reasons):
+            reasons = dict.fromkeys([judged.reason or actual.reason])  # The ports are down for that reason.
     names = tuple(sorted(judged.stored.name_of("station", id) for id in down))
     shown = ", ".join(map(repr, names[:3])) + (", ..." if len(names) > 3 else "")
     verdict = "judged as if these ports were up" if judged.reason else "it passes once these ports are up"

@@ -202,7 +202,7 @@ FEATURES = (
     ),
     Feature(
         "border",
-        (RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, OPTIONS, API, OPENINGS, REMOVAL),
+        (RECORDS, VIEW, SOURCES, PRIORITIES, PARTS, OPTIONS, API, STATUS, OPENINGS, REMOVAL),
         (Command("bgp", "BGP EVPN to racks and other clusters.", "Hosts and daemons", before="gossip"),),
     ),
     Feature("domains", (VIEW, PRIORITIES, OPTIONS)),

@@ -65,7 +65,11 @@ Foreign = ForeignVtep | ForeignMac | ForeignPrefix
 
 
 class BorderReport(Entity, frozen=True, kw_only=True, gc=False):
-    """All that one host has learned for one segment, in the store under a lease."""
+    """All that one host has learned for one segment, in the store under a lease.
+
+    `owners`: each address that several machines have, with the MAC to which the host's flows send it.
+    Older agents, and those with the reach plane `evpn`, report none.
+    """
 
     kind: ClassVar[str] = "border report"
 
@@ -74,3 +78,4 @@ class BorderReport(Entity, frozen=True, kw_only=True, gc=False):
     vteps: tuple[str, ...] = ()
     macs: tuple[ForeignMac, ...] = ()
     prefixes: tuple[ForeignPrefix, ...] = ()
+    owners: tuple[tuple[str, str], ...] = ()

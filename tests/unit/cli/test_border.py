@@ -5,12 +5,15 @@ from msgspec.structs import replace
 
 from plait.agent.evpn_segments import open_by_derived_target
 from plait.agent.options import config
+from plait.diagnose import border_faults
+from plait.features.border import faults
 from plait.features.border.faults import wrong_as
 from plait.features.border.model import BgpNeighbour
 from plait.intent import Intent
 from plait.model.border import HAS_BORDER, BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import decode, encode
-from plait.model.entities import DISABLES, LiveHost, Network
+from plait.model.entities import DISABLES, Health, LiveHost, Network, PortState, PortStatus
+from plait.model.faults import FaultKind
 from plait.model.host_uplink import is_closed
 from plait.model.policy import Protocol
 from plait.reach.evpn.routes import Segment
@@ -169,8 +172,8 @@ def test_only_an_option_that_the_cluster_s_file_changes_is_reported(plait, tmp_p
 @pytest.mark.parametrize("exports", [frozenset(), frozenset({"1:2"})])
 def test_each_network_that_is_open_by_its_derived_target_is_named(derives, imports, exports):
     segment = Segment(vni=100, imports=imports, exports=exports, derives=derives)
-    faults = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": segment})
-    assert bool(faults) is ("65000:100" in segment.completed(65000).imports)
+    named = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": segment})
+    assert bool(named) is ("65000:100" in segment.completed(65000).imports)
 
 
 def test_unshare_and_the_status_name_the_older_agent_that_keeps_a_network_open(plait, web):
@@ -211,3 +214,115 @@ def test_more_targets_than_fit_into_a_message_get_a_warning(plait, line):
     for count in (500, 501):
         done = plait(*command, *(f"{option}={asn}:1" for asn in range(count)))
         assert (done.code, "fit into no BGP message" in done.err) == (0, count > 500)
+
+
+@pytest.fixture
+def ask(plait, web):
+    """Runs a command in a shared network with the port `a`, and returns its output as one line."""
+    share(plait, web)
+    plait.ok("port", "create", "a", "--network", "web", "--host", "h1")
+    say_up(plait, "a")
+
+    def run(line):
+        done = plait(*line.split())
+        return " ".join((done.out + done.err).split())
+
+    return run
+
+
+def report_faults(plait, *reported, components=()):
+    problems = tuple(fault.of("host", "h1") for fault in reported)
+    plait.put(Put(keys.health("h1"), encode(Health(host="h1", problems=problems, components=components))))
+
+
+def test_all_commands_name_the_machine_that_the_host_uses_for_a_duplicate_address(plait, web, ask):
+    old = ForeignMac(web, "02:aa:00:00:00:01", RACK, ("10.0.0.2",))
+    new = replace(old, mac="02:aa:00:00:00:02", vtep="192.0.2.51")
+    report = BorderReport(segment=web, host="h1", vteps=(RACK, new.vtep), macs=(old, new))
+    plait.put(Put(keys.foreign(web, "h1"), encode(report)))
+    assert f"VTEP {RACK} or {new.vtep}" in ask("why a 10.0.0.2"), "an older agent names no owner"
+    assert "IN USE" not in ask("network foreign web")
+    plait.put(Put(keys.foreign(web, "h1"), encode(replace(report, owners=(("10.0.0.2", new.mac),)))))
+    for line in ("why a 10.0.0.2", "why 10.0.0.2 a"):
+        assert f"behind VTEP {new.vtep} (which outranks its duplicate behind {RACK})" in ask(line)
+    assert "02aa00000001" not in ask("why a 10.0.0.2")
+    assert [row["vtep"] for row in plait.ok("who", "a", "-o", "json").json["sources"]] == [new.vtep]
+    rows = plait.ok("network", "foreign", "web", "-o", "json").json
+    assert [(row["in_use"], row["outranked"]) for row in rows] == [([], ["10.0.0.2"]), (["10.0.0.2"], [])]
+    assert "IN USE OUTRANKED" in ask("network foreign web")
+
+
+def test_a_foreign_machine_is_neither_inside_nor_known_to_be_unfiltered(ask):
+    assert ask("why a 10.0.0.2").count("Plait does not know its rules") == 2
+    assert "beyond the border" in ask("who a")
+    assert "inside" not in ask("who a")
+
+
+def test_why_and_who_quote_the_fault_for_which_a_route_is_missing(plait, ask):
+    assert "'plait bgp routes' on host 'h1'" in ask("why a 10.0.0.200")
+    down = faults.NEIGHBOUR_DOWN(address=RACK, details="", vtep=HOST.vtep, local_asn=65000)
+    ours, other = (
+        faults.REFUSED_ROUTE(vtep=RACK, segment=f"network {name!r}", reason="its VNI is 7")
+        for name in ("web", "other")
+    )
+    report_faults(plait, down, ours, other)
+    for line in ("why a 10.0.0.200", "why 10.0.0.200 a", "who a"):
+        assert [fault.text in ask(line) for fault in (down, ours, other)] == [True, True, False]
+    for line in ("why a 10.0.0.2", "why 10.0.0.2 a"):
+        assert "reports" not in ask(line), "its route has arrived"
+
+
+def test_no_connection_passes_a_border_without_tunnels(plait, ask):
+    plait.ok("port", "create", "b", "--network", "web", "--host", "h1", "--address", "10.0.0.9")
+    say_up(plait, "b")
+    report_faults(plait, fault := faults.ADDRESS_MISSING(address="10.99.0.1"))
+    for line in ("why a 10.0.0.2", "why 10.0.0.2 a"):
+        assert f"because host 'h1' reports: {fault}" in ask(line)
+    assert "reports" not in ask("why a 10.0.0.9")
+
+
+def test_the_codes_that_why_quotes_are_declared():
+    codes = {kind.code for kind in vars(faults).values() if isinstance(kind, FaultKind)}
+    assert codes >= {
+        *border_faults.WITHOUT_TUNNELS,
+        *border_faults.WITHOUT_ROUTES,
+        border_faults.REFUSED_ROUTE,
+    }
+
+
+def test_why_names_a_disabled_network_once(plait, ask):
+    plait.put(Put(keys.host("h1"), encode(replace(HOST, abilities=(HAS_BORDER, DISABLES)))))
+    plait.ok("network", "set", "web", "--disabled")
+    port = plait.ok("port", "show", "a", "-o", "json").json["id"]
+    up = decode(PortStatus, plait.stored()[keys.status("h1", port)].value)
+    reason = "its network is disabled: enable it with 'plait network set web --enabled'"
+    plait.put(Put(keys.status("h1", port), encode(replace(up, state=PortState.DOWN, reason=reason))))
+    for line in ("why a 10.0.0.2", "why a 10.0.0.200", "why 10.0.0.2 a"):
+        assert ask(line).count("is disabled") == 1
+
+
+def test_why_explains_a_source_address_that_is_not_foreign(plait, ask):
+    assert "is the address of a port" in ask("why 10.0.0.3 a")
+    assert "no shared network or router has a path from 2001:db8::1" in ask("why 2001:db8::1 a")
+    assert "there is no port 'b'" in ask("why 10.0.0.2 b")
+    plait.ok("network", "unshare", "web")
+    assert "network 'web' is not shared" in ask("why 10.0.0.2 a")
+
+
+def test_a_shared_network_or_router_without_any_neighbour_is_a_notice(plait, ask):
+    def notices():
+        return [line for line in plait("status", "-o", "json").json["notices"] if "no BGP neighbor" in line]
+
+    plait.put(Put(keys.host("h1"), encode(replace(HOST, border=""))))
+    plait.ok("router", "create", "edge")
+    report_faults(plait)
+    assert len(notices()) == 1
+    assert "has no BGP neighbor" in ask("why a 10.0.0.200")
+    plait.ok("router", "set", "edge", "--import-target", "65000:5000")
+    assert len(notices()) == 2
+    report_faults(plait, components=(("reach by evpn", "ok"),))
+    assert notices() == []
+    assert "has no BGP neighbor" not in ask("why a 10.0.0.200")
+    report_faults(plait)
+    plait("bgp", "add", RACK, "--as", "65000")
+    assert notices() == []

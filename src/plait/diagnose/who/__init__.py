@@ -6,8 +6,9 @@ outside.py  clients that come by floating IPs, published ports and routed IPv6
 
 import msgspec
 
+from plait.diagnose.border_faults import route_faults, tunnel_fault
 from plait.diagnose.connection import ConnectionCheck
-from plait.diagnose.foreign import read_beyond
+from plait.diagnose.foreign import read_beyond, shared_routers
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.diagnose.who.inside import AllowedSender, TrafficFilter, sources
 from plait.diagnose.who.outside import Clients, clients
@@ -17,9 +18,12 @@ from plait.intent.lookup.reading import WITH_VRFS, ViewReader
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.ports.port_status import not_ready, port_statuses
 from plait.model.docker import unfiltered_note
-from plait.model.entities import Port
+from plait.model.entities import Health, Network, Port
 from plait.model.policy import Protocol
+from plait.model.routers import Router
+from plait.store import keys, screened
 from plait.store.api import Store
+from plait.store.reads import readable
 
 
 class Reachers(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,7 +67,10 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     if network is not None and network.physical is not None:
         notes.append("machines on its physical network are left out, because Plait does not know them")
     if vteps := sorted({vtep for origin in origins for vtep in origin.vteps}):
-        notes.append(f"it is shared by EVPN: machines behind {', '.join(vteps)} count as clients outside")
+        notes.append(
+            f"it is shared by EVPN: other machines behind {', '.join(vteps)} count as clients outside"
+        )
+    notes += await _border_faults(store, stored, port)
     senders = [sender for sender in senders if sender.id not in unready]
     inside = sources(stored, check, port, senders, only)
     for feature in FEATURE_DIAGNOSIS if only.protocol in (None, Protocol.TCP) else ():
@@ -77,6 +84,18 @@ async def _find_senders(store: Store, port: Port, only: TrafficFilter) -> Reache
     return Reachers(
         port=port, stored=stored, sources=tuple(inside), outside=tuple(outside), notes=tuple(notes)
     )
+
+
+async def _border_faults(store: Store, stored: Stored, port: Port) -> list[str]:
+    """Return the faults for which foreign machines may be missing, or may not reach a port now."""
+    network = stored.networks.get(port.network)
+    segments: list[Network | Router] = [stored.routers[id] for id in shared_routers(stored, port)]
+    segments += [network] if network is not None and network.is_shared else []
+    wanted = [keys.health(port.host)] if segments and port.host else []
+    for health in readable(Health, await screened.read(store, wanted)) if wanted else ():
+        fault = tunnel_fault(health)
+        return [fault] if fault else route_faults(health, stored.hosts.get(health.host), segments)
+    return []
 
 
 async def _read_surroundings(store: Store, port: Port) -> tuple[ViewReader, list[Port]]:

@@ -7,4 +7,5 @@
                                                                      --> reports.py --> store
 
 `agent.py` joins these. Routes and GoBGP's API are those of the reach plane `evpn` (`reach/evpn`).
+`states.py` has the notices of `plait status` that concern no single host.
 """

@@ -1,12 +1,15 @@
 """The store's copy of what this host has learned by BGP, for the choice of addresses, `who` and `why`."""
 
 import asyncio
+from collections.abc import Iterable
 from itertools import islice
 
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.features.border.model import Border
+from plait.features.border.moves import foreign_owner
 from plait.features.border.view import (
     MAC,
     MACS,
@@ -14,6 +17,7 @@ from plait.features.border.view import (
     PREFIXES,
     VTEP,
     VTEPS,
+    foreign_holders,
     foreign_vteps,
     overlapped_subnet,
 )
@@ -42,23 +46,30 @@ def reports(view: View) -> dict[str, bytes]:
         macs, prefixes = (
             islice(view.members(kind, segment).values(), MAX_REPORTED) for kind in (MACS, PREFIXES)
         )
+        machines = [machine for machine in macs if isinstance(machine, ForeignMac)]
         report = BorderReport(
             segment=segment,
             host=view.host,
             vteps=tuple(foreign.vtep for foreign in foreign_vteps(lens, segment)),
-            macs=tuple(
-                replace(machine, targets=(), sequence=0)
-                for machine in macs
-                if isinstance(machine, ForeignMac)
-            ),
+            macs=tuple(replace(machine, targets=(), sequence=0) for machine in machines),
             prefixes=tuple(
                 replace(prefix, targets=())
                 for prefix in prefixes
                 if isinstance(prefix, ForeignPrefix) and overlapped_subnet(lens, prefix) is None
             ),
+            owners=_owners(lens, segment, machines),
         )
         records[keys.foreign(segment, view.host)] = encode(report)
     return records
+
+
+def _owners(lens: Lens, network: str, machines: Iterable[ForeignMac]) -> tuple[tuple[str, str], ...]:
+    """Return `BorderReport.owners`."""
+    if (border := lens.get(Border, "")) is not None and border.is_of_plane:
+        return ()  # The plane chooses by its own rules.
+    addresses = {ip for machine in machines for ip in machine.ips}
+    duplicates = sorted(ip for ip in addresses if len(foreign_holders(lens, network, ip)) > 1)
+    return tuple((ip, owner.mac) for ip in duplicates if (owner := foreign_owner(lens, network, ip)))
 
 
 class BorderReports(Part):

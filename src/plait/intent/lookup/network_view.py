@@ -75,9 +75,13 @@ async def load_subnet(store: Store, project: str, ref: str) -> tuple[Subnet, Net
     return subnet, view
 
 
-async def foreign_machines(store: Store, network: str) -> list[ForeignMac]:
-    """Return the machines that any host has learned by BGP in a network (an id), sorted."""
-    reports = readable(BorderReport, (await store.snapshot(keys.foreign.prefix(network))).items)
+async def border_reports(store: Store, network: str) -> list[BorderReport]:
+    """Return all hosts' reports about a network (an id)."""
+    return [*readable(BorderReport, (await store.snapshot(keys.foreign.prefix(network))).items)]
+
+
+def foreign_machines(reports: Sequence[BorderReport]) -> list[ForeignMac]:
+    """Return the machines that any host has learned by BGP, sorted."""
     machines = {machine for report in reports for machine in report.macs}
     return sorted(machines, key=lambda machine: (machine.mac, machine.vtep, machine.ips))
 
@@ -85,7 +89,7 @@ async def foreign_machines(store: Store, network: str) -> list[ForeignMac]:
 async def _with_foreign(store: Store, view: NetworkView) -> NetworkView:
     if not view.network.is_shared:
         return view
-    machines = await foreign_machines(store, view.network.id)
+    machines = foreign_machines(await border_reports(store, view.network.id))
     return replace(view, foreign={ip: machine.vtep for machine in machines for ip in machine.ips})
 
 

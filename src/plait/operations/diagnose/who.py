@@ -5,6 +5,7 @@ from typing import TypedDict
 
 import click
 
+from plait.diagnose.border_paths import is_foreign
 from plait.diagnose.who import Reachers
 from plait.diagnose.who import who as ask
 from plait.diagnose.who.inside import ALL_PORTS, Allowed, AllowedSender, TrafficFilter
@@ -23,6 +24,7 @@ INSIDE = Columns(
 INSIDE_OF_SEVERAL = Columns(
     ("from", "address", "network", "to_address", "traffic", "rule"), wide=("host",), spare=("address",)
 )
+FOREIGN = Columns(("address", "vtep", "network", "to_address", "traffic", "rule"), spare=("network",))
 OUTSIDE = Columns(("clients", "to_address", "traffic", "rule"), if_any=("without",))
 
 
@@ -40,13 +42,17 @@ class AllowedRow(TypedDict):
 
 
 class SourceRow(TypedDict):
-    """A sender, by one pair of addresses. A port of another project has only these."""
+    """A sender, by one pair of addresses. A port of another project has only these.
+
+    `vtep`: the sender is a foreign machine behind this VTEP.
+    """
 
     name: str | None
     container: str | None
     id: str | None
     network: str | None
     host: str | None
+    vtep: str | None
     address: str
     to_address: str
     allowed: list[AllowedRow]
@@ -167,6 +173,7 @@ def _source_row(found: Reachers, source: AllowedSender) -> SourceRow:
         "id": port.id if is_own else None,
         "network": found.stored.name_of("network", port.network) if is_own else None,
         "host": port.host if is_own else None,
+        "vtep": found.stored.hosts[port.host or ""].vtep if is_own and is_foreign(port) else None,
         "address": source.address,
         "to_address": source.to_address,
         "allowed": [_allowed_row(found.stored, each) for each in source.allowed],
@@ -196,7 +203,7 @@ def _text(answer: WhoAnswer, target: str) -> Iterator[Block]:
     if answer["reason"]:
         yield f"  because {answer['reason']}"
     yield from (f"  note: {note}" for note in answer["notes"])
-    inside = [
+    senders = [
         {**each, "from": each["container"] or each["name"] or "(other project)", **line}
         for each in answer["sources"]
         for line in _by_rule(each["allowed"])
@@ -206,7 +213,9 @@ def _text(answer: WhoAnswer, target: str) -> Iterator[Block]:
         for each in answer["outside"]
         for line in _by_rule(each["allowed"])
     ]
+    inside = [row for row in senders if not row["vtep"]]
     yield Table(inside, INSIDE if len(answer["ports"]) == 1 else INSIDE_OF_SEVERAL, "inside")
+    yield Table([row for row in senders if row["vtep"]], FOREIGN, "beyond the border")
     yield Table(outside, OUTSIDE, "outside")
 
 

@@ -39,6 +39,10 @@ def arrival_lines(stored: "Stored", arrival: "Arrival") -> Iterator[str]:
 
 
 def _judgement(stored: "Stored", judgement: "Judgement") -> str:
+    from plait.diagnose.border_paths import is_foreign
+
+    if is_foreign(judgement.port):
+        return "not judged: it is beyond the border, and Plait does not know its rules"
     word, rule = "allowed" if judgement.is_allowed else "denied", judgement.rule
     if rule is not None:
         group = f"{stored.name_of('group', rule.group)!r}{stored.title_of('group', rule.group)}"

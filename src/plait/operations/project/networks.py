@@ -187,22 +187,42 @@ async def unshare(context: Context, network: str) -> Result[NetworkRow]:
 
 
 class ForeignRow(TypedDict):
-    """A machine of a rack or another cluster, with the addresses that BGP announces for it."""
+    """A machine of a rack or another cluster, with the addresses that BGP announces for it.
+
+    An address that another machine has too is `in_use` if hosts send it to this one, or else `outranked`.
+    """
 
     mac: str
     addresses: list[str]
     vtep: str
+    in_use: list[str]
+    outranked: list[str]
 
 
 @network.operation("foreign", "plait network foreign web")
 @NETWORKS.argument
 async def foreign(context: Context, network: str) -> Result[list[ForeignRow]]:
-    """List the machines of racks and other clusters in a shared network."""
-    from plait.intent.lookup.network_view import foreign_machines
+    """List the machines of racks and other clusters in a shared network.
 
-    machines = await foreign_machines(context.store, (await context.intent.networks.get(network)).id)
-    rows = [ForeignRow(mac=machine.mac, addresses=[*machine.ips], vtep=machine.vtep) for machine in machines]
-    return tabulated(rows, Columns(("mac", "addresses", "vtep")), of="mac")
+    If two machines have one address, it is IN USE at the one that gets its packets, and OUTRANKED at the
+    other.
+    """
+    from plait.intent.lookup.network_view import border_reports, foreign_machines
+
+    reports = await border_reports(context.store, (await context.intent.networks.get(network)).id)
+    owners = {owner for report in reports for owner in report.owners}
+    duplicates = {address for address, _ in owners}
+    rows = [
+        ForeignRow(
+            mac=machine.mac,
+            addresses=[*machine.ips],
+            vtep=machine.vtep,
+            in_use=[ip for ip in machine.ips if (ip, machine.mac) in owners],
+            outranked=[ip for ip in machine.ips if ip in duplicates and (ip, machine.mac) not in owners],
+        )
+        for machine in foreign_machines(reports)
+    ]
+    return tabulated(rows, Columns(("mac", "addresses", "vtep"), if_any=("in_use", "outranked")), of="mac")
 
 
 NETWORKS.plain_delete(

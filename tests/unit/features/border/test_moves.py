@@ -16,7 +16,9 @@ from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.exports import own_routes
 from plait.features.border.model import HOLD_S
 from plait.features.border.moves import BOOT_S, MOVE_S, LastingDuplicates, given_up, returned_macs
-from plait.model.border import ForeignMac, ForeignVtep
+from plait.features.border.reports import reports
+from plait.model.border import BorderReport, ForeignMac, ForeignVtep
+from plait.model.codec import decode
 from plait.model.entities import AddressPair, Network, Port
 from plait.model.route_targets import ANNOUNCES_ALL, RETURNED, private_target
 from plait.model.view.records import Attachment, Change, Claim, LearnedAddresses
@@ -172,3 +174,13 @@ def test_a_port_that_comes_with_the_boot_outranks_nothing(
 def test_the_remedy_for_a_duplicate_mac_names_no_pool() -> None:
     view = view_with(*OPEN, *SHARED, *known(MOVER), *put(replace(THEIRS, mac=MOVER.mac, ips=())))
     assert [fault.remedy for fault in faults.duplicates(view)] == ["give one of the two another MAC"]
+
+
+@pytest.mark.parametrize(("marks", "is_used"), [((), True), ((RETURNED,), False)])
+def test_the_report_names_the_owner_of_a_duplicate_address(marks: tuple[str, ...], is_used: bool) -> None:
+    rival = replace(THEIRS, mac="02:bb:00:00:00:02", sequence=1, targets=(*OF_CLUSTER, *marks))
+    view = view_with(
+        *OPEN, *SHARED, *put(ForeignVtep("web", OTHER), replace(rival, ips=(MOVER.ip, VIP)), THEIRS)
+    )
+    owners = [owner for value in reports(view).values() for owner in decode(BorderReport, value).owners]
+    assert owners == [(MOVER.ip, rival.mac if is_used else THEIRS.mac)]

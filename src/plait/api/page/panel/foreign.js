@@ -10,6 +10,7 @@ const REFRESH_MS = 5000;
 export function Foreign({ network }) {
   const path = projectPath(network.project, `networks/${network.id}/foreign`);
   const { value } = useResource(path, useTicks(REFRESH_MS));
-  const line = ({ mac, addresses, vtep }) => `${addresses.join(", ") || mac} behind ${vtep}`;
+  const line = ({ mac, addresses, vtep, outranked }) =>
+    `${addresses.map((ip) => (outranked.includes(ip) ? `${ip} (outranked)` : ip)).join(", ") || mac} behind ${vtep}`;
   return value?.items.length ? html`<${Facts} facts=${{ "Foreign endpoints": value.items.map(line) }} />` : null;
 }
