@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The section "Join two sites" of the guide to EVPN, word for word. Then its tunnel shrinks, fails and returns.
+# "Separate two sites" follows, also word for word.
 
 guide=docs/how-to/evpn.md
 
@@ -11,6 +12,8 @@ all_trials() {
     the_sessions_return_after_an_outage
     the_border_waits_for_a_late_tunnel
     the_wire_carried_only_wireguard
+    the_sites_are_separated
+    the_sites_are_joined_again
     a_host_that_leaves_keeps_nothing_of_it
 }
 
@@ -99,6 +102,27 @@ the_wire_carried_only_wireguard() {
         tcpdump -nr "$place/capture" -w - 2>/dev/null | grep -aoF -e '*+,-./01234567' -e 'GET /large' || true
     )
     [ -z "$clear" ] || fail "this passed in the clear: $(head -n 20 <<<"$clear")"
+}
+
+the_sites_are_separated() {
+    local host
+    walk $guide '^## Separate two sites'
+    say "each site keeps its endpoint, and nothing of the border"
+    for host in $hosts; do
+        eventually "$host" '! { nft list tables; ip link; ovs-vsctl show; } | grep -E "border|: sites:"'
+        eventually "$host" '! ss -Hltn sport = :179 | grep .'
+        on "$host" <<<"plait port list | grep web-${host#h} | grep -w up; plait status --wait 60; plait doctor"
+    done
+    on h3 <<<'! ip netns exec web-3 ping -c 2 -W 1 10.1.0.10'
+}
+
+the_sites_are_joined_again() { # The last trial needs an open border.
+    local host
+    on h1 <<<'ip netns pids web-1 | xargs -r kill' # The web server of the large packets.
+    for host in $hosts; do
+        on "$host" <<<"plait port unplug web-${host#h}; ip netns delete web-${host#h}; plait network delete web --force"
+    done
+    the_sites_are_joined
 }
 
 a_host_that_leaves_keeps_nothing_of_it() {
