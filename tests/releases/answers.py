@@ -28,6 +28,7 @@ READING = (
     "qos show port web-1",
     "qos show network web",
     "qos show floating shop",
+    "qos show router edge",
     "function show firewall",
     "chain show inspect",
     "mirror show watch",

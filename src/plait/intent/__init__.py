@@ -59,7 +59,7 @@ _TYPES = {
         "ContainerReport Declarer RunState ServiceReport "
         "AddressPair Contact DhcpOption FixedAddress Health Host HostRoute Ipv6Mode LiveHost Network "
         "OtherNames Port PortAnnex PortState PortStatus Problem ReachMode Subnet Transport "
-        "TransportChoice EngineSettings"
+        "TransportChoice EngineSettings FormerRole FormerServer"
     ),
     "model.external": "FloatingAddress HostSnatAddresses Publication RouterGateway V6Egress",
     "model.grants": "Grant",
