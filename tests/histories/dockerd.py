@@ -185,14 +185,14 @@ class Dockerd:
         self.containers[container.id] = container
         if self.root is not None and self.has_files:
             self._save(container)
-        self.emit("container", "create", container.id, **labels)
+        self.emit("container", "create", container.id, name=container.name, **labels)
         return container
 
     def create_guest(self, name, labels, owner):
         """Create a container with `--network container:OWNER`."""
         guest = Container(self.new_id(), name, labels, (), f"container:{owner.id}")
         self.containers[guest.id] = guest
-        self.emit("container", "create", guest.id, **labels)
+        self.emit("container", "create", guest.id, name=guest.name, **labels)
         return guest
 
     def hang(self, container):

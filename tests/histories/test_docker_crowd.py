@@ -14,6 +14,7 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.docker.driver import starting
+from plait.net.docker.engine import DockerEngine
 
 pytestmark = pytest.mark.ci
 
@@ -91,6 +92,19 @@ async def test_a_restart_waits_for_no_inspection_if_all_others_are_in_its_networ
     with patch.object(host.agent.plugin._starting, "_inspect") as inspect:
         await restart(docker, web)
     assert (inspect.call_count, web.endpoints["back"]["IPAddress"]) == (0, address)
+
+
+@on_host
+async def test_only_a_container_with_a_removed_one_s_name_costs_a_list_and_gets_its_address(host, docker):
+    await run(docker, "other")
+    job = await run(docker, "job")
+    address = job.endpoints["back"]["IPAddress"]
+    await docker.stop(job, remove=True)
+    await asyncio.sleep(2)
+    with patch.object(DockerEngine, "stopped_containers", side_effect=OSError) as listed:
+        await run(docker, "web")
+    assert listed.call_count == 0
+    assert (await run(docker, "job")).endpoints["back"]["IPAddress"] == address
 
 
 def test_a_starting_docker_is_left_with_few_abandoned_lists():

@@ -132,7 +132,7 @@ class ContainerFollower:
         self._joining: set[str] = set()
         """The containers that Docker has connected for a start that is not finished."""
         self._titles: dict[str, str] = {}
-        """The names of containers, for those that Docker does not let the agent inspect."""
+        """The names of all containers, also of those that Docker does not let the agent inspect."""
         self._signals: dict[str, set[int]] = {}
         """The signals that each container has received since its start. An inspection does not show them."""
         self._postponed: set[str] = set()
@@ -141,6 +141,7 @@ class ContainerFollower:
         """The new containers that are not inspected yet."""
         self._guests = Guests(self._engine, self._reconciler.containers)
         swarm.catalogs.watchers.append(self._inspect_tasks)
+        starting.existing = lambda: self._titles.values()
         starting.running = lambda: set(map(self._titles.get, self._started))
         starting.outsiders = self._outsiders
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
@@ -214,6 +215,7 @@ class ContainerFollower:
             self._health.note_attempt(event.actor.id)
         if (event.kind, event.action) == ("container", "create"):
             self._created.add(event.actor.id)
+            self._titles[event.actor.id] = event.actor.attributes.get("name", "")
             if self._gateway is None:  # A controller can't read Docker's files.
                 self._expected.add(event.actor.id)
             asyncio.get_running_loop().call_later(CREATED_FOR_S, self._list_later, event.actor.id)

@@ -9,7 +9,8 @@ An address is requested before there is an endpoint. But Docker holds the contai
 answers, so a candidate whose inspection returns is another one. That is enough to prefer an address.
 
 Rule 1: the list costs both daemons time for each container. So on a crowded host the plugin asks for a part
-of it where that is sure to have the container, and does not inspect the crowd.
+of it where that is sure to have the container, and does not inspect the crowd. It asks for no list to prefer
+the address of a container that no longer exists.
 
 Source: moby, daemon/start.go (`containerStart`), container_operations.go (`ConnectToNetwork`), inspect.go;
 network.go (`buildContainerAttachments`); container/container.go (`CheckpointTo`).
@@ -43,8 +44,8 @@ class StartingContainers:
     """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
 
     `owner_of` returns the id of the container that has a sandbox, or "", and `saved` that container from
-    Docker's files. `running` returns the names of the containers that run, as the events say, and `outsiders`
-    the ids of those that are not in a network.
+    Docker's files. `existing` returns the names of all containers, as the events say, `running` the names of
+    those that run, and `outsiders` the ids of those that are not in a network.
     """
 
     def __init__(
@@ -54,6 +55,7 @@ class StartingContainers:
         saved: Callable[[str], ListedContainer | None] = lambda id: None,
     ) -> None:
         self.has_started = False
+        self.existing: Callable[[], Collection[str]] = set
         self.running: Callable[[], Collection[str | None]] = set
         self.outsiders: Callable[[str], Collection[str]] = lambda network: ()
         self._owner_of = owner_of
@@ -106,7 +108,10 @@ class StartingContainers:
     async def among(self, titles: Collection[str], network: str, names: Mapping[str, str]) -> set[str] | None:
         """Return those of these containers that Docker is bringing to a network; None as `candidates`."""
         running = self.running()
-        only_stopped = len(running) > CROWD and set(titles).isdisjoint(running)
+        is_crowded = len(running) > CROWD
+        if is_crowded and self.has_started and set(titles).isdisjoint(self.existing()):
+            return set()
+        only_stopped = is_crowded and set(titles).isdisjoint(running)
         listing = self._listing_of_stopped if only_stopped else self._listing
         try:
             async with asyncio.timeout(_LISTS_WITHIN_S):
