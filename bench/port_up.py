@@ -164,7 +164,8 @@ def main() -> None:
     parser.add_argument("--earlier")
     parser.add_argument("--brief", action="store_true", help="only etcd, without growth and single steps")
     options = parser.parse_args()
-    record = Record("port-up", part="kernel" if uses_kernel_datapath() else "brief" if options.brief else "")
+    part = "brief" if options.brief else "empty" if options.scales == "0" else ""
+    record = Record("port-up", part="kernel" if uses_kernel_datapath() else part)
     lack = missing()
     if lack:
         print(f"without OVN: {lack}", file=sys.stderr)
