@@ -53,6 +53,11 @@ OF_PORTS = ("View._recent_endpoints", "PortEvaluator._of_policies", "EndpointQue
 """These have an entry for some of the living ports."""
 
 
+@pytest.fixture(autouse=True)
+def _short_echo_delay(monkeypatch):
+    monkeypatch.setattr("plait.agent.feeds.reach.ECHO_DELAY_S", 0.02)
+
+
 def _sends_packets(part: object) -> bool:
     return type(part).__module__.startswith(("plait.agent.punts.", "plait.features.direct."))
 
@@ -122,7 +127,7 @@ class Host:
         changes = None
         while changes != (changes := self.engine.changes):
             await asyncio.sleep(0.05)
-            await self.until(lambda: True)
+            await self.until(lambda: not self.agent.reach._batch)
 
     def parts(self) -> object:
         return self.agent, self.names, self.index

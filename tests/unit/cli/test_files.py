@@ -107,6 +107,7 @@ network create untunnelled --transport direct
 qos set port a --ingress 10mbit/1mbit --dscp ef
 qos set network web --egress 1gbit
 qos set floating door --egress 5mbit
+qos set router edge --ingress 20mbit
 mirror create tap --port a --direction egress --to bare
 mirror create far --network web --collector erspan://[2001:db8::9]/7 --disabled
 """
