@@ -225,13 +225,12 @@ def _describe_faulty_port(host: str, port: Port, status: PortStatus | None) -> F
 
 
 async def service_problems(
-    store: Store, hosts: Sequence[HostState], ports: BoundPorts, held: Set[str]
+    store: Store, records: Mapping[str, Item], hosts: Sequence[HostState], ports: BoundPorts, held: Set[str]
 ) -> list[Problem]:
     """Return a problem for each service that has a dead backend, or none that takes connections.
 
-    The store can't show the state of a port on a `held` host.
+    `records` are all below `keys.SERVICES`. The store can't show the state of a port on a `held` host.
     """
-    records = (await store.snapshot(keys.SERVICES)).items
     by_part: dict[str, dict[str, Item]] = {"info": {}, "backend": {}, "health": {}}
     for key, item in records.items():
         by_part.get(key.removeprefix(keys.SERVICES).partition("/")[2].partition("/")[0], {})[key] = item

@@ -306,7 +306,7 @@ class Overview(msgspec.Struct, frozen=True):
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
     shared = SharedReads(store)
-    of_hosts, pool, filling, of_features = await asyncio.gather(
+    of_hosts, services, pool, filling, of_features = await asyncio.gather(
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
@@ -317,6 +317,7 @@ async def overview(store: Store) -> Overview:
             reported_problems(shared),
             screened.below(shared, keys.CONTAINER_RECORDS),
         ),
+        shared.snapshot(keys.SERVICES),
         read_pool(shared),
         subnet_notices(shared),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
@@ -336,7 +337,7 @@ async def overview(store: Store) -> Overview:
     of_objects = (
         *await group_problems(store, known),
         *await application_problems(store, applications.items, known, containers, held.keys()),
-        *await service_problems(store, known, ports, held.keys()),
+        *await service_problems(store, services.items, known, ports, held.keys()),
         *await floating_problems(store, floating.items, known, held.keys()),
         *publication_problems(published.items, known, ports, held.keys()),
     )

@@ -16,13 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import structlog
 
 from plait import agentless
 from plait.model.messages import Message, PlaitError, remedy_of
 from plait.net.unix_socket import bound_at, sole_owner
-
-log = structlog.get_logger("plait.api")
 
 MAX_REQUEST_BYTES = 2 * 1024 * 1024
 """Large enough for CNI's GC, which names all containers of a host."""
@@ -192,6 +189,9 @@ class _Clients:
         except NotNow as error:
             return _encode_refusal(str(error), remedy_of(error))
         except Exception:
+            import structlog  # Commands import this module, and start faster without it.
+
+            log = structlog.get_logger("plait.api")
             log.exception("call failed, the agent goes on", call=name)
             return _encode_refusal(f"{name} failed inside the agent: {_SEE_LOG}")
         if len(reply) > MAX_REPLY_BYTES:
