@@ -30,8 +30,8 @@ async def test_gobgp_ends_only_if_a_new_program_can_replace_it(tmp_path, monkeyp
             program.unlink()
         if change == "updated":
             shutil.copy(source, program)
+        neighbours, events = Mock(side_effect=Configuring), (asyncio.Event(), asyncio.Event())
+        speaker = Speaker(driver, "192.0.2.1", neighbours, *events, on_sessions=Mock())
         with pytest.raises(Configuring):
-            await Speaker(
-                driver, Mock(side_effect=Configuring), asyncio.Event(), asyncio.Event()
-            )._keep_daemon()
+            await speaker._keep_daemon()
         assert (child.poll() is None) == is_kept

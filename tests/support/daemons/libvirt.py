@@ -38,8 +38,8 @@ cd "$3"
 mount --bind etc /etc
 for folder in lib log cache; do mount --bind "var/$folder" "/var/$folder"; done
 mount -t tmpfs tmpfs /run
-# The lab may be below /run.
-mount --no-canonicalize --bind --mkdir .. "${3%/*}"
+# The lab may be below /run, and Nova has its instances there.
+mount --no-canonicalize --bind --mkdir ../.. "${3%/*/*}"
 # QEMU must not load the modules of this system's QEMU.
 mount --bind "$2/usr/lib/x86_64-linux-gnu/qemu" /usr/lib/x86_64-linux-gnu/qemu
 virtlogd --daemon
