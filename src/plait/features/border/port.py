@@ -88,9 +88,10 @@ class BorderPort(DevicePart, UnderlayPart):
         self._swarm_port: int | None = 0
         self._changed = engine.wakes_on(BORDER, VTEP)
         self._tunnel_device = TunnelDevice(config)
-        # An earlier agent may have used one, with other options.
-        self._may_use_tunnel_device = bool(config.of(BorderOptions).address or self._border())
-        self._is_linked = self._may_use_tunnel_device and tunnel_device.is_linked()
+        # An earlier agent may have ended before it had removed its link, with other options.
+        self._may_use_tunnel_device = True
+        has_border = bool(config.of(BorderOptions).address or self._border())
+        self._is_linked = has_border and tunnel_device.is_linked()
 
     def switch_commands(self) -> list[tuple[str, ...]]:
         return [*map(tunnel_device.route_command, sorted(self._vteps()))] if self._is_linked else []
@@ -108,7 +109,6 @@ class BorderPort(DevicePart, UnderlayPart):
                     await self._leave_tunnel_device()
                 await self._changed.wait()
                 continue
-            self._may_use_tunnel_device = True  # The state cache may have been lost.
             with notices({netlink.subscribe_to_addresses: self._note_addresses}):
                 while (border := self._border()) is not None:
                     if self._changed.is_set():

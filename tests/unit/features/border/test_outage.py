@@ -105,3 +105,18 @@ async def test_the_tunnel_is_guarded_although_the_port_can_t_be_made(driver, mon
     part = port.BorderPort(driver.engine, driver.vtep, driver.config)
     (fault,) = await part._keep(vswitch, Border("10.99.0.1", PORT), is_userspace=False)
     assert (fault.kind.code, guarded) == ("border-port", [("10.99.0.1", "sites")])
+
+
+async def test_an_agent_without_a_border_removes_the_link_that_its_predecessor_has_left(driver, monkeypatch):
+    removals = []
+
+    async def remove(self) -> None:
+        removals.append(self)
+
+    monkeypatch.setattr(port.TunnelDevice, "remove", remove)
+    monkeypatch.setattr(driver.engine.gate, "opened", lambda: asyncio.sleep(0))
+    driver.engine.change([Change(Border, "", None)])
+    vswitch = SimpleNamespace(make_border=lambda address: asyncio.sleep(0))
+    part = port.BorderPort(driver.engine, driver.vtep, driver.config)
+    async with running(part.keep_devices(vswitch, is_userspace=True)):
+        await until(lambda: removals)
