@@ -67,7 +67,13 @@ class Links(HostLinks):
 
     @contextmanager
     def watching(self, on_removed):
+        self._on_removed = on_removed
         yield
+
+    def delete(self, device):
+        """Delete a link as another program does."""
+        del self.devices[device]
+        self._on_removed([device])
 
 
 @dataclass
@@ -316,8 +322,10 @@ class Dockerd:
                 await self._revoke(before)
                 await self._program(container, endpoint)
         except Refused:
-            if "IPAddress" not in endpoint:
-                raise
+            if "IPAddress" not in endpoint or (
+                network in self.pools_v6 and "GlobalIPv6Address" not in endpoint
+            ):
+                raise  # Without an IPv6 address, Docker does not release the IPv4 one (`assignAddress`).
             if is_created and self.version >= 29:
                 container.networks = tuple(name for name in container.networks if name != network)
             await self._delete(container, network, endpoint)

@@ -81,7 +81,7 @@ async def test_a_container_gets_its_address_and_groups_without_a_look_at_the_oth
     docker.shown.clear()
     await restart(docker, jailed)
     assert [(port.ips, port.groups) for port in first] == [((address,), host.groups["jail"])]
-    assert docker.shown == {jailed.id}
+    assert docker.shown == (set() if docker.version >= 29 else {jailed.id})
 
 
 @on_host
@@ -162,7 +162,7 @@ async def test_one_request_is_repeated_for_all_containers_while_docker_takes_no_
         refused.reset_mock()
         await asyncio.sleep(10)
         assert refused.call_count <= 20
-        assert "can't be inspected" in host.status()
+        assert host.status().count("Docker does not answer") == 1
     await host.check_settled()
     assert host.status() == "ok"
 

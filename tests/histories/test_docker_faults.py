@@ -291,3 +291,23 @@ async def test_adoptions_wait_for_the_store_on_a_host_without_a_replica(host, do
         await asyncio.sleep(30)
         assert not keeper.done()
     await host.check_quiet()
+
+
+@on_host
+async def test_the_status_names_a_running_container_whose_link_was_deleted(host, docker):
+    web = await run(docker, "web")
+    host.agent.links.delete(*host.devices)
+    await asyncio.sleep(5)
+    assert "'web' runs without its port, because its link was deleted: restart it" in host.status()
+    await docker.stop(web)
+    await docker.start(web)
+    await host.check_settled()
+    assert host.status() == "ok"
+
+
+@on_host
+async def test_a_port_that_a_container_of_another_network_has_is_refused_with_docker_s_remedy(host, docker):
+    await run(docker, "holder", networks=("front",), published=80)
+    web = await run(docker, "web", published=80)
+    assert "'holder'" in web.error
+    assert "choose another number, or stop that container" in web.error

@@ -10,6 +10,7 @@ from tests.histories.test_docker_faults import on_host, run
 
 from plait.agent.replica.addresses import MIN_SPARES
 from plait.docker.driver import promises
+from plait.docker.driver.endpoints import CREATED_WITHIN_S
 from plait.docker.driver.protocol import MAC
 from plait.intent import IntentError, PortSpec
 from plait.model.entities import AddressPair
@@ -300,3 +301,62 @@ def test_a_join_that_outlives_its_dockerd_leaves_nothing(delay_s):
         await host.check_settled()
 
     scenario(28)
+
+
+@pytest.mark.parametrize("fixed", [{}, {"IPv4Address": "10.3.0.50"}])
+def test_a_refused_ipv6_address_frees_the_ipv4_one_at_once(fixed):
+    @on_host
+    async def scenario(host, docker):
+        async def start(name, **addresses):
+            container = docker.create(name, {}, ("both",))
+            container.settings["both"] = {"IPAMConfig": addresses}
+            await docker.start(container)
+            return container
+
+        await docker.create_network("both", "10.3.0.0/24", prefix_v6="fd00:3::/64")
+        await asyncio.sleep(2)
+        await start("owner", IPv6Address="fd00:3::100")
+        refused = await start("typo", IPv6Address="fd00:3::100", **fixed)
+        assert "fd00:3::100 is taken" in refused.error
+        assert (len(host.agent.ports()), len(host.devices), promised(host)) == (1, 1, set())
+        assert (await start("corrected", IPv6Address="fd00:3::101", **fixed)).state == "running"
+
+    scenario(28)
+
+
+@pytest.mark.parametrize("address", ["", "10.1.0.200"])
+@pytest.mark.parametrize("end", ["time", "network"])
+def test_an_address_is_freed_if_docker_gives_up_without_a_call(address, end):
+    @on_host
+    async def scenario(host, docker):
+        await asyncio.sleep(5)
+        await request(docker, address=address)
+        if end == "network":
+            await docker.remove_network("back")
+            assert not (await host.intent.store.snapshot(keys.address.prefix(""))).items
+        else:
+            await asyncio.sleep(CREATED_WITHIN_S + 1)
+        assert (promised(host), host.devices, host.agent.ports()) == (set(), {}, {})
+
+    scenario(28)
+
+
+@on_host
+async def test_an_endpoint_that_docker_creates_very_late_gets_its_address(host, docker):
+    address = await request(docker)
+    await asyncio.sleep(CREATED_WITHIN_S + 1)
+    await docker.call("Join", **await create(docker, address), SandboxKey="/run/docker/netns/0123456789ab")
+    assert host.agent.ports()[OWN_MAC].ips == (address,)
+
+
+def test_containers_that_restart_at_once_keep_their_addresses_if_docker_names_them():
+    @on_host
+    async def scenario(host, docker):
+        containers = [await run(docker, f"c{number}") for number in range(4)]
+        addresses = [*map(address_of, containers)]
+        for container in containers:
+            await docker.stop(container)
+        await asyncio.gather(*map(docker.start, reversed(containers)))
+        assert [*map(address_of, containers)] == addresses
+
+    scenario(29)

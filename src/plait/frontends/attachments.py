@@ -15,7 +15,7 @@ Rule 4: a machine's port lasts until it is unplugged or deleted, so a missing ta
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from weakref import WeakValueDictionary
@@ -94,6 +94,8 @@ class Attachments(Part):
         self.containers = ContainerReconciler(site)
         self.unconfirmed: set[str] = set()
         """The ids of the ports whose containers have started without the switch."""
+        self.on_lost_link: Callable[[Port], None] = lambda port: None
+        """It is called before the port of a link that another program has deleted is removed."""
         self._has_refused_link = False
         """The last attempt to create a link has failed."""
         self._is_swept = False
@@ -530,6 +532,8 @@ class Attachments(Part):
             # A replica that could not be saved lacks ports, so the store has to confirm that none exists.
             if has_link and await self._port_at(device, self._site.store) is not None:
                 raise StoreError(f"the store still has the port of {device}")
+            if port is not None:
+                self.on_lost_link(port)
             await self._remove(device)
             log.info("leftover removed", device=device, was="a link" if has_link else "a port")
 

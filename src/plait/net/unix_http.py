@@ -86,8 +86,11 @@ async def listen(
         if head.status_code >= 400:
             raise HttpError(head.status_code, (await stream.body(MAX_BODY_BYTES)).decode(errors="replace"))
         yield b""
-        while isinstance(event := await stream.next(), h11.Data):
-            yield bytes(event.data)
+        try:
+            while isinstance(event := await stream.next(), h11.Data):
+                yield bytes(event.data)
+        except h11.ProtocolError:
+            raise HttpError(0, f"the answer from {path} has broken off") from None
     except TooLong as error:
         raise HttpError(0, f"the answer to {target} is too long: {error}") from None
     except h11.ProtocolError as error:

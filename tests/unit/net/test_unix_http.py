@@ -98,3 +98,14 @@ async def test_an_answer_from_something_else_is_an_error(tmp_path: Path) -> None
     async with await asyncio.start_unix_server(babble, tmp_path / "s"):
         with pytest.raises(HttpError, match="speaks no HTTP"):
             await ask(tmp_path / "s", "GET", "/")
+
+
+async def test_an_answer_that_ends_early_is_reported_as_broken_off(tmp_path: Path) -> None:
+    async def stop(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n")
+        writer.close()
+
+    async with await asyncio.start_unix_server(stop, tmp_path / "s"):
+        with pytest.raises(HttpError, match="has broken off"):
+            await ask(tmp_path / "s", "GET", "/")

@@ -281,8 +281,11 @@ class OwnPorts(Part):
     def lose(self, port: Port, reason: str) -> None:
         """Take a port from a container that still runs."""
         log.info("container loses its port", port=port.name, reason=reason)
-        self.lost = dict([*self.lost.items(), (port.id, reason)][-_REMEMBERED_LOSSES:])
+        self.note_loss(port, reason)
         self.remove(port)
+
+    def note_loss(self, port: Port, reason: str) -> None:
+        self.lost = dict([*self.lost.items(), (port.id, reason)][-_REMEMBERED_LOSSES:])
 
     # -- the store catches up
 

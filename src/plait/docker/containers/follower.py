@@ -48,7 +48,7 @@ from plait.frontends.plugging import read_call
 from plait.intent import IntentError, NotFound
 from plait.model import fault_kinds
 from plait.model.docker import BRIDGE, MACHINE_NETWORK, DockerNetwork, MovedProject
-from plait.model.entities import FixedAddress
+from plait.model.entities import FixedAddress, Port
 from plait.model.faults import Fault
 from plait.model.services import Readiness
 from plait.model.view.records import Key
@@ -144,6 +144,7 @@ class ContainerFollower:
         starting.existing = lambda: self._titles.values()
         starting.running = lambda: set(map(self._titles.get, self._started))
         starting.outsiders = self._outsiders
+        attachments.on_lost_link = self._note_lost_link
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
         site.engine.on_dirty(self._view_changed, endpoints=False)
 
@@ -293,6 +294,13 @@ class ContainerFollower:
                 if self._reconciler.record(id) and lacks_default_route(container):
                     self._inspect_later(id)
 
+    def _note_lost_link(self, port: Port) -> None:
+        """Inspect the container of a deleted link, which may still run."""
+        for record in self._reconciler.at_ports([port.id]):
+            if record.id in self._running:
+                self._site.own.note_loss(port, "its link was deleted")
+                self._inspect_later(record.id)
+
     async def _follow_services(self) -> None:
         """For ever: inspect all tasks again when a manager of an earlier version has written labels."""
         async with aclosing(follow(self._site.store, keys.SERVICE_LABELS)) as events:
@@ -364,6 +372,7 @@ class ContainerFollower:
         """Repeat the postponed inspections when Docker answers. If it ends, `_inspect_all` will do that."""
         if self._starting.has_started:
             await self._engine.networks()
+        self._queue.report("", self._await_listener, ())
         postponed, self._postponed = self._postponed, set()
         for id in postponed:
             if self._starting.has_started:
@@ -424,9 +433,11 @@ class ContainerFollower:
                 problems += further
         except TROUBLE as error:
             if self._starting.has_started:
-                self._queue.report(id, self._inspect, [self._failure(id, " ".join(str(error).split()))])
+                reason = " ".join(str(error).split())
                 if has_answered or not isinstance(error, FileNotFoundError | ConnectionRefusedError):
+                    self._queue.report(id, self._inspect, [self._failure(id, reason)])
                     raise
+                self._queue.report("", self._await_listener, [fault_kinds.DOCKER_SILENT(error=reason)])
                 self._postponed.add(id)
                 self._queue.add("", self._await_listener)
                 return True

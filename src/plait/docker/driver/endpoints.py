@@ -9,9 +9,10 @@ The first two calls both carry the MAC, which correlates them. From `CreateEndpo
 attachment is marked with the endpoint's id, by which all later calls name it, also to an agent that was
 restarted. From `Join` on it is Docker's to remove. Before, and without a link, it goes when its address is
 given back: that is Docker's last call about an endpoint. After `DeleteEndpoint` that call is late: the
-address may be another container's by then.
+address may be another container's by then. If an endpoint gets no IPv6 address, Docker gives up without
+returning its IPv4 address, so the agent abandons such an endpoint itself.
 
-Docker requests an address before it names the endpoint or its container. Whatever can't be promised gets its
+Docker requests an address before it names the endpoint. Whatever can't be promised gets its
 link and port in that call, and so its refusal: after one at `Join`, Docker 29 drops the container's network.
 A restarted container's former address is a preference.
 """
@@ -55,6 +56,8 @@ PREFIX = "docker/"
 """Prefix of the names of all of Docker's attachments."""
 _NAMED = "docker-"
 """Begins the name of a port until its container's name is known."""
+CREATED_WITHIN_S = 45.0
+"""`CreateEndpoint` follows `RequestAddress` at once, but Docker repeats a call for up to 30 s."""
 
 
 class _State(Enum):
@@ -74,7 +77,8 @@ class _Endpoint:
 
     `interface_name`: the one in its options. `revoked_at`: when Docker last revoked its published ports.
     `routes`: those that this agent has given it. `serial`: that of its promise, also after this has ended.
-    `mtu_bytes`: that of its link, if it is known.
+    `mtu_bytes`: that of its link, if it is known. If this agent has begun it, `docker` is its network's id,
+    and Docker has until `expires_at` to create it.
     """
 
     key: str
@@ -87,6 +91,8 @@ class _Endpoint:
     routes: list[Route] | None = None
     serial: str = ""
     mtu_bytes: int | None = None
+    docker: str = ""
+    expires_at: float = inf
     has_begun: asyncio.Event = field(default_factory=asyncio.Event)
     fulfilling: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -129,6 +135,7 @@ class DockerEndpoints:
         """The last endpoints that Docker has deleted. An inspection from a moment ago may still list them."""
         self._to_release: set[tuple[str, str]] = set()
         """Addresses (network, address) of deleted endpoints, which Docker has yet to give back."""
+        self._expiry: asyncio.TimerHandle | None = None
         self._promises = Promises(site.own)
         for key, promise in self._promises.by_key.items():
             known = self._by_key[key] = _Endpoint(key, _State.ADDRESSED, serial=promise.serial)
@@ -175,20 +182,21 @@ class DockerEndpoints:
             )
             refuse_small_mtu(self._site.engine.view, found)
 
-    async def reserve(self, pool_id: str, address: str, mac: str) -> str:
+    async def reserve(self, pool_id: str, address: str, mac: str, container: str | None = None) -> str:
         """Handle RequestAddress: give an endpoint `address` ("": any), and return it as a CIDR.
 
         For an address of the other family, the MAC identifies the endpoint. A repeated call gets the
-        same answer. Raises IntentError, Invalid, StoreError, LinkUnusable.
+        same answer. `container`: its name, if Docker sends it. Raises IntentError, Invalid, StoreError,
+        LinkUnusable.
         """
         self._reservations.add(has_ended := asyncio.Event())
         try:
-            return await self._reserve(pool_id, address, mac)
+            return await self._reserve(pool_id, address, mac, container)
         finally:
             self._reservations.remove(has_ended)
             has_ended.set()
 
-    async def _reserve(self, pool_id: str, address: str, mac: str) -> str:
+    async def _reserve(self, pool_id: str, address: str, mac: str, container: str | None) -> str:
         docker, pool = await self._networks.with_pool(pool_id)
         asked = str(checks.ip(address)) if address else None
         mac = checks.mac(mac)
@@ -200,12 +208,16 @@ class DockerEndpoints:
         )
         holder = self._promises.by_key.get(key) or await self._existing_port(key)
         if holder is None:
-            holder = await self._begin(docker, replace(wanted, mac=mac))
+            holder = await self._begin(docker, replace(wanted, mac=mac), container)
         elif self._has_endpoint(key):
             raise _duplicate_mac(mac)
         if (fixed := _find_address(holder, pool, asked)) is None:
             wanted = replace(wanted, preferred=self._by_key[key].preferred if key in self._by_key else ())
-            fixed = _find_address(await self._add_address(docker, holder, wanted), pool, asked)
+            try:
+                fixed = _find_address(await self._add_address(docker, holder, wanted), pool, asked)
+            except Exception:
+                await self.detach(key)
+                raise
         assert fixed is not None
         return f"{fixed.address}/{checks.prefix(pool.prefix).prefixlen}"
 
@@ -221,6 +233,27 @@ class DockerEndpoints:
                 return holder
             holder = await self._fulfil(docker, self._by_key[key], PortSpec(network=docker.network))
         return await self._own.add_address(holder, wanted)
+
+    async def abandon_all(self, network: str) -> None:
+        """Remove the endpoints of a Docker network that have addresses, but that Docker has not created."""
+        for key in [key for key, known in self._by_key.items() if known.docker == network]:
+            await self._abandon(key)
+
+    def _expire(self) -> None:
+        """Abandon the endpoints that Docker has not created in time, and set the timer for the next one."""
+        loop, next_at = asyncio.get_running_loop(), inf
+        for known in (known for known in self._by_key.values() if known.state is _State.ADDRESSED):
+            if known.expires_at <= loop.time():
+                self._attachments.containers.queue.add(known.key, self._abandon)
+            else:
+                next_at = min(next_at, known.expires_at)
+        self._expiry = None if next_at == inf else loop.call_at(next_at, self._expire)
+
+    async def _abandon(self, key: str) -> bool:
+        """Remove an endpoint unless Docker has created it. A later `CreateEndpoint` begins it again."""
+        if key in self._by_key and self._by_key[key].state is _State.ADDRESSED:
+            await self.detach(key)
+        return True
 
     async def release(self, pool_id: str, address: str) -> None:
         """Handle ReleaseAddress: remove the endpoint, unless a container has it. Raises StoreError."""
@@ -449,10 +482,11 @@ class DockerEndpoints:
                 known.state = _State.JOINED
         return port
 
-    async def _former_addresses(self, docker: DockerNetwork) -> tuple[str, ...]:
+    async def _former_addresses(self, docker: DockerNetwork, container: str | None) -> tuple[str, ...]:
         """Return the addresses that the starting container had in a network before.
 
-        Of several containers that start at once, the one that stopped first is taken to ask first.
+        Unless Docker names the `container`, of several that start at once the one that stopped first is
+        taken to ask first.
         """
         former = self._attachments.former
         devices = former.devices_by_name(docker.network)
@@ -466,7 +500,10 @@ class DockerEndpoints:
             returning = returning_addresses(self._roster.entries.values(), docker.network)
         if not names:
             return returning
-        starting = await self._starting.among(names, docker.id, self._networks.names)
+        if container and self._starting.has_started:
+            starting: set[str] | None = {container}
+        else:
+            starting = await self._starting.among(names, docker.id, self._networks.names)
         if starting is None:
             # Docker itself is starting, and each of its containers would wait for an answer.
             for device in devices.values():
@@ -475,14 +512,16 @@ class DockerEndpoints:
         recorded = tuple(address for address, name in stopped.items() if name in starting)
         return next((former.take(device) for name, device in devices.items() if name in starting), recorded)
 
-    async def _begin(self, docker: DockerNetwork, wanted: PortSpec) -> Promise | Port:
+    async def _begin(
+        self, docker: DockerNetwork, wanted: PortSpec, container: str | None = None
+    ) -> Promise | Port:
         """Begin an endpoint. Only one that leaves its address in a subnet to the plugin may be promised."""
         key = key_of(docker.network, mac := wanted.mac or "")
         if key in self._by_key and self._by_key[key].state is _State.BEGINNING:
             raise _duplicate_mac(mac)
-        new = self._by_key[key] = _Endpoint(key, _State.BEGINNING)
+        new = self._by_key[key] = _Endpoint(key, _State.BEGINNING, docker=docker.id)
         try:
-            former = await self._former_addresses(docker)
+            former = await self._former_addresses(docker, container)
             # They may be those of another container that starts at the same time.
             fixed = (
                 self._roster.fixed_in(docker.network).union(self._own.addresses.withheld) if former else ()
@@ -496,6 +535,10 @@ class DockerEndpoints:
         finally:
             new.has_begun.set()
         new.state = _State.ADDRESSED
+        if self._has_agent:  # Otherwise another controller may get the next call.
+            loop = asyncio.get_running_loop()
+            new.expires_at = loop.time() + CREATED_WITHIN_S
+            self._expiry = self._expiry or loop.call_at(new.expires_at, self._expire)
         return holder
 
     async def _promise(self, docker: DockerNetwork, new: _Endpoint, spec: PortSpec) -> Promise | None:

@@ -258,6 +258,7 @@ class DockerPlugin(Part):
         return NOTHING
 
     async def _delete_network(self, request: NetworkCall) -> Reply:
+        await self.endpoints.abandon_all(request.network_id)
         await self._remove_network(request.network_id)
         return NOTHING
 
@@ -288,7 +289,8 @@ class DockerPlugin(Part):
             if request.container:
                 await self._check_placement(request.pool_id, request.container)
             address = request.address or self.networks.expected.take(request.pool_id)
-            return {"Address": await self.endpoints.reserve(request.pool_id, address, request.mac)}
+            reserved = await self.endpoints.reserve(request.pool_id, address, request.mac, request.container)
+            return {"Address": reserved}
         # The address of a gateway or a task needs no reservation: the next call names it again.
         prefix = checks.prefix(prefix_of(request.pool_id))
         named = request.address or default_gateway(prefix) or prefix.network_address

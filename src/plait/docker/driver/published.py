@@ -62,7 +62,14 @@ class PublishedPorts:
         wanted = [_candidate_ports(docker, binding) for binding in bindings]
         if (version := await self._take_version(port)) is not None:
             wanted = [_of_version(numbers, version) for numbers in wanted]
-        await self._publish(port, [numbers[0] for numbers in wanted if len(numbers) == 1], outside)
+        exact = [numbers[0] for numbers in wanted if len(numbers) == 1]
+        try:
+            await self._publish(port, exact, outside)
+        except Taken:
+            external = docker.external or await external_of(self._site, docker.project, docker.network)
+            for number in exact:  # That refusal has the remedy for Docker's users.
+                await _refuse_published(self._site, external or "", number)
+            raise
         for numbers in wanted:
             if len(numbers) > 1:
                 await self._publish_one(port, numbers, outside)
@@ -160,21 +167,21 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     if external is None:
         return
     for number in wanted:
-        await _refuse_published(site, docker, external, number)
+        await _refuse_published(site, external, number, inside=docker.network)
     uplink = await find_host_uplink(site.own.records)
     if site.host_uplink is not None and uplink is not None and uplink.id == external:
         await site.host_uplink.refuse_taken([at for number in wanted for at in number.listeners])
 
 
-async def _refuse_published(site: Site, docker: DockerNetwork, external: str, number: PortNumber) -> None:
-    """Raises Taken if a port is forwarded to another container of the network, or to a service."""
+async def _refuse_published(site: Site, external: str, number: PortNumber, *, inside: str = "") -> None:
+    """Raises Taken if a port is forwarded to a service, or to a container in `inside` ("": any network)."""
     records = site.own.records
     claims = records.values(keys.published_prefix(external, number.protocol, number.number)).values()
     for publication in filter(
         None, (records.find(Publication, keys.publication(id.decode())) for id in claims)
     ):
         is_here = publication.floating is None and publication.host in (None, site.config.host)
-        is_others = publication.port_network in (None, docker.network)
+        is_others = not inside or publication.port_network in (None, inside)
         overlaps = any(
             listener.overlaps(other) for listener in publication.listeners for other in number.listeners
         )
