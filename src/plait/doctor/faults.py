@@ -385,6 +385,12 @@ LEFTOVER_NAMESPACE = _warning(
     "device and namespace {name} remain from an agent with another host name or bridge",
     "unless that agent still runs, ip link del {name}; ip netns del {name}",
 )
+ENDPOINT_LINK_DOWN = FaultKind(
+    "endpoint-link-down",
+    "device {device} is set down, which cuts its endpoint off",
+    "ip link set {device} up",
+    subject="{device}",
+)
 ENDPOINT_CHECKSUMS = FaultKind(
     "endpoint-checksums",
     "{device} in {namespace} leaves checksums to the switch, so pings work and TCP does not",

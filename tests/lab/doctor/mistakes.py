@@ -539,6 +539,11 @@ def an_endpoint_has_too_large_an_mtu(lab: Lab) -> None:
     lab.find_endpoint("on-h1").exec("ip", "link", "set", "eth0", "mtu", "1500")
 
 
+@mistake("endpoints", "is set down, which cuts its endpoint off", "ip link set", is_fixed=True)
+def a_container_s_link_is_set_down(lab: Lab) -> None:
+    sh(lab, f"ip link set {lab.find_endpoint('on-h1').device} down")
+
+
 @mistake("endpoints", "can reach this host's own programs", "rp_filter=1", is_fixed=True)
 def a_tool_reset_the_sysctls_of_a_device(lab: Lab) -> None:
     sh(lab, f"sysctl net.ipv4.conf.{lab.find_endpoint('on-h1').device}.arp_ignore=0")

@@ -163,6 +163,7 @@ LABS: dict[str, tuple[dict, list[Step]]] = {
             (m.an_endpoint_offloads_checksums, "h1:  … on-h1 … pings work and TCP does not"),
             (m.an_endpoint_has_too_large_an_mtu, "h1:  … on-h1 … has an MTU of 1500"),
             (m.a_tool_reset_the_sysctls_of_a_device, "h1:  … can reach this host's own programs"),
+            (m.a_container_s_link_is_set_down, "h1:  … is set down, which cuts its endpoint off"),
             (m.the_tracker_is_full, "h1:  … of at most 20 connections"),
             (a_record_is_damaged, "h1: the record of subnet odd is refused"),
             (a_location_is_damaged, "h1:  … /odd/h2 is refused"),

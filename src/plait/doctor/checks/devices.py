@@ -42,6 +42,11 @@ async def endpoints(facts: Facts) -> Results:
     if is_userspace and (unsealed := sorted(each for each in plugged | fast if not is_sealed(each))):
         fault = faults.ENDPOINTS_REACH_HOST(devices=some("device", unsealed))
         yield Finding(fault, partial(to_thread, seal, unsealed))
+    states = facts.until_change(links.states)
+    for name in sorted((plugged | fast) & states.keys()):
+        if states[name].leads_away and not states[name].is_up:
+            fix = partial(to_thread, links.set_state, name, is_up=True)
+            yield Finding(faults.ENDPOINT_LINK_DOWN(device=name), fix)
     own = digest_of(ovsdb=config.ovsdb, bridge=config.bridge, host=config.host)
     if all(own in namespace.name for namespace in NAMED.glob("*")):
         return  # Docker names no namespace, so its hosts save these processes at each self-check.
