@@ -74,6 +74,16 @@ def test_addresses_and_macs_are_as_asked_for(engines: Engines, network: MakeNetw
 
 @pytest.mark.slow
 @needs_store("an address that the host does not hold")
+def test_a_refused_ipv6_address_leaves_the_ipv4_one_free(engines: Engines, network: MakeNetwork) -> None:
+    both, h1 = network("--ipv6", "--subnet", "10.7.1.0/24", "--subnet", "fd00:7:1::/64"), engines["h1"]
+    start(h1, both, "owner", "--ip6", "fd00:7:1::77")
+    with pytest.raises(CommandError, match="fd00:7:1::77 is taken"):
+        h1.docker("run", "--rm", "--network", both, "--ip", "10.7.1.9", "--ip6", "fd00:7:1::77", IMAGE)
+    assert start(h1, both, "corrected", "--ip", "10.7.1.9", "--ip6", "fd00:7:1::78") == "10.7.1.9"
+
+
+@pytest.mark.slow
+@needs_store("an address that the host does not hold")
 def test_docker_refuses_impossible_options_with_the_reason(
     lab: Lab, engines: Engines, network: MakeNetwork
 ) -> None:
