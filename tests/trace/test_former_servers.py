@@ -19,7 +19,7 @@ from plait.flows.packet import Packet
 from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Delivered, End, Punted
 from plait.flows.trunk import trunk_end
-from plait.model.entities import FixedAddress, FormerRole, FormerServer, Network, Port, Subnet
+from plait.model.entities import DhcpOption, FixedAddress, FormerRole, FormerServer, Network, Port, Subnet
 from plait.model.routers import RouterInterface
 from plait.model.view.lens import Lens
 from plait.model.view.numbering import renumber
@@ -157,12 +157,36 @@ def leased(option: Option, layout: str, *more: Change) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("layout", "first"),
-    [("routed", ["10.1.0.1"]), ("without gateway", []), ("provider", ["169.254.169.253"])],
+    ("layout", "servers"),
+    [
+        ("routed", "10.1.0.1 10.1.0.2 10.1.0.3"),
+        ("without router", "10.1.0.2 10.1.0.1 10.1.0.3"),
+        ("without gateway", "10.1.0.2 10.1.0.3"),
+        ("provider", "10.1.0.2 169.254.169.253 10.1.0.3"),
+    ],
 )
-def test_leases_also_name_former_dns_servers(layout: str, first: list[str]) -> None:
-    expected = b"".join(IPv4Address(each).packed for each in (*first, "10.1.0.2", "10.1.0.3"))
+def test_leases_also_name_former_dns_servers(layout: str, servers: str) -> None:
+    expected = b"".join(IPv4Address(each).packed for each in servers.split())
     assert leased(Option.DNS_SERVERS, layout) == expected
+
+
+@pytest.mark.parametrize("layout", ["without router", "without gateway", "provider"])
+@pytest.mark.parametrize("servers", [SERVERS["web4"], ()], ids=["migrated", "created later"])
+def test_leases_route_the_metadata_on_the_link_without_a_router(
+    layout: str, servers: tuple[FormerServer, ...]
+) -> None:
+    subnet = Change(Subnet, "web4", replace(world(layout).get(Subnet, "web4"), former_servers=servers))
+    assert bytes((32, 192, 0, 2, 254, 0, 0, 0, 0)) in leased(Option.CLASSLESS_ROUTES, layout, subnet)
+    (reply,) = ends(packets.request(A.mac, A.ip, METADATA), layout, subnet)
+    assert isinstance(reply, Answered)
+
+
+@pytest.mark.parametrize(("router", "default"), [("0a010009", bytes((0, 10, 1, 0, 9))), ("", b"")])
+def test_the_route_to_the_metadata_keeps_a_ports_own_router(router: str, default: bytes) -> None:
+    options = (DhcpOption(4, Option.ROUTER, router),)
+    port = edit(Port, "a", tenant="t", has_metadata=True, addresses=ADDRESSES, dhcp_options=options)
+    routes = leased(Option.CLASSLESS_ROUTES, "without router", port)
+    assert routes == bytes((32, 192, 0, 2, 254, 0, 0, 0, 0)) + default
 
 
 def test_leases_route_the_metadata_on_the_link_while_ovn_may_return() -> None:

@@ -91,6 +91,7 @@ def leases_of(
                 router_of(port, subnet, interfaces),
                 mtu_bytes,
                 on_link,
+                is_routed=any(interface.subnet == subnet.id for interface in interfaces),
                 given=options_for(4, subnet.dhcp_options, port.dhcp_options, is_ipxe=is_ipxe),
             )
             for fixed in port.addresses
@@ -126,6 +127,15 @@ def offers_default_route(network: Network, subnet: Subnet) -> bool:
     return not network.is_internal or subnet.has_gateway_port
 
 
+def _may_return_on_link(port: Port, subnet: Subnet, *, is_routed: bool) -> bool:
+    """Return whether the metadata is served on the link if a cloud goes back to its former back end.
+
+    OVN's proxy always is, and ML2/OVS's is in a subnet without a router. Such a subnet needs no former server
+    yet, because dhclient keeps the routes of its first lease.
+    """
+    return bool(subnet.former_addresses(FormerRole.METADATA)) or (port.tenant is not None and not is_routed)
+
+
 def _lease(
     address: str,
     port: Port,
@@ -135,6 +145,7 @@ def _lease(
     mtu_bytes: int | None,
     on_link: tuple[str, ...],
     *,
+    is_routed: bool,
     given: Mapping[int, bytes],
 ) -> Lease:
     server = FALLBACK_SERVER if router is None else _packed(router)
@@ -145,8 +156,7 @@ def _lease(
         of_host = router, *(dns for dns in subnet.dns if dns in (LINK_LOCAL_V4, subnet.resolver))
         far = (own for own in of_host if ipaddress.IPv4Address(own) not in IPv4Network(subnet.prefix))
         router, on_link = None, (*on_link, *far)
-    elif router is not None and not subnet.former_addresses(FormerRole.METADATA):
-        # If a former metadata server returns, it answers on the link, and not behind the router.
+    elif router is not None and not _may_return_on_link(port, subnet, is_routed=is_routed):
         on_link = ()
     if LINK_LOCAL_V4 in subnet.dns and (subnet.has_gateway_port or port.tenant is not None):
         on_link = (*on_link, LINK_LOCAL_V4)
@@ -223,7 +233,8 @@ def _chosen(
             del options[code]
         else:
             options[code] = value
-    if port.tenant is not None and (own := given.get(Option.CLASSLESS_ROUTES)):
+    own = given.get(Option.CLASSLESS_ROUTES, b"")
+    if port.tenant is not None and (own or on_link) and Option.CLASSLESS_ROUTES in options:
         # As with ML2/OVN, a guest's routes add to its subnet's. With them, a client ignores option 3.
         first = options.get(Option.ROUTER, b"")[:4]
         gateway = str(ipaddress.IPv4Address(first)) if len(first) == 4 else None

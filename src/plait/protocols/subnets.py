@@ -21,7 +21,7 @@ def with_resolvers(lens: Lens, network: Network, *, for_guest: bool = False) -> 
         return subnets
     return tuple(
         msgspec.structs.replace(subnet, dns=resolvers)
-        if not subnet.dns and (resolvers := _resolvers(network, subnet))
+        if not subnet.dns and (resolvers := _resolvers(lens, network, subnet))
         else subnet
         for subnet in subnets
     )
@@ -47,9 +47,15 @@ def as_offered(lens: Lens, network: Network, *, for_guest: bool = False) -> tupl
     )
 
 
-def _resolvers(network: Network, subnet: Subnet) -> tuple[str, ...]:
-    """Return the host's own address, and then those of former DNS servers, which work if these return."""
-    addresses = _resolver(network, subnet), *subnet.former_addresses(FormerRole.DNS)
+def _resolvers(lens: Lens, network: Network, subnet: Subnet) -> tuple[str, ...]:
+    """Return the host's own address, and those of former DNS servers, which work if these return.
+
+    A former router refuses queries to the host's address at once. Without a router they would time out, so
+    one former server comes first.
+    """
+    former = subnet.former_addresses(FormerRole.DNS)
+    first = 1 if former and all(each.subnet != subnet.id for each in lens.interfaces_on(network.id)) else 0
+    addresses = *former[:first], _resolver(network, subnet), *former[first:]
     return tuple(filter(None, addresses))[:_MAX_RESOLVERS]
 
 
