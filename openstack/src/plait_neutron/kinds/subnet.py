@@ -18,7 +18,7 @@ from plait.intent.networks.subnet_options import EndpointSettings
 from plait.intent.networks.subnets import make_subnet
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import DhcpOption, HostRoute, Ipv6Mode, Network, Subnet
+from plait.model.entities import MAX_LEASE_S, MIN_LEASE_S, DhcpOption, HostRoute, Ipv6Mode, Network, Subnet
 from plait_neutron.kinds import claims, former_servers
 from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.entities import changes, named, neutron_ids, spec_of, title
@@ -172,6 +172,7 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
         domain=cfg.CONF.dns_domain.rstrip(".") or None,
         dns=tuple(each for each in dns if checks.ip(each).version == version),
         former_servers=former_servers.servers_of(row),
+        lease_s=_lease_s(),
         routes=tuple(
             HostRoute(each["destination"], each["nexthop"])
             for each in row["host_routes"]
@@ -189,6 +190,12 @@ def _settings(row: Row, network: Network) -> EndpointSettings:
     else:
         settings["ipv6_mode"] = _ipv6_mode(row, network)
     return settings
+
+
+def _lease_s() -> int:
+    """Return Neutron's `dhcp_lease_duration`, within Plait's range. Its -1 means an infinite lease."""
+    duration_s: int = cfg.CONF.dhcp_lease_duration
+    return MAX_LEASE_S if duration_s < 0 else min(max(duration_s, MIN_LEASE_S), MAX_LEASE_S)
 
 
 def _own_domain(network: Row) -> str | None:
