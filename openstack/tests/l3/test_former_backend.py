@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import datetime
+from unittest.mock import patch
 
 import pytest
 from neutron.db.models.agent import Agent
@@ -104,6 +105,23 @@ class TestFormerBackend(Followed):
             core.delete_agent(admin, agent["id"])
         assert remedies() == set()
         assert former_backend.notice(admin) is None
+
+    def test_the_notice_ends_soon_after_the_last_former_agent(self) -> None:
+        admin, core = get_admin_context(), directory.get_plugin()
+        former = {"agent_type": "L3 agent", "host": "host1", "binary": "b", "topic": "t"}
+        core.create_or_update_agent(admin, former)
+
+        async def delete_agent() -> None:
+            duty = asyncio.create_task(former_backend.report_former_agents(self.plait, self.settler.neutron))
+            while not await self.problems.read():  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            core.delete_agent(admin, core.get_agents(admin, {"agent_type": ["L3 agent"]})[0]["id"])
+            while await self.problems.read():  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            duty.cancel()
+
+        with patch.object(former_backend, "_WITH_NOTICE_S", 0.0):
+            self.do(asyncio.wait_for(delete_agent(), 20))
 
     def test_the_findings_of_hosts_about_their_former_back_end_are_named(self) -> None:
         assert former_backend.CHECK in self_checks.CHECKS

@@ -26,6 +26,8 @@ _AGENTS = (
     constants.AGENT_TYPE_METERING,
 )
 _LOOK_AGAIN_S = 30.0
+_WITH_NOTICE_S = 3.0
+"""The interval while there is a notice, because an operator who deletes the records reads the status next."""
 
 
 async def report_former_agents(plait: Intent, neutron: Neutron) -> None:
@@ -38,7 +40,7 @@ async def report_former_agents(plait: Intent, neutron: Neutron) -> None:
             if note is not None or may_have_note:
                 await problems.write({Ref(FORMER, "agents"): note})
             may_have_note = note is not None
-            await asyncio.sleep(_LOOK_AGAIN_S)
+            await asyncio.sleep(_WITH_NOTICE_S if may_have_note else _LOOK_AGAIN_S)
 
 
 def notice(context: Context) -> Note | None:
