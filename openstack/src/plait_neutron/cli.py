@@ -55,14 +55,19 @@ def sync_command(*, check: bool, strict: bool, files: tuple[Path, ...]) -> None:
 
 
 @main.command("former-ports")
+@click.option(
+    "--guests-restarted",
+    is_flag=True,
+    help="Also list the ports that a former route to the metadata may name. dhclient keeps it at a renewal.",
+)
 @_config_files
-def former_ports_command(*, files: tuple[Path, ...]) -> None:
+def former_ports_command(*, guests_restarted: bool, files: tuple[Path, ...]) -> None:
     """List the DHCP and metadata ports of the former back end that only old leases need.
 
     You can delete them once every guest has renewed its lease. Ports that have to stay are reported apart.
     """
     _load_neutron(files)
-    for id, use in former_ports(get_admin_context()).items():
+    for id, use in former_ports(get_admin_context(), are_guests_restarted=guests_restarted).items():
         click.echo(id if use is None else f"keep port {id}: {use}", err=use is not None)
 
 
@@ -89,6 +94,8 @@ async def _sync(*, check: bool, strict: bool) -> int:
         warnings += await settler.neutron.call(former_backend.in_neutron)
         for line in warnings:
             click.echo(f"warning: {line}", err=True)
+        if not check and differing:
+            click.echo("synchronizing these differences:", err=True)
         count = 0
         async for line in differences(settler, differing):
             click.echo(line)

@@ -54,9 +54,9 @@ class Neutron(ApiServer):
         """Compare all of Neutron with all of Plait. Raises CommandError that names what differs."""
         run([str(BIN / "plait-neutron"), "sync", "--check", *options, *self.config])
 
-    def former_ports(self) -> list[str]:
+    def former_ports(self, *options: str) -> list[str]:
         """Return the ids of the former back end's ports that can be deleted."""
-        return run([str(BIN / "plait-neutron"), "former-ports", *self.config]).split()
+        return run([str(BIN / "plait-neutron"), "former-ports", *options, *self.config]).split()
 
     def connect(self) -> Proxy:
         """Return a client that may do everything, for a Neutron without Keystone."""

@@ -10,7 +10,7 @@ from neutron_lib.db import api as db_api
 from oslo_config import cfg
 
 from plait.intent.networks.subnet_options import MAX_FORMER_SERVERS
-from plait.model.entities import FormerRole, FormerServer, Ipv6Mode, Subnet
+from plait.model.entities import MAX_LEASE_S, MIN_LEASE_S, FormerRole, FormerServer, Ipv6Mode, Subnet
 from plait_neutron.config import project_types_option
 from plait_neutron.sync.former_leases import former_ports
 from plait_neutron.sync.unsupported import unsupported
@@ -73,6 +73,27 @@ class TestFormerServers(Followed):
         assert self.settled(v6).ipv6_mode is Ipv6Mode.STATEFUL
         reasons = former_ports(get_admin_context())
         assert ({id for id, reason in reasons.items() if reason}, reasons[of_ovn]) == (kept, None)
+
+    def test_a_port_stays_as_a_next_hop_to_the_metadata_until_the_guests_are_restarted(self) -> None:
+        self.add_router()
+        self.another_subnet("10.0.1.0/24")
+        self.another_subnet("fd00::/64", ipv6_ra_mode="dhcpv6-stateful", ipv6_address_mode="dhcpv6-stateful")
+        hops = {self.former(DHCP, "10.0.0.2")["id"], self.former(OVN, "10.0.0.3")["id"]}
+        self.former(DHCP, "10.0.1.2", "fd00::2")
+
+        def kept(**options: bool) -> set[str]:
+            return {id for id, reason in former_ports(get_admin_context(), **options).items() if reason}
+
+        assert kept() == set()
+        self.machine("10.0.0.5", "fd00::5")
+        assert (kept(), kept(are_guests_restarted=True)) == (hops, set())
+
+    def test_leases_keep_neutrons_duration(self) -> None:
+        for duration_s, lease_s in ((300, 300), (-1, MAX_LEASE_S), (0, MIN_LEASE_S), (2**32, MAX_LEASE_S)):
+            cfg.CONF.set_override("dhcp_lease_duration", duration_s)
+            self.follow_registered_kinds()  # As after a restart.
+            assert self.do(self.audit.settle(self.do(self.audit.differing()))) == {}
+            assert self.do(self.plait.subnets.get(self.subnet_id)).lease_s == lease_s
 
     def test_a_port_stays_if_another_subnet_of_its_network_names_it(self) -> None:
         port = self.former(DHCP, "10.0.0.2")["id"]

@@ -174,7 +174,7 @@ def test_guests_keep_their_leases_names_and_metadata_there_and_back(
         _wait_for({"out by its own uplink": (machine.namespace, FAR_V4)})
         is_all_served()
     cloud.neutron.check("--strict")
-    assert len(cloud.neutron.former_ports()) == len(list(cloud.api.networks()))
+    assert len(cloud.neutron.former_ports("--guests-restarted")) == len(list(cloud.api.networks()))
 
     cloud.run(*MADE_ON_PLAIT)
     new = cloud.start("new-1", COMPUTE)

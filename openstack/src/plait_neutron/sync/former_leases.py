@@ -28,8 +28,11 @@ _Routers = Mapping[str, set[str]]
 """The ids of routers, by the subnets that they have an interface in."""
 
 
-def former_ports(context: Context) -> dict[str, str | None]:
-    """Return the ids of all DHCP and metadata ports, each with the reason to keep it, if there is one."""
+def former_ports(context: Context, *, are_guests_restarted: bool = False) -> dict[str, str | None]:
+    """Return the ids of all DHCP and metadata ports, each with the reason to keep it, if there is one.
+
+    `are_guests_restarted`: no guest has the routes of a former lease any more.
+    """
     with db_api.CONTEXT_READER.using(context):
         found = context.session.query(Port.id).filter(IS_OF_DNSMASQ | IS_OF_OVN).order_by(Port.id)
         reasons: dict[str, str | None] = {id: None for (id,) in found}
@@ -42,6 +45,8 @@ def former_ports(context: Context) -> dict[str, str | None]:
             for network, id, value in options.filter(Port.network_id.in_(networks)).order_by(Port.id)
             for address in _addresses_in(value)
         }
+        if not are_guests_restarted:
+            reasons.update(_next_hops_to_metadata(context))
     subnets = list(SubnetKind().read(context, ids)) if ids else []
     of_network: dict[str, list[FormerPort]] = {}
     for subnet in subnets:
@@ -53,6 +58,32 @@ def former_ports(context: Context) -> dict[str, str | None]:
             elif user := named_by.get((subnet["network_id"], port.server.address)):
                 reasons[port.id] = f"port {user} names {port.server.address} in a DHCP option"
     return reasons
+
+
+def _next_hops_to_metadata(context: Context) -> Iterator[tuple[str, str]]:
+    """Yield the id of each former port in an IPv4 subnet with guests, and the reason to keep it.
+
+    dhclient changes no route at a renewal. A router in the subnet is no exception, because it may be newer
+    than a lease, and because only the DHCP agents knew their `force_metadata`.
+    """
+    with_guests = (
+        sqlalchemy.select(IPAllocation.subnet_id)
+        .join(Port, Port.id == IPAllocation.port_id)
+        .join(PortBinding, PortBinding.port_id == Port.id)
+        .where(~Port.device_owner.startswith(constants.DEVICE_OWNER_NETWORK_PREFIX))
+        .where((Port.device_owner != "") | (PortBinding.host != ""))
+        .correlate(None)
+    )
+    found = (
+        context.session.query(Port.id, Subnet.id, IPAllocation.ip_address)
+        .join(IPAllocation, IPAllocation.port_id == Port.id)
+        .join(Subnet, Subnet.id == IPAllocation.subnet_id)
+        .filter(IS_OF_DNSMASQ | IS_OF_OVN, Subnet.ip_version == constants.IP_VERSION_4)
+        .filter(Subnet.id.in_(with_guests))
+    )
+    for port, subnet, address in found.order_by(Subnet.id):
+        route = f"subnet {subnet} has guests that may still route their metadata requests by {address}"
+        yield port, f"{route}: restart those with dhclient, and add --guests-restarted"
 
 
 def _addresses_in(value: str) -> Iterator[str]:
