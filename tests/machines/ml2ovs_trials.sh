@@ -4,6 +4,7 @@
 #   front 10.1.0.0/24: web on h1, db on h2     behind the HA router edge; web has a floating IP
 #   back  10.2.0.0/24: batch on h3             behind the distributed router spread, with a floating IP
 #   later 10.3.0.0/24: new on h1               created under Plait, behind edge
+#   alone 10.4.0.0/24: old and fresh on h1     with a gateway address but no router; fresh starts under Plait
 
 . tests/machines/openstack_trials.sh
 migration=docs/how-to/openstack-migration.md
@@ -12,16 +13,19 @@ all_trials() {
     neutron_runs_its_own_agents
     the_cloud_has_guests
     the_guests_work web db batch
+    the_isolated_guests_work old
     plait_is_prepared
     the_hosts_switch_to_plait
     the_guests_work web db batch
     a_guest_renews_its_lease
     nothing_is_left
+    the_next_hop_to_the_metadata_stays
     leftovers_are_named
     each_network_node_serves_after_its_boot
     the_cloud_grows
     the_cloud_goes_back
     the_guests_work web db batch new
+    the_isolated_guests_work old fresh
     nothing_of_plait_is_left
 }
 
@@ -69,7 +73,7 @@ configure_agents() { # $1: host
         '[ovs]' 'datapath_type = netdev' "local_ip = $(address_of "$1")" "bridge_mappings = $mappings" \
         >>"$etc/plugins/ml2/openvswitch_agent.ini"
     printf '%s\n' '[DEFAULT]' 'agent_mode = dvr_snat' >>"$etc/l3_agent.ini"
-    printf '%s\n' '[DEFAULT]' 'dnsmasq_dns_servers = 192.0.2.1' >>"$etc/dhcp_agent.ini"
+    printf '%s\n' '[DEFAULT]' 'dnsmasq_dns_servers = 192.0.2.1' 'enable_isolated_metadata = true' >>"$etc/dhcp_agent.ini"
     printf '%s\n' '[DEFAULT]' "nova_metadata_host = $(address_of h1)" 'metadata_workers = 0' >>"$etc/metadata_agent.ini"
     # Debian lacks this unit, which other distributions have. The command removes all machines' ports from br-int.
     cat >"$place/$1/usr/lib/systemd/system/neutron-ovs-cleanup.service" <<'END'
@@ -106,10 +110,13 @@ openstack network create back
 openstack subnet create back --network back --subnet-range 10.2.0.0/24
 openstack router create spread --external-gateway outside --distributed --no-ha
 openstack router add subnet spread back
+openstack network create alone
+openstack subnet create alone --network alone --subnet-range 10.4.0.0/24
 END
     boot_guest web front
     boot_guest db front --qos-policy slow
     boot_guest batch back
+    boot_guest old alone
     on h1 <<END >/dev/null
 openstack floating ip create outside --floating-ip-address $floating --port web
 openstack floating ip create outside --floating-ip-address 203.0.113.211 --port batch
@@ -158,6 +165,15 @@ the_guests_work() { # The arguments: guests
     within 60 "the floating IP of batch answers" fetches http://203.0.113.211/large
 }
 
+the_isolated_guests_work() { # The arguments: guests
+    local guest
+    say "these guests have names and metadata without a router: $*"
+    for guest; do
+        within 300 "$guest gets its metadata" quietly in_guest "$guest" 'curl -fsm 10 http://169.254.169.254/index.html'
+        within 60 "$guest resolves its own name" quietly in_guest "$guest" "getent ahostsv4 $guest.cloud.example"
+    done
+}
+
 file_of_migration() { guide=$migration file_of_guide "$1"; }
 
 plait_is_prepared() {
@@ -204,6 +220,13 @@ nothing_is_left() {
         plait doctor switch former-backend leftovers'
 }
 
+the_next_hop_to_the_metadata_stays() {
+    say "old keeps its former route to the metadata, so no DHCP port is listed for deletion"
+    in_guest old 'ip route get 169.254.169.254' | grep 'via 10.4.0.[2-9]' || fail "old has no route by a DHCP port"
+    on h1 <<<'plait-neutron former-ports >ports; [ ! -s ports ]; plait-neutron former-ports --guests-restarted | grep .'
+    the_isolated_guests_work old
+}
+
 leftovers_are_named() {
     local remedy
     say "the status and the strict check name a bridge and a unit that would fail at the next boot"
@@ -246,6 +269,8 @@ openstack router add subnet edge later
 END
     boot_guest new later
     the_guests_work new
+    boot_guest fresh alone
+    the_isolated_guests_work fresh
 }
 
 the_cloud_goes_back() {
