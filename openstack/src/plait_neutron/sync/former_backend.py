@@ -26,7 +26,7 @@ _AGENTS = (
     constants.AGENT_TYPE_METERING,
 )
 _LOOK_AGAIN_S = 30.0
-_WITH_NOTICE_S = 3.0
+_WITH_NOTICE_S = 10.0
 """The interval while there is a notice, because an operator who deletes the records reads the status next."""
 
 
