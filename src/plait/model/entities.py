@@ -809,10 +809,10 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
 class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
     """A port's location, announced by its host: (network, MAC, IPs) -> host. The highest `sequence` wins.
 
-    `ips`: the port's own, those of its address pairs that the endpoint uses, and those that its host learned
-    (`learned`). `macs`: (address, MAC) of addresses at another MAC than `mac`. `groups`: the port's. `names`:
-    all of its DNS names, lower-case and sorted. `direct_number`: its index in its host's direct ranges; 0: it
-    has none. `backends`: its place in services, as JSON (`view/announced.py`).
+    `ips`: the port's own, those of its address pairs that the endpoint uses (`claimed`), and those that its
+    host learned (`learned`). `macs`: (address, MAC) of addresses at another MAC than `mac`. `groups`: the
+    port's. `names`: all of its DNS names, lower-case and sorted. `direct_number`: its index in its host's
+    direct ranges; 0: it has none. `backends`: its place in services, as JSON (`view/announced.py`).
     """
 
     kind: ClassVar[str] = "endpoint"
@@ -830,6 +830,7 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
     macs: tuple[tuple[str, str], ...] = ()
     direct_number: int = 0
     backends: str = ""
+    claimed: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.in_range(self.direct_number, 0, LAST_NUMBER, "direct number")
@@ -840,6 +841,11 @@ class Endpoint(Entity, frozen=True, kw_only=True, gc=False):
             checks.mac(mac)
         for group in self.multicast:
             checks.multicast(group)
+
+    @property
+    def fixed_ips(self) -> tuple[str, ...]:
+        """The port's own addresses."""
+        return tuple(each for each in self.ips if each not in self.learned and each not in self.claimed)
 
 
 class PortState(StrEnum):

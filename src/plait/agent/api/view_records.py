@@ -61,9 +61,9 @@ def _port_of(endpoint: Endpoint, name: str, network: Network, view: View) -> Por
     ]
     addresses = (
         FixedAddress(subnet.id, ip)
-        for ip in endpoint.ips
+        for ip in endpoint.fixed_ips
         for subnet in subnets
-        if ip not in endpoint.learned and span(subnet.prefix).covers(span(ip))
+        if span(subnet.prefix).covers(span(ip))
     )
     return Port(
         id=endpoint.port,

@@ -313,7 +313,9 @@ def _endpoint(lens: Lens, id: str) -> NamedEndpoint | None:
     endpoint = lens.endpoint(id)
     if endpoint is None or not endpoint.names:
         return None
-    return NamedEndpoint(endpoint.network, endpoint.names, named(endpoint), endpoint.host or lens.here_is())
+    # Most entries don't read the subnets, so that a change of one does not derive them all again.
+    ips = named(endpoint, lens.subnets(endpoint.network) if endpoint.learned else ())
+    return NamedEndpoint(endpoint.network, endpoint.names, ips, endpoint.host or lens.here_is())
 
 
 def _service(lens: Lens, id: str) -> NamedService | None:

@@ -31,6 +31,7 @@ def endpoint_of(
         groups=port.groups,
         names=names_of_port(port),
         learned=() if endpoint is None else endpoint.learned,
+        claimed=() if endpoint is None else endpoint.claimed,
         macs=() if endpoint is None else endpoint.macs,
         direct_number=0 if endpoint is None else endpoint.direct_number,
     )
@@ -77,8 +78,7 @@ def granted_backends(endpoint: Endpoint, services: Container[str]) -> tuple[str,
 def backends_of(endpoint: Endpoint) -> list[Backend | BackendHealth]:
     """Return the records in an announcement. If they can't be read, only the store's records count."""
     found: list[Backend | BackendHealth] = []
-    port, network, host = endpoint.port, endpoint.network, endpoint.host
-    ips = tuple(address for address in endpoint.ips if address not in endpoint.learned)
+    port, network, host, ips = endpoint.port, endpoint.network, endpoint.host, endpoint.fixed_ips
     try:
         for id, its in msgspec.json.decode(endpoint.backends or "{}", type=dict[str, _Membership]).items():
             found.append(

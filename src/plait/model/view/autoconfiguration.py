@@ -55,16 +55,19 @@ def mac_of_link_local(address: str) -> str | None:
     return mac if is_of_mac(mac, address) else None
 
 
-def named(endpoint: ResolvedEndpoint) -> tuple[str, ...]:
-    """Return the addresses that an endpoint's names resolve to.
+def named(endpoint: ResolvedEndpoint, subnets: Collection[Subnet]) -> tuple[str, ...]:
+    """Return the addresses that an endpoint's names resolve to: its port's, and its lasting ones of SLAAC.
 
-    Addresses that the endpoint replaced are left out, and so are the temporary ones that it generated.
+    Addresses that the endpoint replaced are left out. So are virtual IPs, temporary addresses and those of
+    machines behind the endpoint, because a cached response would outlast them.
     """
-    if not endpoint.learned:
+    if not endpoint.learned and not endpoint.claimed:
         return endpoint.ips
-    own = tuple(each for each in endpoint.ips if each not in endpoint.learned)
-    instead = replaced(endpoint.mac, own, endpoint.learned)
-    return *(each for each in own if each not in instead), *_lasting(endpoint.learned).values()
+    own = [each for each in endpoint.ips if each not in endpoint.learned and each not in endpoint.claimed]
+    learned = (each for each in endpoint.learned if endpoint.mac_of(each) == endpoint.mac)
+    made = [each for each in learned if is_autonomous(subnets, each)]
+    instead = replaced(endpoint.mac, own, made)
+    return *(each for each in own if each not in instead), *_lasting(made).values()
 
 
 def replaced(mac: str, own: Iterable[str], made: Collection[str]) -> dict[str, str]:

@@ -438,9 +438,10 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 class ResolvedEndpoint(msgspec.Struct, frozen=True, gc=False):
     """An endpoint as this host sees it: at `ofport` if it is plugged in here, else on `host`.
 
-    `learned` are those of `ips` that its host learned from its packets. `macs`: (address, MAC) of those that
-    are at another MAC than the port's, such as that of a machine behind a bridge in the endpoint. `policy` is
-    the owner of the number of its policy; "": it is not filtered, or not here.
+    `learned` are those of `ips` that its host learned from its packets, `claimed` those of its address pairs.
+    `macs`: (address, MAC) of those that are at another MAC than the port's, such as that of a machine behind
+    a bridge in the endpoint. `policy` is the owner of the number of its policy; "": it is not filtered, or
+    not here.
     """
 
     id: str
@@ -458,6 +459,7 @@ class ResolvedEndpoint(msgspec.Struct, frozen=True, gc=False):
     macs: tuple[tuple[str, str], ...] = ()
     direct_number: int = 0
     is_bare_metal: bool = False
+    claimed: tuple[str, ...] = ()
 
     @property
     def policy(self) -> str:

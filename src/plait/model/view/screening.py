@@ -110,6 +110,7 @@ def _within(
         mac=endpoint.mac,
         host=endpoint.host,
         ips=ips,
+        claimed=tuple(address for address in ips if address in endpoint.claimed),
         sequence=endpoint.sequence,
         multicast=tuple(group for group in endpoint.multicast if group not in RESERVED),
         groups=tuple(filter(grant.has_group, endpoint.groups)),

@@ -390,6 +390,7 @@ class View:
             groups=endpoint.groups,
             names=endpoint.names,
             learned=endpoint.learned,
+            claimed=endpoint.claimed,
             macs=endpoint.macs,
             direct_number=endpoint.direct_number,
         )
@@ -403,6 +404,7 @@ class View:
         if claim is not None:
             macs |= {pair.prefix: pair.mac or port.mac for pair in reversed(port.address_pairs)}
             ips = (*ips, *(each for each in claim.ips if each not in ips and _as_prefix(each) in macs))
+        claimed = ips[len(port.addresses) :]
         noted = self.get(LearnedAddresses, port.id)
         learned = () if noted is None else tuple(each for each in noted.ips if each not in ips)
         macs |= {} if noted is None else {_as_prefix(address): mac for address, mac in noted.addresses}
@@ -421,6 +423,7 @@ class View:
             pairs=tuple((pair.prefix, pair.mac or port.mac) for pair in port.address_pairs),
             names=names_of_port(port),
             learned=learned,
+            claimed=claimed,
             macs=tuple(
                 (each, mac)
                 for each in ips

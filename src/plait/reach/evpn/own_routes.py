@@ -37,7 +37,9 @@ _MAX_RECORD_BYTES = 2000
 """A BGP message has 4,096 bytes for everything (RFC 4271, 4)."""
 
 
-_DISPENSABLE: dict[str, Any] = {"multicast": (), "names": (), "learned": (), "macs": (), "backends": ""}
+_DISPENSABLE: dict[str, Any] = {
+    "multicast": (), "names": (), "learned": (), "claimed": (), "macs": (), "backends": "",
+}  # fmt: skip
 """The fields left out of a record that is too large. Addresses at the port's own MAC stay reachable."""
 
 

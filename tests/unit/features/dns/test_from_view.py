@@ -9,11 +9,22 @@ from plait.agent.engine import Engine
 from plait.features.dns.feed import EntryFeed
 from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
 from plait.model.container_dns import ContainerDns, JoinedNetwork
-from plait.model.entities import Endpoint, FixedAddress, LiveHost, Network, Port, Subnet
+from plait.model.entities import (
+    AddressPair,
+    Endpoint,
+    FixedAddress,
+    Ipv6Mode,
+    LiveHost,
+    Network,
+    Port,
+    Subnet,
+)
 from plait.model.policy import Action, Direction, Group, Protocol, Rule
 from plait.model.services import Backend, BackendCheck, BackendHealth, Check, Service, ServicePort
-from plait.model.view.records import Attachment, Change
+from plait.model.view.announced import endpoint_of
+from plait.model.view.records import Attachment, Change, Claim
 
+SLAAC = Subnet(id="v6", name="v6", network="n", prefix="fd00::/64", ipv6_mode=Ipv6Mode.SLAAC)
 SERVICE = Service(
     id="s",
     name="Shop",
@@ -243,6 +254,7 @@ def test_removed_records_leave_nothing_in_the_feed(fed: Feed) -> None:
 
 def test_a_name_stands_for_the_lasting_address_that_a_guest_made(fed: Feed) -> None:
     of_mac, link, lasting, temporary = "fd00::ff:fe00:2", "fe80::7:1", "fd00::7:2", "fd00::7:3"
+    fed.change(Subnet, SLAAC.id, SLAAC)
 
     def ips(*made: str) -> tuple[str, ...]:
         fed.change(Endpoint, "r", remote(ips=("10.0.0.3", of_mac, *made), learned=made))
@@ -254,6 +266,25 @@ def test_a_name_stands_for_the_lasting_address_that_a_guest_made(fed: Feed) -> N
     assert ips(temporary) == ("10.0.0.3", of_mac)
     assert ips(link) == ("10.0.0.3", of_mac)
     assert ips(link, lasting, temporary) == ("10.0.0.3", lasting)
+    assert ips(link, "10.0.0.200", "fd01::200", lasting) == ("10.0.0.3", lasting)
+
+
+def test_a_name_does_not_resolve_to_a_machine_behind_the_endpoint(fed: Feed) -> None:
+    behind = ("fe80::7:1", "fd00::7:2")
+    macs = tuple((address, "02:00:00:00:00:77") for address in behind)
+    fed.change(Subnet, SLAAC.id, SLAAC)
+    fed.change(Endpoint, "r", remote(ips=("10.0.0.3", *behind), learned=behind, macs=macs))
+    assert fed.entries[EntryKey("endpoint", "r")] == NamedEndpoint("n", ("db",), ("10.0.0.3",), "h2")
+
+
+def test_a_name_does_not_resolve_to_a_virtual_ip_on_any_host(fed: Feed) -> None:
+    port = replace(fed.engine.view.get(Port, "p"), address_pairs=(AddressPair("10.0.0.200/32"),))
+    fed.change(Port, "p", port)
+    fed.change(Claim, "p", Claim("p", ("10.0.0.200",)))
+    announced = endpoint_of(port, "h2", (), fed.engine.view.endpoint("p"))
+    assert announced.ips == ("10.0.0.2", "10.0.0.200")
+    fed.change(Endpoint, "r", replace(announced, port="r"))
+    assert [fed.entries[EntryKey("endpoint", id)].ips for id in "pr"] == [("10.0.0.2",)] * 2
 
 
 @pytest.mark.parametrize("is_internal", [True, False])
