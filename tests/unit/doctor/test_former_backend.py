@@ -32,6 +32,7 @@ class Host:
         self._bridges = {"br-int": {"fail_mode": "secure"}, "br-ex": {}}
         self._rows = []
         self.in_verdict = set()
+        self.flows = "duration=9s, n_packets=0, n_bytes=0, priority=0,actions=NORMAL\n"
 
     def bridge(self, name, target=None, *, is_connected=False, **columns):
         self._bridges[name] = columns
@@ -71,7 +72,13 @@ class Host:
 def host(tmp_path, monkeypatch):
     for name, folder in {"NAMED": "netns", "_UNITS": "units", "_CGROUPS": "cgroups"}.items():
         monkeypatch.setattr(former_backend, name, tmp_path / folder)
-    return Host(tmp_path)
+    host = Host(tmp_path)
+
+    async def appctl(rundir, command, bridge):
+        return f"{host.flows}table_id=254, duration=9s, priority=0,reg0=0x2,actions=drop\n"
+
+    monkeypatch.setattr(former_backend, "appctl", appctl)
+    return host
 
 
 @pytest.fixture
@@ -119,6 +126,27 @@ def test_a_secure_bridge_with_static_flows_is_no_part_of_the_verdict(host):
     host.bridge("br-ex", **NEUTRONS)
     assert "unless" not in host.findings()["bridge-uncontrolled"]
     assert host.in_verdict == {"bridge-uncontrolled"}
+
+
+def test_a_secure_bridge_without_flows_is_part_of_the_verdict(host):
+    host.bridge("br-ex", fail_mode="secure")
+    host.flows = ""
+    assert host.findings().keys() == host.in_verdict == {"bridge-uncontrolled"}
+
+
+@pytest.mark.parametrize(
+    ("target", "columns", "is_reported"),
+    [
+        ("tcp:127.0.0.1:6633", {"fail_mode": "secure"}, True),
+        ("tcp:127.0.0.1:16633", NEUTRONS, True),
+        (None, NEUTRONS, True),
+        ("tcp:127.0.0.1:16633", {**NEUTRONS, "is_connected": True}, False),
+        (None, {"fail_mode": "secure"}, False),
+    ],
+)
+def test_the_tunnel_bridge_is_reported_with_either_sign_of_neutrons_agent(host, target, columns, is_reported):
+    host.bridge("br-tun", target, **columns)
+    assert list(host.findings()) == ["former-tunnels"] * is_reported
 
 
 @pytest.mark.parametrize(

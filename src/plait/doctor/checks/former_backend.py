@@ -6,15 +6,16 @@ then nothing of theirs is reported. Source of the names: Neutron 26 to 29, and o
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from plait.doctor import faults
 from plait.doctor.checks.devices import remove_ports
-from plait.doctor.facts import Facts, Finding, Results
+from plait.doctor.facts import FAILURES, Facts, Finding, Results
 from plait.intent.errors import counted, some
+from plait.net.appctl import appctl
 from plait.net.namespaces import NAMED
 from plait.net.vswitch.index import SwitchIndex, is_owned, ovn_zones
 from plait.net.vswitch.types import Interface
@@ -48,7 +49,7 @@ async def former_backend(facts: Facts) -> Results:
         yield "no agent"
         return
     is_in_force, mapped = _is_in_force(index, config.bridge), {each.bridge for each in config.bridge_mappings}
-    findings = list(_mapped_bridges(index, mapped, is_in_force=is_in_force))
+    findings = [each async for each in _mapped_bridges(facts, mapped, is_in_force=is_in_force)]
     if is_in_force:
         yield "another controller uses this switch"
     else:
@@ -74,11 +75,13 @@ def _is_in_force(index: SwitchIndex, own: str) -> bool:
     )
 
 
-def _mapped_bridges(index: SwitchIndex, mapped: set[str], *, is_in_force: bool) -> Iterator[Finding]:
+async def _mapped_bridges(facts: Facts, mapped: set[str], *, is_in_force: bool) -> AsyncIterator[Finding]:
     """A secure bridge starts without flows. Source: ovs-vswitchd.conf.db(5), `fail_mode`.
 
     The command makes it switch all frames, so the remedy has a condition unless the bridge was Neutron's.
+    While the operator's own flows run the bridge, the finding is only advice.
     """
+    index = facts.need_database()
     for name in sorted(mapped & index.bridges.keys()):
         is_secure = optional(index.bridges[name][1].get("fail_mode")) == "secure"
         if not (is_secure or _awaits_neutron(index, name)) or _is_controlled(index, name):
@@ -87,22 +90,40 @@ def _mapped_bridges(index: SwitchIndex, mapped: set[str], *, is_in_force: bool) 
         targets = {each.get("target") for each in index.controllers_of(name)}
         if not targets and not _has_their_protocols(index, name):
             remedy = f"unless a script installs its flows at each boot: {fault.remedy}"
-            yield Finding(fault.with_remedy(remedy), is_advice=True)
+            yield Finding(fault.with_remedy(remedy), is_advice=not await _lacks_flows(facts, name))
         elif targets and (is_in_force or targets != {_THEIR_CONTROLLER}):
             yield Finding(fault.with_remedy(f"start that controller; if you have removed it: {fault.remedy}"))
         else:
             yield Finding(fault)
 
 
+async def _lacks_flows(facts: Facts, bridge: str) -> bool:
+    """Return whether a bridge's first table is known to be empty. It need not speak Plait's OpenFlow."""
+    if not facts.is_switch_local:
+        return False
+    try:
+        flows = await appctl(facts.config.ovs_rundir, "bridge/dump-flows", bridge)
+    except FAILURES:
+        return False
+    return all(flow.startswith("table_id=") for flow in flows.splitlines())
+
+
 def _other_bridges(facts: Facts, index: SwitchIndex) -> Iterator[Finding]:
     """Find the bridges that only ML2/OVS had mapped, which may have the host's address, and its `br-tun`."""
     known = {facts.config.bridge, *(each.bridge for each in facts.config.bridge_mappings)}
     for name in sorted(index.bridges.keys() - known):
-        if _awaits_neutron(index, name) and not _is_controlled(index, name):
-            # As a normal switch, it would flood between its tunnels, and make a loop.
-            has_tunnels = name == "br-tun" or any(each.name == "patch-int" for each in index.on_bridge(name))
-            kind = faults.FORMER_TUNNELS if has_tunnels else faults.BRIDGE_UNCONTROLLED
-            yield Finding(kind(bridge=shlex.quote(name)))
+        if _is_controlled(index, name):
+            continue
+        if _is_their_tunnel_bridge(index, name):  # As a normal switch, it would make a loop of its tunnels.
+            yield Finding(faults.FORMER_TUNNELS(bridge=shlex.quote(name)))
+        elif _awaits_neutron(index, name):
+            yield Finding(faults.BRIDGE_UNCONTROLLED(bridge=shlex.quote(name)))
+
+
+def _is_their_tunnel_bridge(index: SwitchIndex, bridge: str) -> bool:
+    """Beside a name, one sign suffices: the controller may have another address, or may have been removed."""
+    has_name = bridge == "br-tun" or any(each.name == "patch-int" for each in index.on_bridge(bridge))
+    return has_name and (_has_their_controller(index, bridge) or _has_their_protocols(index, bridge))
 
 
 def _is_controlled(index: SwitchIndex, bridge: str) -> bool:
@@ -111,8 +132,11 @@ def _is_controlled(index: SwitchIndex, bridge: str) -> bool:
 
 def _awaits_neutron(index: SwitchIndex, bridge: str) -> bool:
     """Other controllers listen at that address, too, but Neutron's agent also sets the protocols."""
-    has_target = any(each.get("target") == _THEIR_CONTROLLER for each in index.controllers_of(bridge))
-    return has_target and _has_their_protocols(index, bridge)
+    return _has_their_controller(index, bridge) and _has_their_protocols(index, bridge)
+
+
+def _has_their_controller(index: SwitchIndex, bridge: str) -> bool:
+    return any(each.get("target") == _THEIR_CONTROLLER for each in index.controllers_of(bridge))
 
 
 def _has_their_protocols(index: SwitchIndex, bridge: str) -> bool:
