@@ -72,6 +72,27 @@ class TestUnsupported(Followed):
             admin.session.add(NetworkPVLAN(network_id=self.outside, pvlan=False))
         assert [line.partition(":")[0] for line in unsupported(admin)] == [f"network {self.inside}"]
 
+    def test_a_floating_ip_is_reported_if_a_machine_may_hold_its_address_without_a_pair(self) -> None:
+        def named() -> list[str]:
+            return [line.partition(":")[0] for line in unsupported(get_admin_context())]
+
+        def floating_ip(port: str) -> str:
+            return str(self.cloud.create("floatingip", floating_network_id=self.outside, port_id=port)["id"])
+
+        self.add_router()
+        vip = self.cloud.create("port", network_id=self.inside)
+        address, floating = vip["fixed_ips"][0]["ip_address"], floating_ip(vip["id"])
+        floating_ip(self.machine(host="", device_owner="Octavia", device_id="lb-1"))
+        floating_ip(secured := self.machine(pairs=["192.0.2.0/24"]))
+        assert named() == []
+        holder = self.machine(port_security_enabled=False, security_groups=[])
+        assert named() == [f"floatingip {floating}"]
+        self.cloud.delete("port", holder)
+        self.cloud.update("port", secured, allowed_address_pairs=[{"ip_address": "0.0.0.0/0"}])
+        assert named() == [f"floatingip {floating}"]
+        self.machine(pairs=[address])
+        assert named() == []
+
     def test_needs_for_broadcasts_and_dns_servers_are_named(self) -> None:
         admin, group = get_admin_context(), self.cloud.create("security_group", name="printers")["id"]
         rule = {"direction": "ingress", "protocol": "udp", "port_range_min": 5353, "port_range_max": 5353}

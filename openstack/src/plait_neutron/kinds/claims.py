@@ -83,8 +83,8 @@ def gateways_of_machines(context: Context, networks: Collection[str] | None = No
             .join(Port, Port.id == IPAllocation.port_id)
             .filter(IPAllocation.ip_address == Subnet.gateway_ip, *within)
         )
-        found = {id for (id,) in at_gateway.filter(_is_machine())}
-        if shared := {(each.network, each.address) for each in pairs(context, _is_machine(), *within)}:
+        found = {id for (id,) in at_gateway.filter(is_machine())}
+        if shared := {(each.network, each.address) for each in pairs(context, is_machine(), *within)}:
             subnets = context.session.query(Subnet.id, Subnet.network_id, Subnet.gateway_ip).filter(
                 Subnet.network_id.in_({network for network, _ in shared}), Subnet.gateway_ip.is_not(None)
             )
@@ -98,7 +98,7 @@ def owner_of(context: Context, subnet: str, address: str) -> str | None:
     with db_api.CONTEXT_READER.using(context):
         found = context.session.query(Port.id).join(IPAllocation, IPAllocation.port_id == Port.id)
         at = found.filter(IPAllocation.subnet_id == subnet, IPAllocation.ip_address == address)
-        return next((id for (id,) in at.filter(_is_machine() | is_outside)), None)
+        return next((id for (id,) in at.filter(is_machine() | is_outside)), None)
 
 
 def changed(context: Context, network: str, values: Collection[str]) -> None:
@@ -124,7 +124,7 @@ def _owners(context: Context, named: Iterable[Pair]) -> Iterator[tuple[str, str,
     """Yield network, address or MAC, port and a description of each owner of what these pairs name."""
     addresses = {each.address for each in named if each.address is not None}
     macs = {each.mac for each in named if each.mac is not None}
-    is_in_plait = _is_machine() | Port.device_owner.in_(_OF_L3)
+    is_in_plait = is_machine() | Port.device_owner.in_(_OF_L3)
     found: list[tuple[str, str, str]] = []
     gateways: list[tuple[str, str]] = []
     with db_api.CONTEXT_READER.using(context):
@@ -143,7 +143,7 @@ def _owners(context: Context, named: Iterable[Pair]) -> Iterator[tuple[str, str,
     yield from ((network, address, None, "the external network's gateway") for network, address in gateways)
 
 
-def _is_machine() -> Any:
+def is_machine() -> Any:
     """Return the condition of SQL that a port is on a host or behind a trunk, and is not Neutron's own."""
     on_host = sqlalchemy.exists().where(PortBinding.port_id == Port.id, PortBinding.host != "")
     is_subport = sqlalchemy.exists().where(SubPort.port_id == Port.id)

@@ -33,6 +33,7 @@ from plait_neutron.kinds.dhcp_options import dhcp_options
 from plait_neutron.kinds.port import DRIVER
 from plait_neutron.ml2.agents import AGENT_TYPE, uplinks_of
 from plait_neutron.sync.former_leases import lost_services
+from plait_neutron.sync.virtual_ips import unpaired
 
 _SERVICES = {
     "bgpvpns": "BGP VPNs",
@@ -72,7 +73,13 @@ def unsupported(context: Context) -> list[str]:
     with db_api.CONTEXT_READER.using(context):
         checks = (_networks, _ports, _names, _broadcasts, _routers, _policies, _services)
         lines = [line for check in checks for line in check(context.session)]
-        return [*lines, *_subnets(context), *_routed_vlans(context), *lost_services(context)]
+        return [
+            *lines,
+            *_subnets(context),
+            *_routed_vlans(context),
+            *unpaired(context),
+            *lost_services(context),
+        ]
 
 
 def _networks(session: Any) -> Iterator[str]:
