@@ -584,7 +584,7 @@ BACKENDS_UNCHECKED = FaultKind(
 )
 GATEWAY_SILENT = FaultKind(
     "gateway-silent",
-    "gateway {gateway} of network {network!r} does not answer {address}",
+    "gateway {gateway} of network {network!r}{details} does not answer {address}",
     "check that the uplink's bridge has its NIC, that the NIC is up, and the VLAN; on a rented server whose "
     "provider drops unknown MACs, use the host uplink instead",
     explained_by=("uplinks", "bridge-uncontrolled"),

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 from tests.unit.agent.punts.test_outside import Switch, answer, opened
 
 from plait.agent.health.gateways import ROUNDS, GatewayProbes
-from plait.model.entities import FixedAddress, LiveHost
+from plait.model.entities import FixedAddress, LiveHost, Network
 from plait.model.external import RouterGateway
 from plait.model.routers import Router
 from plait.model.view.records import Change
@@ -55,3 +55,13 @@ async def test_a_restart_of_the_agent_or_the_switch_keeps_the_result() -> None:
     assert await host.after(ROUNDS - 1) == (("office",), [])
     host.connection = None
     assert await host.after(ROUNDS) == (("office",), [])
+
+
+async def test_a_silent_gateway_is_reported_with_the_title_of_its_network() -> None:
+    host = Host()
+    network = replace(host.engine.view.get(Network, "ext"), title="Public")
+    host.engine.change([Change(Network, "ext", network)])
+    await host.after(ROUNDS + 1, 6)
+    (problem,) = host.engine.faults.health().problems
+    assert f'of network {network.name!r} "Public" does not answer' in problem.text
+    assert problem.subject == f"{network.name}/203.0.113.1"

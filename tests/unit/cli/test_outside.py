@@ -49,6 +49,16 @@ def test_a_network_with_several_segments_is_made_shown_and_changed(plait) -> Non
     assert "--segment replaces --physical and --vlan: leave these out" in both.err
 
 
+def test_a_router_is_shown_with_its_title_and_those_of_its_networks(plait) -> None:
+    assert "title" not in plait.ok("router", "show", "edge").out.lower()
+    titles = {"router set edge": "Border", "network set web": "Web tier", "network set ext": "Public"}
+    for command, title in titles.items():
+        plait.ok(*command.split(), "--title", title)
+    plait.ok("router", "set-gateway", "edge", "ext")
+    shown = plait.ok("router", "show", "edge").out
+    assert [title for title in titles.values() if title not in shown] == []
+
+
 def test_a_routers_gateway_is_set_shown_and_unset(plait) -> None:
     plait.ok("router", "unset-gateway", "edge")
     assert "GATEWAY" not in plait.ok("router", "list").out

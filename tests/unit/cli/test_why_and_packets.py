@@ -111,7 +111,9 @@ def test_a_container_without_a_default_route_exchanges_nothing_with_the_outside(
 def test_reported_faults_are_found_whatever_their_wording(world) -> None:
     faults = Faults("h2")
     faults.set_component("containers", ["other", replace(NO_DEFAULT_ROUTE(container="b"), text="one")])
-    silent = replace(GATEWAY_SILENT(gateway="203.0.113.1", network="wan", address="x"), text="two")
+    silent = replace(
+        GATEWAY_SILENT(gateway="203.0.113.1", network="wan", details="", address="x"), text="two"
+    )
     world.put(Put(keys.health("h1"), encode(Health(host="h1", problems=(silent.of("host", "h1"),)))))
     world.put(Put(keys.health("h2"), encode(Health(host="h2", details=faults.health().details))))
     assert [fails(world, port, CLIENT)[0]["reason"] for port in "ba"] == ["one", "on host 'h1', two"]

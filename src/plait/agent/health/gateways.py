@@ -43,7 +43,7 @@ class _Gateway(NamedTuple):
 
 
 class _Probe(NamedTuple):
-    network: str
+    network: Network
     sender: Sender
     uplink: int
     segment: str | None
@@ -135,13 +135,15 @@ class GatewayProbes(Part):
                 if sender is None and subnet.id in routed:
                     sender = sender_without_address(lens.here_is(), network.id, subnet.version)
                 if sender is not None and subnet.gateway:
-                    probe = _Probe(network.name, sender, uplink, uplinks.segment(network) if routed else None)
+                    probe = _Probe(network, sender, uplink, uplinks.segment(network) if routed else None)
                     yield _Gateway(network.vni, subnet.gateway), probe
 
     def _problem(self, gateway: _Gateway) -> Problem:
         network, sender, _, _ = self._probes[gateway]
         asking = "this host" if sender.address.startswith(("0.", "fe80:")) else sender.address
-        fault = fault_kinds.GATEWAY_SILENT(gateway=gateway.address, network=network, address=asking)
+        fault = fault_kinds.GATEWAY_SILENT(
+            gateway=gateway.address, network=network.name, details=network.title_aside, address=asking
+        )
         return self._engine.faults.problem(fault)
 
 

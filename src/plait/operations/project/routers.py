@@ -1,6 +1,6 @@
 """`plait router`, with a router's gateway, interfaces, static routes and peerings."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import TypedDict
 
@@ -106,7 +106,8 @@ async def show(context: Context, router: str) -> Result[RouterDetails]:
     intent = context.intent
     state = await intent.routers.state(router)
     peers = [peer_row(each, intent.project) for each in await intent.peerings.list(state.router.id)]
-    networks = {each.id: each.name for each in await intent.networks.list()}
+    listed = await intent.networks.list()
+    networks = {each.id: each.name for each in listed}
     names = {each["id"]: each["name"] for each in peers}
     hosts = (await read_gateway_hosts(intent.store, [state.router])).get(state.router.id, ())
     row: RouterDetails = {
@@ -116,16 +117,18 @@ async def show(context: Context, router: str) -> Result[RouterDetails]:
         "peers": peers,
         "gateway_hosts": [{"host": name, "role": role, "problem": why or None} for name, role, why in hosts],
     }
-    return Result(row, _text(row))
+    return Result(row, _text(row, {each.name: each.title for each in listed}))
 
 
-def _text(row: Row) -> Iterator[Block]:
+def _text(row: Row, network_titles: Mapping[str, str]) -> Iterator[Block]:
+    title = ("title",) if row["title"] else ()
     settings = [name for name in ("multicast", "import_targets", "export_targets") if row[name]]
     state = () if row["enabled"] else ("enabled",)
-    yield Details({name: row[name] for name in ("name", "id", "project", "vni", *state, *settings)})
+    yield Details({name: row[name] for name in ("name", *title, "id", "project", "vni", *state, *settings)})
     parts = {**row, "gateway": [row["gateway"]] if row["gateway"] else []}
     for section, columns in SECTIONS:
-        yield Table(parts[section], Columns(columns), section)
+        rows = [{**each, "network_title": network_titles.get(each.get("network"))} for each in parts[section]]
+        yield Table(rows, Columns(columns, if_any=("network_title",)), section)
         if section == "gateway" and row["gateway_hosts"]:
             yield Table(row["gateway_hosts"], Columns(("host", "role"), if_any=("problem",)), "gateway hosts")
 
