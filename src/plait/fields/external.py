@@ -8,6 +8,7 @@ from plait.fields import table
 from plait.fields.table import REQUIRED, Flag, Limits, QosRow, option, qos_row, row_of
 from plait.intent import Intent
 from plait.intent.lookup import names
+from plait.intent.lookup.active_ports import active_ports
 from plait.model import checks
 from plait.model.entities import Port
 from plait.model.external import FloatingAddress, Publication
@@ -60,7 +61,10 @@ class FloatingFields:
 
 
 class FloatingRow(TypedDict):
-    """A floating IP. `inside` is the port's address to which it is mapped."""
+    """A floating IP. `inside` is the port's address to which it is mapped.
+
+    `active_port` receives its traffic: `port`, or the port that now holds `inside` if that is a virtual IP.
+    """
 
     address: str
     name: str
@@ -71,6 +75,7 @@ class FloatingRow(TypedDict):
     port: str | None
     container: str | None
     port_id: str | None
+    active_port: str | None
     inside: str | None
     mac: str
     qos: QosRow | None
@@ -82,6 +87,7 @@ async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> 
         intent.store, {each.network for each in floating}, project=intent.project
     )
     ports = await _ports(intent, [(each.port_network, each.port) for each in floating])
+    active = await active_ports(intent.store, floating, ports)
     return [
         row_of(FloatingRow, FloatingFields, each)
         | {
@@ -90,6 +96,7 @@ async def floating_rows(intent: Intent, floating: Sequence[FloatingAddress]) -> 
             "port": ports[each.port].name if each.port in ports else each.port,
             "container": ports[each.port].container_name if each.port in ports else None,
             "port_id": each.port,
+            "active_port": active[each.id].name if each.id in active else None,
             "qos": qos_row(each.qos),
         }
         for each in floating

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from plait.intent.cluster.host_states import HostState
+from plait.intent.lookup.active_ports import active_ports
 from plait.intent.lookup.reading import ViewReader
 from plait.model import causes, fault_kinds
 from plait.model.entities import Network, Port
@@ -31,10 +32,11 @@ async def unserved_floating(
     externals = {network.id: network for network in readable(Network, records)}
     port_keys = {keys.port(one.port_network, one.port) for one in addresses if one.port_network and one.port}
     ports = {port.id: port for port in readable(Port, await read_all(store, port_keys)) if port.host}
+    active = await active_ports(store, addresses, ports)
     faults: dict[FloatingAddress, Fault] = {}
     by_gateway: dict[FloatingAddress, Port | None] = {}
     for floating in (floating for floating in addresses if floating.network in externals):
-        port = ports.get(floating.port or "")
+        port = active.get(floating.id) or ports.get(floating.port or "")
         if port is not None and port.host not in up:
             fault = fault_kinds.FLOATING_HOST_DOWN(address=floating.address, host=port.host)
             faults[floating] = fault.caused_by(causes.on_hosts(port.host))

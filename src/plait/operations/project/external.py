@@ -23,7 +23,19 @@ from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags
 from plait.operations.operation import Context, Operations, UsageError, names_of, object_option, operation
 from plait.operations.project.other_ports import warn_of_other_ports
-from plait.operations.results import Columns, Result, deleted, named, tabulated
+from plait.operations.results import Columns, Details, Result, Row, deleted, named, tabulated, without
+
+
+def _in_short(row: FloatingRow) -> Row:
+    """Return the row for people, whose `port` is the one that receives the traffic."""
+    if row["active_port"] == row["port"]:
+        return without(row, "active_port")
+    port = f"{row['active_port'] or 'none announced'} (assigned to {row['port']})"
+    shown = {
+        name: value for name, value in row.items() if name not in ("active_port", "container", "port_id")
+    }
+    return shown | {"port": port}
+
 
 FLOATING_LIST = ListOf(
     FloatingRow,
@@ -31,6 +43,7 @@ FLOATING_LIST = ListOf(
         ("address", "network", "port", "inside", "name", "id"), if_any=("container",), wide=("mac", "qos")
     ),
     filters={"network": ("network", "network_id"), "address": ("address", "inside"), "mac": ("mac",)},
+    in_short=_in_short,
 )
 
 floating = Operations(
@@ -107,7 +120,16 @@ FLOATING.plain_list(
     "plait floating list",
     "plait floating list --filter port=",
 )
-FLOATING.plain_show("Show one floating IP.", "plait floating show 203.0.113.20")
+
+
+@floating.operation("show", "plait floating show 203.0.113.20")
+@FLOATING.argument
+async def show(context: Context, floating: str) -> Result[FloatingRow]:
+    """Show one floating IP."""
+    row = await FLOATING.read(context.intent, floating)
+    return Result(row, [Details(_in_short(row))])
+
+
 FLOATING.plain_delete(
     "Delete floating IPs, even if they are assigned to a port.", "plait floating delete 203.0.113.20"
 )
