@@ -13,7 +13,8 @@ from tests.lab.installed.test_membership import init, join, one_link
 USER = "nobody"
 
 
-def test_neutron_reaches_the_store_after_one_step_and_follows_keys_and_managers() -> None:
+def test_neutron_reaches_the_store_after_one_step_and_follows_keys_and_managers(monkeypatch) -> None:
+    monkeypatch.setenv("PLAIT_LAB_DIR", "/dev/shm/plait-lab")  # Each host has its own /run.
     (step,) = re.findall(r"^setfacl -m u:neutron.*", DOCUMENTATION.read_text(), re.M)
     with clouds.not_started(f"oc{os.getpid()}") as neutron, one_link(ROOT) as boot:
         first, member, successor = boot(), boot(), boot()
