@@ -360,3 +360,22 @@ def test_containers_that_restart_at_once_keep_their_addresses_if_docker_names_th
         assert [*map(address_of, containers)] == addresses
 
     scenario(29)
+
+
+@on_host
+async def test_a_refused_address_spares_an_endpoint_with_that_mac_that_has_joined_meanwhile(host, docker):
+    address, has_joined = await request(docker), asyncio.Event()
+
+    async def refuse_late(port, spec):
+        await has_joined.wait()
+        raise IntentError("address 10.1.0.200 is taken", "choose another")
+
+    with patch.object(host.agent.own, "add_address", refuse_late):
+        twin = asyncio.create_task(request(docker, address="10.1.0.200"))
+        await asyncio.sleep(1)
+        about = await create(docker, address)
+        await docker.call("Join", **about, SandboxKey="/run/docker/netns/0123456789ab")
+        has_joined.set()
+        with pytest.raises(Refused, match="is taken"):
+            await twin
+    assert [port.ips for port in host.agent.ports().values()] == [(address,)]

@@ -216,7 +216,8 @@ class DockerEndpoints:
             try:
                 fixed = _find_address(await self._add_address(docker, holder, wanted), pool, asked)
             except Exception:
-                await self.detach(key)
+                if not self._has_endpoint(key):  # A container with the same MAC may have started meanwhile.
+                    await self.detach(key)
                 raise
         assert fixed is not None
         return f"{fixed.address}/{checks.prefix(pool.prefix).prefixlen}"
