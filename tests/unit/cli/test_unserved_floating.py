@@ -58,6 +58,7 @@ def test_the_floating_ip_of_a_virtual_ip_is_reported_at_the_port_that_holds_it(p
         *("router interface add edge --network web", "router set-gateway edge wan"),
         "port create a --network web --host h1 --address-pair 10.0.0.200",
         "port create b --network web --host h2 --address-pair 10.0.0.200",
+        "port create c --network web --host h2",
         "floating create --name vip --network wan --port a --inside 10.0.0.200",
     ):
         plait.ok(*command.split())
@@ -70,3 +71,7 @@ def test_the_floating_ip_of_a_virtual_ip_is_reported_at_the_port_that_holds_it(p
     assert "b (assigned to a)" in plait.ok("floating", "list").out
     row = plait.ok("floating", "show", "vip", "-o", "json").json
     assert (row["port"], row["active_port"]) == ("a", "b")
+    announce("c")  # It has no pair for the address.
+    assert shown() == ("b (assigned to a)", [])
+    plait.ok("port", "set", "b", "--no-host")  # An unreachable host does not withdraw its announcement.
+    assert shown() == ("a", ["floating-host-down"])

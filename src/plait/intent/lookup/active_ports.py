@@ -30,16 +30,22 @@ async def active_ports(
 
 
 async def _holders(store: Store, places: set[tuple[str, str]]) -> dict[tuple[str, str], Port]:
-    """Return the port of each (network, address). The last announcement wins over that of a failed host."""
+    """Return the port of each (network, address). The last announcement wins over that of a failed host.
+
+    An announcement counts only while its port is on that host and has the pair, because it may outlast both.
+    """
     prefixes = sorted({keys.reach.prefix(network) for network, _ in places})
     items = [item for snapshot in await store.snapshots(prefixes) for item in snapshot.items.items()]
-    announced = readable(Endpoint, dict(sorted(items, key=lambda item: item[1].revision)))
-    port_keys = {
-        (endpoint.network, address): keys.port(endpoint.network, endpoint.port)
-        for endpoint in announced
+    claims = [
+        (endpoint, address)
+        for endpoint in readable(Endpoint, dict(sorted(items, key=lambda item: item[1].revision)))
         for address in endpoint.ips
         if (endpoint.network, address) in places
+    ]
+    records = await read_all(store, {keys.port(endpoint.network, endpoint.port) for endpoint, _ in claims})
+    ports = {(port.id, port.host): port for port in readable(Port, records)}
+    return {
+        (endpoint.network, address): port
+        for endpoint, address in claims
+        if (port := ports.get((endpoint.port, endpoint.host))) and address in port.shared_ips
     }
-    records = await read_all(store, set(port_keys.values()))
-    ports = {keys.port(port.network, port.id): port for port in readable(Port, records)}
-    return {place: ports[key] for place, key in port_keys.items() if key in ports}
