@@ -24,10 +24,10 @@ def test_neutron_reaches_the_store_after_one_step_and_follows_keys_and_managers(
         api = neutron.connect()
 
         def wait_listed(kind: str, id: str, *, is_there: bool = True) -> None:
-            command = "plait", "-p", "openstack", kind, "list"
-            wait_until(
-                lambda: (id in member.shell(" ".join(command))) == is_there, id, timeout_s=120, every_s=1
-            )
+            command = f"plait -p openstack {kind} list"
+            if is_there:
+                command += " || true"  # The project exists only with its first object.
+            wait_until(lambda: (id in member.shell(command)) == is_there, id, timeout_s=120, every_s=1)
 
         early = api.create_network()
         assert early.mtu == 1370
