@@ -33,8 +33,12 @@ the_sites_are_joined() {
 }
 
 sites_meet() {
+    local host
     eventually h3 'ip netns exec web-3 ping -c 1 -W 1 10.1.0.10'
-    on_each "$hosts" 'plait status --wait 60; plait bgp neighbors | grep established'
+    # After a short outage, a session can still end when the path is back, because TCP repeats late.
+    for host in $hosts; do
+        eventually "$host" 'plait status && plait bgp neighbors | grep established'
+    done
 }
 
 large_packets_pass_or_get_their_error() {
