@@ -231,10 +231,18 @@ def _pings_away_at_most(most_s: float, ways: Ways) -> Iterator[None]:
     assert all(each.wait_answered(10) for each in pings.values()), "traffic goes on until here"
     yield
     silent = [name for name, each in pings.items() if not each.wait_answered(50, timeout_s=60)]
-    assert silent == []
+    assert silent == [], {name: _evidence(*ways[name]) for name in silent}
     away_s = {name: each.stop().worst_gap_s for name, each in pings.items()}
     print(*(f"{name}: {gap_s:.1f} s without an answer" for name, gap_s in away_s.items()), sep="\n")
     assert max(away_s.values()) < most_s
+
+
+def _evidence(namespace: str, target: str) -> str:
+    """Return whether a silent ping is a connection that has ended, or all traffic on its path is lost."""
+    fresh = Pinger(namespace, [target], interval_s=0.1).start()
+    is_answered = fresh.wait_answered(1, timeout_s=10)
+    fresh.stop()
+    return f"a new ping is {'answered' if is_answered else 'lost, too'}"
 
 
 def _neighbours(machine: Machine) -> dict[str, str]:
