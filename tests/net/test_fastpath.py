@@ -10,13 +10,16 @@ from plait.features.fastpath.bpf.entries import SIZES
 from plait.features.fastpath.bpf.libbpf import OBJECT
 from plait.features.fastpath.bpf.programs import Programs
 from plait.features.fastpath.kernel.programs import KERNEL_OBJECT
+from plait.features.fastpath.kernel.tunnels import TUNNEL_OBJECT
 
 HEADERS = OBJECT.with_name("shares.bpf.h"), OBJECT.with_name("ways.bpf.h")
 COMPILE = Path(__file__).parents[2] / "scripts/fastpath"
 NO_COMPILER = 77
 
 
-@pytest.mark.parametrize("compiled", [OBJECT, KERNEL_OBJECT], ids=["userspace", "kernel"])
+@pytest.mark.parametrize(
+    "compiled", [OBJECT, KERNEL_OBJECT, TUNNEL_OBJECT], ids=["userspace", "kernel", "tunnel"]
+)
 def test_the_programs_are_made_of_their_source(compiled: Path) -> None:
     sources = compiled.with_suffix(".c"), *HEADERS
     digest = hashlib.sha256(b"".join(each.read_bytes() for each in sources)).hexdigest()

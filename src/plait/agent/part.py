@@ -9,6 +9,7 @@ from bisect import insort
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum, auto
 from functools import partial
+from ipaddress import IPv4Network
 from typing import Any, NamedTuple, TypeVar
 
 from plait.agent.api.calls import Handler
@@ -53,6 +54,14 @@ class SwitchOnly(NamedTuple):
     """It holds on until the switch has dropped the flows that it had for that reason."""
     ports_of: Callable[[View, set[Key]], Iterable[str]] = lambda view, dirty: ()
     """Return the ports (ids) whose answer may change with these keys, beyond `kinds` and their own."""
+
+
+class MeshEntry(NamedTuple):
+    """The WireGuard device that carries all packets to `network`, and this host's address there."""
+
+    device: str
+    address: str
+    network: IPv4Network
 
 
 class Part:
@@ -196,6 +205,9 @@ class CachePart(Part):
 
     def connections_deleted(self) -> None:
         """Forget the connections that were deleted from the switch's connection tracker."""
+
+    def use_mesh(self, mesh: MeshEntry | None) -> None:
+        """Let tunnel packets skip the host's routes and rules at this device; None forbids that at once."""
 
 
 _ROLES = {name: role for role in Part.__subclasses__() for name in vars(role) if not name.startswith("_")}

@@ -97,12 +97,18 @@ class Tracker:
                         known.append(translated)
         return list(entries.values())
 
-    def pin(self, entry: Entry) -> None:
-        """Keep an entry for `PINNED_S`, whatever packets it sees."""
-        if entry.is_pinned:
-            return
-        changes = _number(_TIMEOUT, PINNED_S) + _number(_STATUS, entry.status | _FIXED_TIMEOUT)
-        self._ask((_NEW, ACKNOWLEDGE, _named(entry.original, entry.zone) + changes))
+    def pin(self, entry: Entry) -> bool:
+        """Keep an entry for `PINNED_S`, whatever packets it sees. Return False if it has to be replaced.
+
+        The kernel sets the timeout before it fixes that, and a packet between the two steps shortens it
+        for good. Source: Linux, `ctnetlink_change_conntrack`.
+        """
+        name = _named(entry.original, entry.zone)
+        if not entry.is_pinned:
+            changes = _number(_TIMEOUT, PINNED_S) + _number(_STATUS, entry.status | _FIXED_TIMEOUT)
+            self._ask((_NEW, ACKNOWLEDGE, name + changes))
+            entry = Entry(self._ask((_GET, 0, name)), entry.original)
+        return entry.is_pinned and int.from_bytes(entry.fields[_TIMEOUT]) > PINNED_S // 2
 
     def replace(self, entry: Entry, *, is_reset: bool, unanswered: Collection[int]) -> None:
         """Replace an entry by an ordinary one, which takes its sequence numbers from the next packets.

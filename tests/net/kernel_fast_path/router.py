@@ -17,9 +17,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.lab.fast_path.histories.busy import age_connections
+from tests.lab.fast_path.histories.busy import age_connections, assume_busy
 
 from plait.features.fastpath.kernel.programs import KernelPrograms
+from plait.features.fastpath.kernel.reviews import Reviews
 from plait.lab.waiting import wait_until
 from plait.net.namespaces import inside
 
@@ -58,7 +59,7 @@ def _addressed(device: str, subnet: int, own: int) -> str:
 
 
 @contextmanager
-def _namespace() -> Iterator[Path]:
+def namespace() -> Iterator[Path]:
     """Yield a namespace without a name, which ends with this process."""
     command = ["unshare", "--net", "sh", "-c", "echo; read never"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
@@ -69,10 +70,10 @@ def _namespace() -> Iterator[Path]:
 class Router:
     def __init__(self, stack: ExitStack, *, has_tunnel: bool) -> None:
         self._stack = stack
-        self.ends = {name: stack.enter_context(_namespace()) for name in ("client", "server")}
+        self.ends = {name: stack.enter_context(namespace()) for name in ("client", "server")}
         self.devices = {"client": "port"} | ({"tunnel": "tunnel"} if has_tunnel else {"server": "port"})
-        for name, namespace in self.ends.items():
-            sh(f"ip link add {name} type veth peer name eth0 netns {namespace.parts[2]}")
+        for name, end in self.ends.items():
+            sh(f"ip link add {name} type veth peer name eth0 netns {end.parts[2]}")
         self._connect("client", "client", "eth0", 1)
         if has_tunnel:
             self._tunnel()
@@ -104,6 +105,7 @@ class Router:
             self.programs.attach(device := socket.if_nametoindex(name), kind)
             self.programs.change_device(device, vni=VNI, learns=True)
         self.programs.forget(learns=True)
+        self.reviews = Reviews(self.programs, lambda connection: ([ZONE], []))
 
     def map(self, name: str):
         return self.programs._object.map(name)
@@ -116,19 +118,21 @@ class Router:
             )
             return Pair(*map(self._stack.enter_context, (client, listener.accept()[0])))
 
-    def open_fast(self, version: int = 4) -> "Pair":
+    def open_busy(self, version: int = 4) -> "Pair":
         pair = self.open(version)
+        assume_busy(self.map("meters"))
         pair.chat(130)
+        return pair
+
+    def open_fast(self, version: int = 4) -> "Pair":
+        pair = self.open_busy(version)
         self.sweep()
         assert pair.is_fast()
         return pair
 
-    def sweep(self, after_s: int = 0) -> None:
-        for each in (connections := self.programs.connections):
-            if each.is_over(time.monotonic_ns() + after_s * 10**9):
-                connections.hand_back(each)
-            elif each.wants_admission:
-                connections.admit(each, [ZONE], [])
+    def sweep(self, after_s: int = 0) -> int:
+        """Return the number of connections that were examined."""
+        return len(list(self.reviews.sweep(lambda: time.monotonic_ns() + after_s * 10**9)))
 
     def age(self, seconds: int) -> None:
         age_connections({name: self.map(name) for name in ("ways", "streams")}, seconds)

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from tests.lab.fast_path.histories.busy import assume_busy
 from tests.net.kernel_fast_path.router import VNI, ZONE, Pair, Router, rule, sh
 
 from plait.agent.part import SwitchOnly
@@ -83,6 +84,9 @@ async def host(bare_router: Router, tmp_path: Path, monkeypatch) -> AsyncIterato
 @pytest.fixture
 async def pair(bare_router: Router, host: Host) -> Pair:
     pair = bare_router.open()
+    await until(lambda: host.part.ports)
+    pair.chat(1)
+    assume_busy(host.part.programs._object.map("meters"))
     await until(pair.is_fast)
     return pair
 

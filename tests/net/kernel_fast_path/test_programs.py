@@ -3,17 +3,20 @@
 import errno
 import re
 import socket
+import sys
 import threading
 import time
 from pathlib import Path
 
 import pytest
+from tests.lab.fast_path.histories.busy import PERIOD_BITS
 from tests.net.kernel_fast_path.router import ZONE, Router, passed, rule, sh
 
-from plait.features.fastpath.kernel.connections import ADMISSION, LONGEST_NS, STREAM
+from plait.features.fastpath.kernel.connections import ADMISSION, LONGEST_NS, STREAM, Connection
 from plait.features.fastpath.kernel.programs import remove_all
+from plait.features.fastpath.kernel.reviews import Reviews
 from plait.lab.waiting import wait_until
-from plait.net import conntrack
+from plait.net import conntrack, conntrack_entries
 from plait.net.namespaces import inside
 from plait.wire.openflow.mods import FlushConnections
 
@@ -43,13 +46,92 @@ def test_a_resting_connection_keeps_its_entry(router: Router, version: int, snat
     wait_until(lambda: pair.tracked[0] in ESTABLISHED_S, "the tracker sees the last acknowledgement")
 
 
-def test_only_a_busy_connection_is_noted_and_only_an_admitted_one_is_fast(router: Router) -> None:
-    pair = router.open()
-    pair.chat(10)
-    assert router.map("streams").is_empty
-    pair.chat(130)
+def test_only_an_admitted_connection_is_fast(router: Router) -> None:
+    pair = router.open_busy()
     assert not router.map("streams").is_empty
     assert not pair.is_fast()
+
+
+@pytest.mark.parametrize(
+    ("before", "periods_ago", "now", "is_noted"),
+    [(70, 1, 70, True), (70, 1, 50, False), (50, 1, 200, False), (200, 2, 200, False), (0, 1, 500, False)],
+)
+def test_a_connection_is_noted_only_if_it_is_busy_in_two_periods_in_a_row(
+    router: Router, before: int, periods_ago: int, now: int, is_noted: bool
+) -> None:
+    def chats_within_one_period() -> bool:
+        router.programs.connections.hand_back_all()
+        period, meters = time.monotonic_ns() - 10**7 >> PERIOD_BITS, router.map("meters")  # Their clock lags.
+        (pair := router.open()).chat(before)
+        for place, meter in meters.snapshot().items():
+            if any(meter[4:8]):
+                meters.put(place, meter[:4] + (period - periods_ago).to_bytes(4, sys.byteorder) + meter[8:])
+        pair.chat(now)
+        return period == time.monotonic_ns() >> PERIOD_BITS
+
+    wait_until(chats_within_one_period, "no period ends meanwhile")
+    assert router.map("streams").is_empty != is_noted
+
+
+def test_a_fast_connection_is_not_examined_until_it_changes(router: Router) -> None:
+    pair = router.open_fast()
+    assert router.sweep() == 0
+    router.programs.forget(learns=True)
+    pair.chat(1)
+    assert [router.sweep(), router.sweep()] == [1, 0]
+
+
+@pytest.mark.parametrize(("rounds", "stays"), [(200, True), (10, False)])
+def test_a_connection_that_has_become_slow_is_handed_back(
+    router: Router, monkeypatch, rounds: int, stays: bool
+) -> None:
+    pair = router.open_fast()
+    monkeypatch.setattr(Connection, "is_over", lambda *_: False)  # It never rests.
+    pair.chat(1000)
+    router.sweep(after_s=11)
+    pair.chat(rounds)
+    router.sweep(after_s=22)
+    assert (pair.tracked[0] > max(ESTABLISHED_S)) == stays != router.map("streams").is_empty
+    pair.chat(3)
+
+
+def test_a_connection_that_passes_the_switch_for_a_while_is_not_taken_for_slow(
+    router: Router, monkeypatch
+) -> None:
+    pair = router.open_fast()
+    monkeypatch.setattr(Connection, "is_over", lambda *_: False)
+    router.programs.forget(learns=False)
+    router.sweep(after_s=100)
+    assert pair.tracked[0] > max(ESTABLISHED_S)
+
+
+def test_a_refused_connection_is_not_examined_at_each_tick(router: Router, monkeypatch) -> None:
+    router.open_busy()
+    monkeypatch.setattr(Connection, "is_over", lambda *_: False)
+    router.reviews = Reviews(router.programs, lambda connection: ([ZONE + 1], [ZONE]))
+    assert [router.sweep(), router.sweep(after_s=1), router.sweep(after_s=11)] == [1, 0, 1]
+    assert router.map("streams").is_empty
+
+
+def test_all_streams_are_read_in_batches(router: Router) -> None:
+    written = {number.to_bytes(44): number.to_bytes(STREAM.size) for number in range(1000)}
+    streams = router.map("streams")
+    assert streams.snapshot() == {}
+    for key, value in written.items():
+        streams.put(key, value)
+    assert streams.snapshot() == written
+
+
+def test_a_pin_that_a_packet_has_shortened_is_replaced(router: Router, monkeypatch) -> None:
+    pair, number = router.open_busy(), conntrack_entries._number
+
+    def shortened(kind: int, value: int) -> bytes:
+        return number(kind, 300 if value == conntrack_entries.PINNED_S else value)
+
+    monkeypatch.setattr(conntrack_entries, "_number", shortened)
+    router.sweep()
+    assert not pair.is_fast()
+    assert pair.tracked[0] in ESTABLISHED_S
 
 
 @pytest.mark.parametrize(("has_tunnel", "side"), [(False, "client"), (True, "server")])
@@ -203,8 +285,7 @@ def test_a_full_map_only_sends_packets_through_the_switch(router: Router) -> Non
     first, streams = router.open_fast(), router.map("streams")
     for number in range(1, 8191):
         streams.put(number.to_bytes(44), STREAM.pack(*[2**62] * 3, bytes(44), 0, 0, False, False, 0))
-    second = router.open()
-    second.chat(130)
+    second = router.open_busy()
     first.chat(1)
     router.sweep()
     assert not second.is_fast()
@@ -220,7 +301,7 @@ def test_the_maps_take_at_most_10_mb_and_keep_their_layout(router: Router) -> No
 
 
 def test_no_entry_of_a_shared_zone_is_pinned(router: Router) -> None:
-    (pair := router.open()).chat(130)
+    pair = router.open_busy()
     (connection,) = router.programs.connections
     router.programs.connections.admit(connection, [ZONE + 1], [ZONE])
     assert pair.tracked[0] <= max(ESTABLISHED_S)

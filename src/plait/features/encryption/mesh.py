@@ -26,7 +26,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.driver import Driver
-from plait.agent.part import UnderlayPart
+from plait.agent.part import CachePart, MeshEntry, UnderlayPart
 from plait.agent.switch.database import SwitchTrouble
 from plait.features.encryption.confined import ConfinedFilter
 from plait.features.encryption.contacts import Contacts, Relays
@@ -122,6 +122,7 @@ class Mesh(UnderlayPart):
         self._outer_devices: set[str] = set()
         self._followed: tuple[MeshHost, dict[str, MeshHost]] | None = None
         self._has_path = asyncio.Event()
+        self._offered: MeshEntry | None = None
         self._device_key = ""
         self._is_unsaved = self._lacks_policy = False
         self.questions = Questions()
@@ -131,7 +132,7 @@ class Mesh(UnderlayPart):
             Probes(self.questions, self._settings.port),
             driver.presence.report_contacts,
         )
-        self.detours = Detours(self.questions, self._arranging)
+        self.detours = Detours(self.questions, self._arranging, self._offer_entry)
         self._rotation = Rotation(self, engine, self._refusals)
         self.mtu_bytes = 0
         self.kind = ""
@@ -168,6 +169,7 @@ class Mesh(UnderlayPart):
 
     def _follow_confinements(self, dirty: set[Key]) -> None:
         view, planes = self._engine.view, self._driver.planes
+        self._offer_entry()
         if not view.count(Confinement) and not self.confined and not self._here.gossip_key:
             return
         if self._here.gossip_key != planes.public_key:
@@ -225,9 +227,20 @@ class Mesh(UnderlayPart):
                 self._remember()
             self._report(_diversion(path) if missing else "")
         self._has_path.set()
+        self._offer_entry()
         if mtu_bytes != self.mtu_bytes:
             self.mtu_bytes = mtu_bytes
             self._driver.appear_again()
+
+    def _offer_entry(self) -> None:
+        """Offer the device to the fast path, unless a detour's routes or confinement's rules apply."""
+        path, entry = self._path, None
+        is_plain = self.detours.is_closed and not self._engine.view.count(Confinement)
+        if path is not None and not path.is_userspace and self.kind == wireguard.KERNEL and is_plain:
+            entry = MeshEntry(path.device, path.address, path.network)
+        if entry != self._offered:
+            self._offered = entry
+            self._driver.parts.notify(CachePart, lambda part: part.use_mesh(entry))
 
     def _inspect(self, path: MeshPath, mtu_bytes: int) -> list[str]:
         """Return what is missing, and enlarge the buffers of new sockets. Blocks."""

@@ -20,7 +20,7 @@ address for each key would move all tunnels.
 import asyncio
 import secrets
 import socket
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Set
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
@@ -164,10 +164,13 @@ class Detours:
 
     `key`: the detour's public key while it is open. `stances`: of the pairs in a handover; None until
     the first round. `held`: the hosts that let this one change its key, and which key.
+    `is_closed`: no route leads to the detour. `on_change` reports a change, before the first route.
     """
 
-    def __init__(self, questions: Questions, main_lock: asyncio.Lock) -> None:
+    def __init__(self, questions: Questions, main_lock: asyncio.Lock, on_change: Callable[[], None]) -> None:
         self._main_lock = main_lock
+        self._on_change = on_change
+        self.is_closed = False
         self.key = ""
         self.stances: dict[str, HandoverState] | None = None
         self.held: dict[str, str] = {}
@@ -192,7 +195,8 @@ class Detours:
         needed = {address for address in alive if handover.is_needed(here, members[address])}
         replies, self._replies = self._replies, {}
         is_left_open = self.stances is None and await to_its_end(partial(mesh_detour.is_open, path))
-        if not (is_wanted or needed or self.key or is_left_open):
+        self._note_closed(not (is_wanted or needed or self.key or is_left_open))
+        if self.is_closed:
             self.stances = {}
             return
         ensure = partial(
@@ -220,6 +224,12 @@ class Detours:
         else:
             await to_its_end(partial(mesh_detour.close, path))
             self.key = ""
+            self._note_closed(True)
+
+    def _note_closed(self, is_closed: bool) -> None:
+        if is_closed != self.is_closed:
+            self.is_closed = is_closed
+            self._on_change()
 
     def _answering(self, device: DeviceState, routed: Set[str]) -> dict[str, PairEnd]:
         """Return the ends that the kernel has, without those of silent peers."""

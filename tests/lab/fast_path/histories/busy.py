@@ -13,7 +13,8 @@ from plait.features.fastpath.kernel.programs import ENTERING
 from plait.lab.endpoint import Endpoint
 from plait.lab.waiting import wait_until
 
-_LEARNS = struct.Struct("=20xI")
+_LEARNS, _METER = struct.Struct("=20xI"), struct.Struct("=IIII")
+BUSY_PACKETS, PERIOD_BITS = 64, 31
 
 
 def wait_learning(beside: Endpoint) -> None:
@@ -32,6 +33,19 @@ def wait_admitted(beside: Endpoint, since_ns: int) -> None:
         )
 
     _wait_for_none(beside, is_waiting, "busy connections are admitted")
+
+
+def assume_busy(meters: Map) -> None:
+    """Let all flows that have sent a packet count as busy in the last period and in this one."""
+    for place, meter in meters.snapshot().items():
+        created, period, *_ = _METER.unpack(meter)
+        if period:
+            meters.put(place, _METER.pack(created, time.monotonic_ns() >> PERIOD_BITS, BUSY_PACKETS, True))
+
+
+def assume_busy_beside(endpoint: Endpoint) -> None:
+    with suppress(FileNotFoundError), maps_of(endpoint, *ENTERING) as maps:
+        assume_busy(maps["meters"])
 
 
 def age_connections(maps: Mapping[str, Map], seconds: int) -> None:

@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import product
 
+from tests.lab.fast_path.histories.busy import BUSY_PACKETS
 from tests.lab.fast_path.histories.connections import Connection, End
 from tests.lab.fast_path.histories.world import BACKEND_PORT, BACKENDS, PLAIN_PORT, World
 
@@ -72,7 +73,9 @@ class Player:
         """Exchange requests and responses on all connections that are open in both directions."""
         pairs = [list(each.ends.values()) for each in self.connections.values() if each.accepted]
         for client, server in (ends for ends in pairs if not any(end.is_shut for end in ends)):
-            for sender, receiver in [(client, server), (server, client)] * rounds:
+            for number, (sender, receiver) in enumerate([(client, server), (server, client)] * rounds):
+                if number == 2 and rounds > 2 * BUSY_PACKETS:  # It stands for a chat of several seconds.
+                    self.world.assume_busy()
                 sender.write(20)
                 sender.advance()
                 if not select.select([receiver.socket], [], [], _ANSWER_S)[0]:

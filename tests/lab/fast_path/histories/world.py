@@ -183,6 +183,10 @@ class World:
             busy.wait_learning(end)
         self._learning_since_ns = time.monotonic_ns()
 
+    def assume_busy(self) -> None:
+        for end in self._residents if self.is_in_kernel else ():
+            busy.assume_busy_beside(end)
+
     def admit(self) -> None:
         """Wait for the admission of the connections that were busy since `learn`."""
         for end in self._residents:

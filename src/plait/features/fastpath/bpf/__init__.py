@@ -4,6 +4,7 @@ fastpath.bpf.c  the programs beside the userspace datapath, and how they work
 shares.bpf.h    their part that rate-limits an endpoint's frames, also without the fast path
 kernel.bpf.c    the programs beside the kernel's datapath
 ways.bpf.h      the maps, the parser and the rewriting of both
+tunnel.bpf.c    the shortcut between the kernel's VXLAN device and WireGuard
 *.bpf.o         the programs, compiled by scripts/fastpath
 libbpf          loads programs, attaches them to devices, and reads and writes their maps
 ways            the maps of both, as the agent uses them

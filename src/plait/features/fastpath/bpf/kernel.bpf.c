@@ -18,8 +18,8 @@
 #define PORTS 4096
 #include "ways.bpf.h"
 
-#define BUSY_PACKETS 64 /* within one period */
-#define PERIOD_BITS 33  /* 8.6 s in nanoseconds */
+#define BUSY_PACKETS 64 /* within each of two periods in a row, so that a burst costs the agent nothing */
+#define PERIOD_BITS 31  /* 2.1 s in nanoseconds */
 #define METER_BITS 13
 #define GOLDEN 0x9e3779b97f4a7c15ull /* 2 ** 64, divided by the golden ratio */
 #define DISGUISED 0xa500 /* in the urgent pointer, with the true flags */
@@ -54,7 +54,7 @@ struct passing {
 
 /* Flows with the same hash share it, and are then taken for busy a little early. None of them has a stream if the
    agent has removed as many as were `created`, which spares short connections all lookups by their flow. */
-struct meter { __u32 created, period, packets; };
+struct meter { __u32 created, period, packets, was_busy; };
 
 MAP(streams, BPF_MAP_TYPE_HASH, struct flow, struct stream, STREAMS);
 MAP(admissions, BPF_MAP_TYPE_HASH, struct flow, struct admission, STREAMS);
@@ -127,9 +127,13 @@ static __always_inline __u32 meter_of(__u64 hash) {
 
 /* Counts a packet of a flow that has no stream. */
 static __always_inline int is_busy(struct meter *meter, struct packet *p, __u64 now) {
-    if (!is_plain(p) || meter->period != now >> PERIOD_BITS) meter->packets = 0;
-    meter->period = now >> PERIOD_BITS;
-    return ++meter->packets % BUSY_PACKETS == 0;
+    __u32 period = now >> PERIOD_BITS;
+    if (!is_plain(p) || meter->period != period) {
+        meter->was_busy = is_plain(p) && meter->period + 1 == period && meter->packets >= BUSY_PACKETS;
+        meter->packets = 0;
+        meter->period = period;
+    }
+    return ++meter->packets % BUSY_PACKETS == 0 && meter->was_busy;
 }
 
 static __always_inline void end_ways(struct flow *flow, struct stream *stream) {

@@ -16,6 +16,7 @@ OBJECT = Path(__file__).with_name("fastpath.bpf.o")
 _REPLACE = 1  # BPF_TC_F_REPLACE
 _ANY_ALIGNMENT = 2  # BPF_F_ANY_ALIGNMENT
 _MAPS_MAX = 64
+_BATCH = 256
 PRIORITY, _HANDLE = 0x504C, 1
 """They identify our filter on a device. Other programs' filters keep theirs, and run before ours."""
 
@@ -116,6 +117,26 @@ class Map:
         for key in self._keys(most):
             if (value := self.get(key)) is not None:
                 yield key, value
+
+    def snapshot(self) -> dict[bytes, bytes]:
+        """Return all entries, read in batches. It needs Linux 5.6. Raises OSError."""
+        keys, values = (ctypes.create_string_buffer(_BATCH * size) for size in self.sizes)
+        position, start, result = ctypes.c_uint64(), None, 0
+        entries: dict[bytes, bytes] = {}
+        while result != -errno.ENOENT:  # It comes with the last batch.
+            count = ctypes.c_uint32(_BATCH)
+            result = self._library.bpf_map_lookup_batch(
+                self._descriptor, start, ctypes.byref(position), keys, values, ctypes.byref(count), None
+            )
+            if result != -errno.ENOENT:
+                _checked(result)
+            start = ctypes.byref(position)
+            key_bytes, value_bytes = self.sizes
+            all_keys, all_values = keys.raw, values.raw
+            for index in range(count.value):
+                key = all_keys[index * key_bytes : (index + 1) * key_bytes]
+                entries[key] = all_values[index * value_bytes : (index + 1) * value_bytes]
+        return entries
 
     def all_keys(self, most: int = 1 << 20) -> set[bytes]:
         return set(self._keys(most))

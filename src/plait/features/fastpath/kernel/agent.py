@@ -2,7 +2,8 @@
 
     flows were confirmed, or a device has changed --> all that was learned is forgotten at once
     every second: the datapath's cache follows the flows --> devices get the programs, which learn again
-                  busy connections are admitted, and idle ones handed back
+                  busy connections are admitted, and slow ones handed back
+    the mesh offers its device --> tunnel packets skip the host's IP stack, until it withdraws that
 
 Rule 1: a port learns nothing while a part has a reason against it (`SwitchOnly`).
 Rule 2: an agent that stops leaves neither programs nor pinned entries, so any version can follow it.
@@ -11,7 +12,6 @@ Rule 3: if the kernel refuses anything, packets pass the switch, and `state` has
 
 import asyncio
 import socket
-import time
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -19,11 +19,13 @@ from pathlib import Path
 import structlog
 
 from plait.agent.driver import Driver
-from plait.agent.part import CachePart, ConnectionPart, DevicePart, Turn
+from plait.agent.part import CachePart, ConnectionPart, DevicePart, MeshEntry, Turn
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.entries import WIRE, Flow
 from plait.features.fastpath.kernel.connections import Connection
 from plait.features.fastpath.kernel.programs import KernelPrograms, remove_all
+from plait.features.fastpath.kernel.reviews import Reviews
+from plait.features.fastpath.kernel.tunnels import TunnelShortcut, remove_shortcut
 from plait.flows.zones import nat_zone
 from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.view.records import Attachment, DirectHere, Tunnels
@@ -36,7 +38,6 @@ from plait.net.threads import to_its_end
 log = structlog.get_logger("plait.fastpath")
 
 TICK_S = 1.0
-ADMISSIONS_PER_TICK = 256
 _TUNNEL_DEVICES = {
     Transport.VXLAN: "vxlan_sys_{}",
     Transport.GENEVE: "genev_sys_{}",
@@ -60,6 +61,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         self._attached: dict[str, int] = {}
         self._current: dict[str, str] = {}
         """The devices that have not changed since they got the programs, or refused them for this reason."""
+        self._shortcut = TunnelShortcut()
         self._sent = 0
         self._is_behind = True
         self._has_started = asyncio.Event()
@@ -85,10 +87,12 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         self._remove_programs()
 
     def _remove_programs(self) -> None:
+        self._shortcut.close()
         try:
             if self.programs is not None:  # Its devices may be gone.
                 self.programs.connections.hand_back_all()
             if self._marker.exists():
+                remove_shortcut()
                 remove_all()
                 self._marker.unlink()
                 log.info("fast path removed, its connections pass the switch")
@@ -125,7 +129,11 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
 
     def switch_connected(self) -> None:
         self._current.clear()  # A new switch may have replaced the devices' qdiscs.
+        self._shortcut.devices_changed(None)
         self._forget()
+
+    def use_mesh(self, mesh: MeshEntry | None) -> None:
+        self._shortcut.use_mesh(mesh)
 
     def connections_deleted(self) -> None:
         self._forget()
@@ -140,6 +148,8 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
             changed = links.changed_names(notices)
         except OSError:  # The kernel has dropped notices.
             changed = set(self._current)
+            self._shortcut.devices_changed(None)
+        self._shortcut.devices_changed(changed)
         for device in changed & self._current.keys():
             del self._current[device]
             self._forget()
@@ -149,6 +159,9 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
     async def run(self) -> None:
         await self._has_started.wait()
         await self._driver.engine.gate.opened()
+        if self.programs is None:
+            return
+        reviews = Reviews(self.programs, self._zones)
         with links.subscribe() as notices:
             while (programs := self.programs) is not None:
                 state = self.state
@@ -156,10 +169,11 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
                     self._read_notices(notices)
                     if self._is_behind and self._is_in_step():
                         await self._learn_again(programs)
-                    if not programs.tracker.is_full:
-                        await self._sweep(programs)
-                    if refusal := programs.connections.refusal:
-                        self.state = f"on, but a connection may have lost its entry in the tracker: {refusal}"
+                    await self._shortcut.follow(self._own_vxlan())
+                    # No thread sweeps, because packets would be held while it waits for the interpreter.
+                    for _ in reviews.sweep():
+                        await asyncio.sleep(0)
+                    self.state = self._describe(programs)
                 except OSError as error:
                     self._give_up(error)
                 if self.state != state:
@@ -205,8 +219,15 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
             self._current[device] = await to_its_end(partial(self._attach, programs, device, wanted[device]))
         attached = self._attached
         self.ports = {attached[device]: id for id, device in self._devices.items() if device in attached}
-        refusals = [f"device {device}: {reason}" for device, reason in self._current.items() if reason]
-        self.state = f"on, but not at {min(refusals)}" if refusals else "on"
+
+    def _describe(self, programs: KernelPrograms) -> str:
+        if refusal := programs.connections.refusal:
+            return f"on, but a connection may have lost its entry in the tracker: {refusal}"
+        if refusals := [f"device {device}: {reason}" for device, reason in self._current.items() if reason]:
+            return f"on, but not at {min(refusals)}"
+        if refusal := self._shortcut.refusal:
+            return f"on, but tunnels pass the host's IP stack: {refusal}"
+        return "on"
 
     def _attach(self, programs: KernelPrograms, device: str, kind: str) -> str:
         """Give a device the programs; return why it has refused them, or "". Blocks."""
@@ -233,25 +254,21 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         ports += [(transport, port) for transport, port, ofport in tunnels.others if ofport]
         return {_TUNNEL_DEVICES[transport].format(port): transport for transport, port in ports}
 
-    async def _sweep(self, programs: KernelPrograms) -> None:
-        """It runs in no thread, because packets would be held while that waits for the interpreter."""
-        left = ADMISSIONS_PER_TICK
-        for connection in programs.connections:
-            if connection.is_over(time.monotonic_ns()):
-                programs.connections.hand_back(connection)
-            elif left and connection.wants_admission and (zones := self._zones(connection)):
-                left -= 1
-                shared = [zone.number for zone in self._view.numbers(SHARED_ZONE)]
-                programs.connections.admit(connection, zones, shared)
-            await asyncio.sleep(0)
+    def _own_vxlan(self) -> tuple[str, int] | None:
+        """Return the datapath's device and the UDP port at which this host receives VXLAN."""
+        here = self._view.get(LiveHost, self._view.host)
+        if here is None:
+            return None
+        port = here.port(Transport.VXLAN)
+        return _TUNNEL_DEVICES[Transport.VXLAN].format(port), port
 
-    def _zones(self, connection: Connection) -> list[int]:
-        """Return the zones of a connection's ports; none if a port has gone."""
+    def _zones(self, connection: Connection) -> tuple[list[int], list[int]]:
+        """Return the zones of a connection's ports, or none if a port has gone; and the shared zones."""
         zones = []
         for flow in map(Flow.unpack, connection.streams):
             if flow.at & WIRE:
                 continue
             if (attachment := self._view.get(Attachment, self.ports.get(flow.at, ""))) is None:
-                return []
+                return [], []
             zones += [attachment.ofport, nat_zone(attachment.ofport)]
-        return zones
+        return zones, [zone.number for zone in self._view.numbers(SHARED_ZONE)]

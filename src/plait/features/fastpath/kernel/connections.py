@@ -1,14 +1,13 @@
 """Admit busy connections to the fast path, and hand them back to the connection tracker.
 
     the programs note a busy connection --> its entries are pinned --> it is admitted
-    it rests or ends, or the agent stops --> its packets are held --> its entries are replaced
+    it slows or ends, or the agent stops --> its packets are held --> its entries are replaced
 
 Rule 1: the maps name all pinned entries at any moment, so that another agent can finish the work.
 """
 
-import random
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from struct import Struct
 from typing import NamedTuple, Self
 
@@ -96,13 +95,19 @@ class Connection(NamedTuple):
             if stream.has_data and stream.entered_ns > earliest_ns + QUIET_NS
         ]
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether it was reset, or its admission has ended."""
+        return self.is_reset or any(
+            each.epoch != self.streams[key].epoch for key, each in self.admissions.items()
+        )
+
     def is_over(self, now_ns: int) -> bool:
         """Whether it is to be handed back."""
         streams, admissions = self.streams, self.admissions
-        has_ended = self.is_reset or any(each.epoch != streams[key].epoch for key, each in admissions.items())
         return (
             all(now_ns > stream.left_ns + IDLE_NS for stream in streams.values())
-            or (has_ended and all(now_ns > stream.entered_ns + QUIET_NS for stream in streams.values()))
+            or (self.has_ended and all(now_ns > stream.entered_ns + QUIET_NS for stream in streams.values()))
             or any(now_ns > admission.since_ns + LONGEST_NS for admission in admissions.values())
         )
 
@@ -125,10 +130,15 @@ class Connections:
         """The kernel's last reason for not replacing an entry."""
 
     def __iter__(self) -> Iterator[Connection]:
+        return self.read(self._streams.all_keys())
+
+    def streams(self) -> dict[bytes, Stream]:
+        """Return all streams by their keys, at a small part of the cost of reading their connections."""
+        return {key: Stream._make(STREAM.unpack(entry)) for key, entry in self._streams.snapshot().items()}
+
+    def read(self, keys: Iterable[bytes]) -> Iterator[Connection]:
         """Yield each as it is at that moment. A single direction waits while its entries are another's."""
         done: set[bytes] = set()
-        keys = list(self._streams.all_keys())
-        random.shuffle(keys)  # Those that can't be admitted must not always come first.
         for key in keys:
             if key not in done and (connection := self._read(key)) is not None:
                 done.update(connection.streams)
@@ -150,10 +160,12 @@ class Connections:
         for key, admission in noted.items():  # rule 1
             self._admissions.put(key, admission.pack())
         try:
-            for entry in entries:
-                self._tracker.pin(entry)
+            are_pinned = all(self._tracker.pin(entry) for entry in entries)
         except OSError:
             return  # It was flushed or reopened meanwhile.
+        if not are_pinned:
+            self.hand_back(connection._replace(admissions=noted))
+            return
         for key, stream in connection.streams.items():
             admitted = noted[key]._replace(epoch=stream.epoch, generation=stream.generation)
             self._admissions.put(key, admitted.pack())

@@ -3,8 +3,10 @@
 import errno
 import os
 import socket
+from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress
 
+from plait.features.fastpath.bpf.entries import FlowActions
 from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, detach, left_maps
 from plait.features.fastpath.bpf.programs import too_old
 from plait.features.fastpath.bpf.ways import WayMaps
@@ -46,6 +48,12 @@ class KernelPrograms(WayMaps):
     def detach(self, device: int) -> None:
         self.remove_device(device)
         _detach(device)
+
+    def fast_packets(self, flows: Iterable[bytes]) -> int | None:
+        """Return the packets that have taken the ways of these flows; None unless each has a valid way."""
+        ways = [entry and FlowActions.unpack(entry) for entry in map(self._ways.get, flows)]
+        counts = [way.packets for way in ways if way and way.generation == self._generation]
+        return sum(counts) if len(counts) == len(ways) else None
 
     @property
     def counts(self) -> dict[str, int]:
