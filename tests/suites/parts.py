@@ -55,7 +55,7 @@ GATE = {
     ),
     "services": ("services",),
     # The kernel's datapath has other programs, and its tracker checks sequence numbers.
-    "fast_path": ("fast_path/test_kernel.py", "fast_path/histories"),
+    "fast_path": ("fast_path/test_kernel.py", "fast_path/test_tunnels.py", "fast_path/histories"),
     # The kernel's tracker is small, and keeps closed connections for two minutes. Its cache saves upcalls.
     "load": ("load", "outside/test_upcalls.py"),
     # The kernel's WireGuard is in the host's own namespace, and has other offloads.

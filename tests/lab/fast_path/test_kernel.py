@@ -68,7 +68,7 @@ def fast_packets(lab: Lab, pair: Pair) -> int:
 
 
 def wait_fast(lab: Lab, pair: Pair) -> None:
-    wait_until(lambda: fast_packets(lab, pair) > 150, "the connection is fast", every_s=0.5)
+    wait_until(lambda: fast_packets(lab, pair) > 150, "the connection is fast", timeout_s=60, every_s=0.5)
 
 
 def test_no_packet_passes_once_a_removed_rule_is_in_force(lab: Lab, pair: Pair) -> None:

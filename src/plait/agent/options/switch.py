@@ -119,9 +119,9 @@ class SwitchOptions:
         Option(
             "With `auto`, eBPF programs forward most packets past the userspace datapath, repeating what "
             "Open vSwitch did to earlier packets. With `on`, they also forward busy TCP connections past the "
-            "kernel's datapath. With `off`, all packets pass through Open vSwitch. In the userspace "
-            "datapath, a change applies to ports that are plugged in afterwards. To run without any eBPF, "
-            "also set `port_first_packets_per_s = 0`.",
+            "kernel's datapath, and encrypted tunnels past the host's IP stack. With `off`, all packets pass "
+            "through Open vSwitch. In the userspace datapath, a change applies to ports that are plugged in "
+            "afterwards. To run without any eBPF, also set `port_first_packets_per_s = 0`.",
         ),
     ] = FastPathMode.AUTO
     offload: Annotated[
