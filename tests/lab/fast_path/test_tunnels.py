@@ -5,8 +5,9 @@ import signal
 import socket
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name, wait_known
@@ -103,25 +104,36 @@ def chat_during(pair: Pair, work: Callable[[], object]) -> None:
 
 
 @contextmanager
-def receiving_in_batches(lab: Lab) -> Iterator[None]:
-    """WireGuard then merges segments and passes many packets on at once, as it does on a busy host."""
+def in_batches(lab: Lab) -> Iterator[None]:
+    """WireGuard then merges segments and passes many packets on at once, as it does on a busy host.
 
-    def poll_every(nanoseconds: int) -> None:
+    Its receiving threads run only when nothing else does, and this thread runs before its other ones.
+    """
+
+    def set_threaded(value: int) -> None:
         for host in lab.hosts.values():
-            settings = f"echo {nanoseconds} | tee napi_defer_hard_irqs gro_flush_timeout"
-            host.run("sh", "-ec", f"cd /sys/class/net/{way_of(lab, host).device}; {settings}")
+            host.run("sh", "-c", f"echo {value} >/sys/class/net/{way_of(lab, host).device}/threaded")
 
-    poll_every(2_000_000)
+    set_threaded(1)
+    threads = [f"napi/{way_of(lab, host).device}"[:15] for host in lab.hosts.values()]
+    for process in Path("/proc").glob("[0-9]*/comm"):
+        with suppress(OSError):
+            if process.read_text()[:15] in threads:
+                os.sched_setscheduler(int(process.parent.name), os.SCHED_IDLE, os.sched_param(0))
+    os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     try:
         yield
     finally:
-        poll_every(0)
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+        set_threaded(0)
 
 
 @pytest.mark.parametrize("version", [4, 6])
 def test_small_and_large_packets_keep_their_order(lab: Lab, version: int) -> None:
     sizes = [20, 2800, 20, 1300, 20, 4000, 1]
-    with connected(lab, version) as pair, receiving_in_batches(lab):
+    for end in lab.endpoints().values():  # Otherwise TCP joins the small writes to the large ones.
+        end.exec("sh", "-c", "echo 0 >/proc/sys/net/ipv4/tcp_autocorking")
+    with connected(lab, version) as pair, in_batches(lab):
         for sender, receiver in [(pair.client, pair.server), (pair.server, pair.client)] * 30:
             sent = [os.urandom(size) for size in sizes]
             for message in sent:

@@ -137,7 +137,8 @@ async def test_a_packet_gets_the_header_that_the_kernel_would_give_it(hosts: Hos
         pair.chat(1, 500)
         packet = max(hosts.sent, key=len)
         assert sum(struct.unpack("!10H", packet[:20])) % 0xFFFF == 0
-        return packet[:4] + packet[8:10] + packet[12:50]  # Routes, unlike the switch, don't forbid fragments.
+        # The source port is the sender's choice. Routes, unlike the switch, don't forbid fragments.
+        return packet[:4] + packet[8:10] + packet[12:20] + packet[22:50]
 
     hosts.route_to("10.9.0.2", "tos 0x20")
     pair = hosts.connect(version)
@@ -173,12 +174,13 @@ async def test_another_tunnel_passes_the_stack(hosts: Hosts, host: str, options:
     assert in_stack()[0]
 
 
-async def test_a_packet_that_is_too_large_for_the_mesh_passes_the_stack(hosts: Hosts) -> None:
+@pytest.mark.parametrize("size", [1300 - 101, 5000])
+async def test_a_packet_that_is_too_large_for_the_mesh_passes_the_stack(hosts: Hosts, size: int) -> None:
     pair = hosts.connect()
     sh("ip link set wg mtu 1300")
     assert not chat_in_stack(pair, 1300 - 102)[0]
     hosts.sent.clear()
-    pair.delivers(pair.client, 1300 - 101)
+    pair.delivers(pair.client, size)
     assert max(map(len, hosts.sent), default=0) <= 1300
 
 
@@ -189,11 +191,13 @@ async def test_packets_with_ecn_pass_the_stack(hosts: Hosts, version: int) -> No
 
 
 @in_both_versions
-async def test_a_stream_arrives_whole(hosts: Hosts, version: int) -> None:
+async def test_a_stream_arrives_whole_from_one_source_port(hosts: Hosts, version: int) -> None:
     pair, sent = hosts.connect(version), os.urandom(10**6)
+    hosts.sent.clear()
     for sender, receiver in ((pair.client, pair.server), (pair.server, pair.client)):
         threading.Thread(target=sender.sendall, args=(sent,)).start()
         assert receiver.makefile("rb").read(len(sent)) == sent
+    assert len({packet[20:22] for packet in hosts.sent}) == 1
 
 
 async def test_no_device_that_inherits_the_index_of_wireguard_gets_a_packet(hosts: Hosts) -> None:

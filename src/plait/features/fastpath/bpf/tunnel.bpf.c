@@ -5,10 +5,12 @@
 //
 // A redirect to a device's ingress drops the tunnel's key, so the header comes off only at the VXLAN device.
 //
-// Rule 1: only single TCP packets without SYN and ECN take the shortcut. All others pass the IP stack.
+// Rule 1: only TCP packets without SYN and ECN take the shortcut, and only single ones arrive by it. No program can remove
+//         the tunnel from the kernel's description of a merged packet.
 // Rule 2: a packet goes only to a device in the map `devices`, from which the kernel removes a device that it deletes.
 //         So no other device can inherit WireGuard's index, and get a plain packet.
-// Rule 3: both paths keep one order. They give a flow the same UDP source port, and end in the same queue.
+// Rule 3: both paths keep one order, and end in the same queue. The IP stack gets its packets only after `divert` has seen
+//         a whole batch, so the rest of a batch follows the first of them.
 // Rule 4: `divert` stands aside if its packets no longer reach `unwrap`.
 #include <linux/bpf.h>
 #include <linux/errno.h>
@@ -28,8 +30,10 @@
 #define DONT_FRAGMENT bpf_htons(0x4000)
 #define HAS_VNI bpf_htonl(1 << 27)
 #define LONGEST_WAIT_NS 20000000 /* two ticks of the slowest clock */
-#define WRAPPING (BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) \
-    | BPF_F_ADJ_ROOM_ENCAP_L2_ETH)
+#define DYNAMIC_PORTS 0xc000
+#define LONG_AGO 1
+#define WRAPPING (BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP \
+    | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) | BPF_F_ADJ_ROOM_ENCAP_L2_ETH)
 
 /* All that precedes the inner IP header. Source: RFC 7348, section 5. */
 struct outer {
@@ -40,45 +44,42 @@ struct outer {
 } __attribute__((packed));
 #define ADDED (sizeof(struct outer) - ETH_HLEN)
 
-/* In the host's byte order: this host's address and the mask of the mesh, VXLAN's port, and the kernel's source ports. */
-struct settings { __u32 address, mask; __u16 port, first_source_port, source_ports, rest; };
+/* In the host's byte order: this host's address and the mask of the mesh, and VXLAN's UDP port. */
+struct settings { __u32 address, mask, port; };
 
 #define MAP(name, kind, v, n) \
     struct { __uint(type, kind); __uint(key_size, 4); __uint(value_size, sizeof(v)); __uint(max_entries, n); } name SEC(".maps")
 enum { WIREGUARD, VXLAN };
 MAP(devices, BPF_MAP_TYPE_DEVMAP, __u32, 2);
 MAP(settings, BPF_MAP_TYPE_ARRAY, struct settings, 1);
-MAP(diverted_ns, BPF_MAP_TYPE_PERCPU_ARRAY, __u64, 1); /* of the first packet since `unwrap` last ran; 0: there is none */
+MAP(diverted_ns, BPF_MAP_TYPE_PERCPU_ARRAY, __u64, 1); /* of the first packet since `unwrap` last ran, or 0 */
 
 static __always_inline void *entry(void *map, __u32 index) {
     return bpf_map_lookup_elem(map, &index);
 }
 
-/* Keeps rule 1 for the frame at `eth`. */
-static __always_inline int may_skip(struct __sk_buff *skb, struct ethhdr *eth) {
+/* Returns the bytes of all headers of the frame at `eth`, or 0 if it must pass the IP stack. */
+static __always_inline __u32 plain_tcp_headers(struct __sk_buff *skb, struct ethhdr *eth) {
     void *end = (void *)(long)skb->data_end;
     struct iphdr *ip = (void *)(eth + 1);
     struct ipv6hdr *ip6 = (void *)(eth + 1);
-    if (skb->gso_size || skb->vlan_present || (void *)(ip6 + 1) > end) return 0; /* as long as IPv4 with TCP */
+    if (skb->vlan_present || (void *)(ip6 + 1) > end) return 0; /* IPv4 with TCP is as long */
     if (eth->h_proto == bpf_htons(ETH_P_IP)) {
         struct tcphdr *tcp = (void *)(ip + 1);
-        return ip->ihl == 5 && ip->protocol == IPPROTO_TCP && !(ip->tos & ECN) && !(ip->frag_off & FRAGMENT) && !tcp->syn;
+        if (ip->ihl != 5 || ip->protocol != IPPROTO_TCP || ip->tos & ECN || ip->frag_off & FRAGMENT || tcp->syn) return 0;
+        return ETH_HLEN + sizeof *ip + tcp->doff * 4;
     }
     struct tcphdr *tcp = (void *)(ip6 + 1);
     if (eth->h_proto != bpf_htons(ETH_P_IPV6) || (void *)(tcp + 1) > end) return 0;
-    return ip6->nexthdr == IPPROTO_TCP && !(ip6->flow_lbl[0] >> 4 & ECN) && !tcp->syn;
+    if (ip6->nexthdr != IPPROTO_TCP || ip6->flow_lbl[0] >> 4 & ECN || tcp->syn) return 0;
+    return ETH_HLEN + sizeof *ip6 + tcp->doff * 4;
 }
 
-/* With another port than the kernel's, the receiver would not merge a flow's packets in order. Source: udp_flow_src_port. */
-static __always_inline __u16 source_port(struct __sk_buff *skb, struct settings *s) {
-    __u32 hash = bpf_get_hash_recalc(skb);
-    hash ^= hash << 16;
-    return s->first_source_port + ((__u64)hash * s->source_ports >> 32);
-}
-
+/* It also takes large packets, because the receiver merges a flow's packets in order only if all have one UDP source port. */
 SEC("tc") int wrap(struct __sk_buff *skb) {
     struct ethhdr *eth = (void *)(long)skb->data;
-    if (!may_skip(skb, eth)) return TC_ACT_UNSPEC;
+    __u32 headers = plain_tcp_headers(skb, eth);
+    if (!headers) return TC_ACT_UNSPEC;
     struct outer o __attribute__((aligned(8))) = {.flags = HAS_VNI, .inner = *eth};
     struct settings *s = entry(&settings, 0);
     __u32 *wireguard = entry(&devices, WIREGUARD), mtu = 0;
@@ -87,7 +88,8 @@ SEC("tc") int wrap(struct __sk_buff *skb) {
     __u32 source = key.remote_ipv4, destination = key.local_ipv4; /* the key names them as the receiver would */
     if ((source && source != s->address) || (destination ^ s->address) & s->mask || destination == s->address)
         return TC_ACT_UNSPEC;
-    if (bpf_check_mtu(skb, *wireguard, &mtu, ADDED, 0)) return TC_ACT_UNSPEC;
+    bpf_check_mtu(skb, *wireguard, &mtu, 0, 0); /* it lets all large packets pass, but tells the MTU */
+    if ((skb->gso_size ? headers + skb->gso_size : skb->len) + ADDED > mtu) return TC_ACT_UNSPEC;
 
     o.ip = (struct iphdr){.version = 4, .ihl = 5, .tos = key.tunnel_tos, .tot_len = bpf_htons(skb->len + ADDED),
                           .frag_off = DONT_FRAGMENT, .ttl = key.tunnel_ttl, .protocol = IPPROTO_UDP,
@@ -95,7 +97,7 @@ SEC("tc") int wrap(struct __sk_buff *skb) {
     __u32 sum = bpf_csum_diff(0, 0, (void *)&o, sizeof o.ip, 0);
     sum = (sum & 0xffff) + (sum >> 16);
     o.ip.check = ~(sum + (sum >> 16));
-    o.udp = (struct udphdr){.source = bpf_htons(source_port(skb, s)), .dest = bpf_htons(s->port),
+    o.udp = (struct udphdr){.source = bpf_htons(bpf_get_hash_recalc(skb) | DYNAMIC_PORTS), .dest = bpf_htons(s->port),
                             .len = bpf_htons(skb->len + ADDED - sizeof o.ip)};
     o.vni = bpf_htonl(key.tunnel_id << 8);
     if (bpf_skb_adjust_room(skb, sizeof o, BPF_ADJ_ROOM_MAC, WRAPPING)) return TC_ACT_UNSPEC;
@@ -106,16 +108,23 @@ SEC("tc") int wrap(struct __sk_buff *skb) {
 }
 
 /* WireGuard has authenticated the packet and its source, and has checked its length. */
+static __always_inline int may_divert(struct __sk_buff *skb, struct outer *o, struct settings *s) {
+    return !skb->gso_size && plain_tcp_headers(skb, &o->inner) && skb->protocol == bpf_htons(ETH_P_IP)
+        && o->ip.ihl == 5 && o->ip.protocol == IPPROTO_UDP && !(o->ip.tos & ECN) && !(o->ip.frag_off & FRAGMENT)
+        && o->ip.daddr == bpf_htonl(s->address) && o->udp.dest == bpf_htons(s->port)
+        && bpf_ntohs(o->udp.len) + sizeof o->ip == skb->len && o->flags == HAS_VNI && !(o->vni & bpf_htonl(0xff));
+}
+
 SEC("tc") int divert(struct __sk_buff *skb) {
     struct outer *o = (void *)(long)skb->data;
-    if (!may_skip(skb, &o->inner) || skb->protocol != bpf_htons(ETH_P_IP)) return TC_ACT_UNSPEC;
     struct settings *s = entry(&settings, 0);
     __u32 *vxlan = entry(&devices, VXLAN);
     __u64 *since_ns = entry(&diverted_ns, 0);
     if (!s || !vxlan || !since_ns) return TC_ACT_UNSPEC;
-    if (o->ip.ihl != 5 || o->ip.protocol != IPPROTO_UDP || o->ip.tos & ECN || o->ip.frag_off & FRAGMENT) return TC_ACT_UNSPEC;
-    if (o->ip.daddr != bpf_htonl(s->address) || o->udp.dest != bpf_htons(s->port)) return TC_ACT_UNSPEC;
-    if (bpf_ntohs(o->udp.len) + sizeof o->ip != skb->len || o->flags != HAS_VNI || o->vni & bpf_htonl(0xff)) return TC_ACT_UNSPEC;
+    if (!may_divert(skb, o, s)) {
+        *since_ns = LONG_AGO; /* rule 3 */
+        return TC_ACT_UNSPEC;
+    }
     __u64 now = bpf_ktime_get_coarse_ns();
     if (!*since_ns) *since_ns = now;
     if (now - *since_ns > LONGEST_WAIT_NS) return TC_ACT_UNSPEC; /* rule 4 */

@@ -9,7 +9,6 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address
-from pathlib import Path
 from struct import Struct
 
 import structlog
@@ -26,9 +25,8 @@ DIVERT, UNWRAP = (Direction.INGRESS, PRIORITY - 4), (Direction.INGRESS, PRIORITY
 WRAP = Direction.EGRESS, PRIORITY + 1
 """The places on a device, so that the cache's programs see bare frames. They are the same in all versions."""
 
-_NUMBER, _SETTINGS = Struct("=I"), Struct("=IIHHH2x")
+_NUMBER, _SETTINGS = Struct("=I"), Struct("=III")
 _WIREGUARD, _VXLAN = _NUMBER.pack(0), _NUMBER.pack(1)
-_SOURCE_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
 class TunnelShortcut:
@@ -93,8 +91,7 @@ class TunnelShortcut:
 
 
 def _open(loaded: BpfObject, mesh: MeshEntry, vxlan: str, port: int) -> None:
-    first, last = map(int, _SOURCE_PORTS.read_text().split())
-    settings = int(IPv4Address(mesh.address)), int(mesh.network.netmask), port, first, last - first
+    settings = int(IPv4Address(mesh.address)), int(mesh.network.netmask), port
     loaded.map("settings").put(bytes(4), _SETTINGS.pack(*settings))
     for key, device in ((_VXLAN, vxlan), (_WIREGUARD, mesh.device)):
         loaded.map("devices").put(key, _NUMBER.pack(socket.if_nametoindex(device)))
