@@ -3,12 +3,14 @@
 import json
 import signal
 from dataclasses import dataclass
+from functools import partial
 
 from tests.lab.docker.dns_server import OWN_NAMES
 from tests.lab.host_uplink.conftest import plait, problems
 from tests.lab.host_uplink.judge import _get_all, look_up
 from tests.lab.host_uplink.servers import ask, serving
 from tests.support import power
+from tests.support.peers import neighbours, reference
 
 from plait.lab.engine import AS_INSTALLED, Engine
 from plait.lab.image import IMAGE
@@ -22,6 +24,13 @@ SERVICE = {"image": IMAGE, "command": SERVE, "stop_signal": "SIGKILL"}
 _DOCKERS_OWN = ("bridge", "host", "none", "docker_gwbridge")
 _ADDRESSES = ("IPAddress", "GlobalIPv6Address")
 _SERVED = 7000
+
+
+def losses(networks, traffic):
+    """Yield the failed requests between containers that share a network."""
+    for client, server, network in neighbours(networks):
+        requests = f"{client} finds {server} (A)", f"{client} reaches IPAddress of {server} in {network}"
+        yield from (request for request in requests if not traffic[request])
 
 
 @dataclass
@@ -184,6 +193,15 @@ class Server:
                     seen[f"{client} finds {name} ({kind})"] = sorted(addresses)
         answered = _get_all(asked)
         return seen | {what: what in answered for what in asked}
+
+    def bridges_traffic(self):
+        """Return `traffic` before an adoption, once the bridges lose no request. Raises PeerFailed."""
+        networks = {
+            name: shown["NetworkSettings"]["Networks"].keys() - _DOCKERS_OWN
+            for name, shown in self.containers().items()
+            if shown["State"]["Status"] == "running"
+        }
+        return reference("Docker's bridge", self.traffic, partial(losses, networks))
 
     def assert_traffic(self, before):
         """Nothing that was closed is open at any try, and all that worked comes to work."""

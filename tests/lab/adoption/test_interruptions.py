@@ -50,7 +50,7 @@ def server(h1: Server) -> Server:
 
 
 def test_the_agent_finishes_the_network_of_a_killed_command(server: Server):
-    settings, traffic = server.settings(), server.traffic()
+    settings, traffic = server.settings(), server.bridges_traffic()
     with adopting_until(server, "disconnect"):
         pass
     server.engine.host.ask("adopted")
@@ -68,7 +68,7 @@ def test_the_agent_finishes_the_network_of_a_killed_command(server: Server):
     ],
 )
 def test_the_work_of_a_killed_agent_is_finished_or_undone(server: Server, action, first, second):
-    settings, traffic = server.settings(), server.traffic()
+    settings, traffic = server.settings(), server.bridges_traffic()
     if first:
         server.adopt("web")
     with adopting_until(server, action, *first):
@@ -102,7 +102,7 @@ def test_an_adopted_network_outlasts_a_rollback_and_is_undone_after_the_next_upg
     h1.network("web", "--label=com.docker.compose.project=blog")
     h1.run("app", "web", "-p8080:80")
     h1.run("db", "web", "-p127.0.0.1:5432:80")
-    bridges, traffic = h1.bridges(), h1.traffic()
+    bridges, traffic = h1.bridges(), h1.bridges_traffic()
     h1.adopt("web")
     try:
         with patch.dict(os.environ, PYTHONPATH=str(unpack("b61fbb31", tmp_path))):

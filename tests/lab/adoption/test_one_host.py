@@ -19,7 +19,7 @@ def test_adoption_and_its_undo_keep_processes_addresses_names_and_ports(h1: Serv
     h1.run("stopped", h1.networks()["web"]["Id"], "--network-alias=job")
     h1.run("db", h1.networks()["web"]["Id"], "-p127.0.0.1:5432:80")
     h1.docker("stop", "stopped")
-    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.bridges_traffic()
     assert traffic["far reaches port 8080"]
     assert not traffic["far reaches port 5432"]
 
@@ -144,7 +144,7 @@ def test_a_refusal_of_the_driver_restores_the_bridge(h1: Server):
     h1.network("web")
     h1.run("good", "web", "-p8080:80")
     h1.run("bad", "name=web,driver-opt=plait.groups=missing")
-    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.bridges_traffic()
     assert "network 'web' is as it was, because container 'bad'" in h1.adopt("web", status=1)
     assert (h1.settings(), h1.bridges(), h1.in_plait()) == (settings, bridges, {})
     h1.assert_traffic(traffic)
@@ -186,7 +186,7 @@ def test_ports_stay_closed_for_ipv6_if_docker_has_no_proxy(h1: Server):
     h1.configure({}, "--userland-proxy=false")
     h1.network("web")
     h1.run("app", "web", "-p8080:80")
-    traffic = h1.traffic()
+    traffic = h1.bridges_traffic()
     assert not traffic["far by IPv6 reaches port 8080"]
     h1.adopt("web")
     h1.assert_traffic(traffic)
@@ -199,7 +199,7 @@ def test_no_network_gains_egress_unasked_if_docker_has_no_rules(h1: Server):
     for number, name in enumerate(names):
         h1.network(name, f"--subnet=10.61.{number}.0/24")
     h1.run("app", "closed", "-p8080:80")
-    traffic = h1.traffic()
+    traffic = h1.bridges_traffic()
     assert (traffic["app leaves"], traffic["far reaches port 8080"]) == (None, True)
     (rule,) = re.findall(r"'(iptables .*?)'", h1.adopt("closed", status=1))
     nat = "iptables -t nat -I POSTROUTING -s 10.61.1.0/24 ! -o docker0 -j MASQUERADE"

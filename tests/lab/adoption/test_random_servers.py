@@ -52,7 +52,7 @@ def test_a_random_server_behaves_as_on_its_bridges(h1: Server, seed, tmp_path):
     chance = random.Random(seed)
     h1.configure(configuration(chance, h1.version))
     stopped = populate(h1, chance, tmp_path)
-    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.bridges_traffic()
     print(h1.engine.configuration.read_text(), *(key for key in settings if " in " in key), sep="; ")
 
     h1.adopt(chance.choice(sorted(h1.drivers())))

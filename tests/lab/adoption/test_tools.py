@@ -77,7 +77,7 @@ def test_with_dockers_gateway_compose_shows_the_ports(h1: Server, tmp_path):
         tmp_path / "blog", {"app": {"ports": ["8080:80"]}, "db": {"ports": ["127.0.0.1:5432:80"]}}
     )
     h1.network("local", "--opt=com.docker.network.bridge.host_binding_ipv4=127.0.0.1")
-    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.traffic()
+    settings, bridges, traffic = h1.settings(), h1.bridges(), h1.bridges_traffic()
     assert "'local' can't be adopted" in h1.adopt("--all", "--docker-gateway", status=1)
     rule = "DOCKER-USER", "-s", *h1.subnets("blog_default"), "-j", "DROP"
     h1.engine.host.run("iptables", "-I", *rule)

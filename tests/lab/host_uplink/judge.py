@@ -9,7 +9,7 @@ import select
 import socket
 import struct
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from copy import deepcopy
 from dataclasses import dataclass
@@ -19,6 +19,7 @@ from pathlib import Path
 
 from tests.lab.docker.dns_server import dns_server
 from tests.lab.host_uplink.servers import ask, serving
+from tests.support.peers import neighbours
 
 from plait.lab.answering import family_of
 from plait.lab.engine import Engine
@@ -268,6 +269,14 @@ def _datagrams(lab: Lab, project: dict, containers: Mapping[str, Container]) -> 
 
 def _ports(project: dict, service: str, protocol: str) -> list[dict]:
     return [each for each in project["services"][service].get("ports", ()) if each["protocol"] == protocol]
+
+
+def losses(networks: Mapping[str, Collection[str]], observed: Observed) -> Iterator[str]:
+    """Yield the failed requests between services that share a network, and the pending health checks."""
+    for client, server, network in neighbours(networks):
+        requests = f"{client} finds {server} (A)", f"{client} reaches {server} in {network}"
+        yield from (request for request in requests if not observed[request])
+    yield from (what for what, value in observed.items() if value == "starting")
 
 
 def differences(bridge: Observed, ours: Observed) -> list[str]:

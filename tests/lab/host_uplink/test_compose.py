@@ -7,6 +7,7 @@ in the form of `projects.py`; these and the random ones then also run on one hos
 import json
 import os
 from contextlib import ExitStack, suppress
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from tests.lab.host_uplink import judge, projects
 from tests.lab.host_uplink.conftest import plait
 from tests.lab.host_uplink.edge import rules
 from tests.lab.host_uplink.servers import ask, is_free, is_silent, serving
+from tests.support.peers import reference
 
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
@@ -33,18 +35,12 @@ PROJECTS = [projects.SHOP, *OTHERS]
 
 
 def on_the_bridge(lab: Lab, project: dict, places: dict, folder: Path) -> judge.Observed:
-    """Return the observation once all servers listen and all health checks have passed."""
+    """Return the observation once the bridge loses no request, and all health checks have passed."""
     with judge.running(project, places, folder):
-        observed: judge.Observed = {}
-
-        def has_settled() -> bool:
-            observed.update(judge.observe(lab, project, places))
-            own = tuple(f"{name} reaches {name} in " for name in project["services"])
-            listen = all(each for what, each in observed.items() if what.startswith(own))
-            return listen and "starting" not in observed.values()
-
-        wait_until(has_settled, "the project runs on Docker's bridge", timeout_s=120)
-        assert True in observed.values()
+        networks = {name: each.networks for name, each in judge.containers_of(project, places).items()}
+        observed = reference(
+            "Docker's bridge", partial(judge.observe, lab, project, places), partial(judge.losses, networks)
+        )
         # Docker 20.10 lets an internal network reach its host. Later versions don't, and neither does Plait.
         for name, service in project["services"].items():
             if all(project["networks"][each].get("internal") for each in service["networks"]):

@@ -1,10 +1,13 @@
 """What a running shop does, in terms that depend on no network driver and no host."""
 
 import socket
+from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from tests.lab.reference.shop import PAYMENT_NAME, Shop, container_of
+from tests.support.peers import neighbours, reference
 
 from plait.lab.outside import FAR_V4
 from plait.net.namespaces import inside
@@ -17,6 +20,25 @@ _CONNECT_TIMEOUT_S = 3
 
 def observe(shop: Shop) -> Observed:
     """Buy something, and try every name and every server from every container."""
+    return _purchase(shop) | _requests(shop)
+
+
+def observe_the_bridge(shop: Shop) -> Observed:
+    """As `observe`, but repeat the requests until the bridge loses none. Raises PeerFailed."""
+    networks = {service: shop.inspect(service)["NetworkSettings"]["Networks"] for service in shop.hosts}
+    return _purchase(shop) | reference("Docker's bridge", partial(_requests, shop), partial(losses, networks))
+
+
+def losses(networks: Mapping[str, Collection[str]], observed: Observed) -> Iterator[str]:
+    """Yield the failed requests between services that share a network."""
+    for client, server, network in neighbours(networks):
+        if not observed[lookup := f"{client} resolves {server}"]:
+            yield lookup
+        if server in _PORTS and not observed[connection := f"{client} reaches {server} in {network}"]:
+            yield connection
+
+
+def _purchase(shop: Shop) -> Observed:
     order = shop.buy("tea")
     worker_s_host = shop.engine("worker").host
     observed: Observed = {
@@ -24,14 +46,19 @@ def observe(shop: Shop) -> Observed:
         "order": (order["item"], order["state"], order["client"]),
         "the payment comes from the worker's host": shop.servers.payers[-1:] == [worker_s_host.address],
     }
-    owners = {FAR_V4: ("the provider", "the internet")}
     for service in shop.hosts:
         shown = shop.inspect(service)
         observed[f"health of {service}"] = shown["State"].get("Health", {}).get("Status")
         observed[f"restarts of {service}"] = shown["RestartCount"]
-        for network, endpoint in shown["NetworkSettings"]["Networks"].items():
+    return observed
+
+
+def _requests(shop: Shop) -> Observed:
+    owners = {FAR_V4: ("the provider", "the internet")}
+    for service in shop.hosts:
+        for network, endpoint in shop.inspect(service)["NetworkSettings"]["Networks"].items():
             owners[endpoint["IPAddress"]] = service, network
-    return observed | _lookups(shop, owners) | _connections(shop, owners)
+    return _lookups(shop, owners) | _connections(shop, owners)
 
 
 def _lookups(shop: Shop, owners: dict[str, tuple[str, str]]) -> Observed:

@@ -3,7 +3,7 @@
 import secrets
 
 import pytest
-from tests.lab.reference.judge import Observed, observe
+from tests.lab.reference.judge import Observed, observe, observe_the_bridge
 from tests.lab.reference.shop import HOST_NAME, PAYMENT_NAME, TOGETHER, Servers, Shop
 
 from plait.lab.lab import Lab
@@ -15,7 +15,7 @@ from plait.model.domains import is_public
 def on_the_bridge(servers: Servers) -> Observed:
     """Its scope is wider than that of `shop`, so it has ended before that one starts."""
     with Shop(servers, TOGETHER, driver="bridge").running() as shop:
-        return observe(shop)
+        return observe_the_bridge(shop)
 
 
 def test_the_shop_works_on_docker_s_bridge(on_the_bridge: Observed) -> None:

@@ -4,7 +4,7 @@ Addresses and ids are replaced by what they stand for, so two deployments can be
 """
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -13,6 +13,7 @@ from select import select
 import dns.message
 import dns.reversename
 import yaml
+from tests.support.peers import reference
 
 from plait.docker.swarm.setup import PLUGIN
 from plait.lab import netns
@@ -72,6 +73,23 @@ def answering_hosts(namespace: str, address: str, port: int, expected: int) -> s
     return seen
 
 
+def stable_reference(
+    observe: Callable[[], Facts], wait: Callable[[Callable[[], bool], str], object]
+) -> Facts:
+    """Return the overlay's facts once they have no lost request, and stay the same. Raises PeerFailed."""
+    former: Facts = {}
+
+    def losses(facts: Facts) -> Iterator[str]:
+        for fact, values in facts.items():
+            if "" in values or (": UDP to " in fact and values == ["False"]):
+                yield fact
+            elif former.get(fact) != values:
+                yield f"{fact} changes"
+        former.update(facts)
+
+    return reference("Docker's overlay", observe, losses, wait)
+
+
 class Observer:
     """`has_balancer`: whether virtual addresses work, which an overlay's do only with IPVS."""
 
@@ -100,22 +118,15 @@ class Observer:
         meanings = self._meanings
         return {fact: sorted({meanings.get(value, value) for value in found[fact]}) for fact in found}
 
-    def settled(self) -> Facts:
-        """Return the facts once they stay the same, and Docker's gossip has brought all tasks' names."""
-        seen: list[Facts] = [{}]
-
-        def is_settled() -> bool:
-            seen.append(self.facts())
-            return seen[-1] == seen[-2]
-
+    def reference(self) -> Facts:
+        """Return the overlay's facts, once its gossip has brought all tasks' names. Raises PeerFailed."""
         pairs = [
             (one, other) for one in self._tasks for other in self._tasks if _shared(one, other.addresses)
         ]
         self._swarm.wait(
             lambda: all(resolve(a.namespace, b.container) for a, b in pairs), "all names are known"
         )
-        self._swarm.wait(is_settled, "the facts stay the same")
-        return seen[-1]
+        return stable_reference(self.facts, self._swarm.wait)
 
     def differences(self, expected: Facts) -> list[str]:
         """Return the lasting ones."""
