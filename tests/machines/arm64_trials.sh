@@ -2,7 +2,7 @@
 # The tutorial on arm64, with the package's etcd and the kernel's datapath.
 
 all_trials() {
-    follow docs/tutorial/two-servers.md '^### Install Plait'
+    follow docs/reference/installation.md '^## Install by hand'
     pull_images "$hosts"
     follow docs/tutorial/two-servers.md '^### Publish a web server'
     both_hosts_serve

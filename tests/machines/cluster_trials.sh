@@ -230,7 +230,7 @@ the_shop_answers() { # a client outside, at h1 and h2
 }
 
 docker_is_installed_later() {
-    follow docs/tutorial/two-servers.md '^### If Docker is installed later'
+    follow docs/reference/installation.md '^## If Docker is installed later'
     pull_images 'h1 h2'
     follow docs/tutorial/two-servers.md '^### Publish a web server'
     the_shop_answers
@@ -249,7 +249,7 @@ a_database_is_closed() {
 }
 
 a_backup_is_restored() {
-    follow docs/how-to/backup.md '^## Dump|^## Restore into a new cluster$' 'h2 h3'
+    follow docs/how-to/dump.md '^## Dump|^## Restore into a new cluster$' 'h2 h3'
     the_shop_answers
     on h1 <<<'docker exec app-1 wget -qO- db-1:5432; docker rm -f app-1 db-1; plait group delete db; plait group delete app'
     eventually h3 'ip netns exec web-h3 ping -c 1 -W 1 10.0.0.3'

@@ -95,7 +95,7 @@ remember_the_fresh_hosts() {
 }
 
 the_tutorial_works() {
-    follow docs/tutorial/two-servers.md '^### Install Plait' 'h2 h3'
+    follow docs/reference/installation.md '^## Install by hand' 'h2 h3'
     follow docs/tutorial/two-servers.md '^### Publish a web server'
     on h3 <<<'docker network create -d plait --ipam-driver plait -o plait.network=web web
         docker run -d --restart always --name three --network web nginx'

@@ -40,7 +40,7 @@ start_the_shop() {
 }
 
 https_alone() { # On fresh hosts.
-    follow docs/tutorial/two-servers.md '^### Install Plait'
+    follow docs/reference/installation.md '^## Install by hand'
     pull_images 'h1 h2'
     follow docs/tutorial/two-servers.md '^### Publish a web server'
     a_name_is_served_by_https

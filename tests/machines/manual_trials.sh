@@ -72,8 +72,8 @@ plait_is_installed() {
 }
 
 the_shop_is_split() {
-    walk docs/tutorial/shop.md '^## [1-5]'
-    walk docs/how-to/compose.md '^## Move a project|^## Split it|^## Verify it'
+    walk docs/tutorial/shop.md '^## [1-4]'
+    walk docs/how-to/compose.md '^## Verify it'
     routes_for_no_neighbour h1
 }
 
@@ -90,7 +90,8 @@ the_shop_is_closed() {
     local recording=$!
     while kill -0 $recording 2>/dev/null; do a_visitor_buys; sleep 3; done
     wait $recording
-    walk docs/how-to/suggest.md '^## [2-4]|^## Expectations'
+    walk docs/how-to/suggest.md '^## [2-4]'
+    walk docs/how-to/expectations.md '^## Expectations'
     a_visitor_buys
     refused h2 'docker exec shop-api-1 curl -sSm 3 http://198.51.100.10/' 'curl: (28)'
 }
@@ -148,7 +149,7 @@ plait_is_upgraded() {
     on_each "$hosts" 'rm plait_*.deb'
     pack_newer_package "$place"
     for host in $hosts; do cp "$place"/plait_*.deb "$place/$host/root"; done
-    walk docs/how-to/backup.md '^## Dump' h1 h2
+    walk docs/how-to/dump.md '^## Dump' h1 h2
     walk docs/how-to/upgrade.md '^# Upgrade Plait' &
     local upgrade=$!
     while kill -0 $upgrade 2>/dev/null; do
@@ -263,11 +264,12 @@ plait_is_removed() { # h2 is the manager by now.
     say "the shop has its orders, on hosts without Plait"
     eventually h1 'curl -fs http://localhost:8080/api/orders/1 | grep tea'
     on_each "$hosts" '! { ip netns list; ip -br link; nft list ruleset; ls -I plait-etcd /etc /var/lib shop; } | grep -E "plait|br-int"'
-    walk docs/tutorial/shop.md '^## 6'
+    walk docs/tutorial/shop.md '^## 5'
 }
 
 the_first_tutorial_is_followed() {
-    walk docs/tutorial/two-servers.md '^### Install Plait|^### Publish a web server|^### Verify it'
+    walk docs/reference/installation.md '^## Install by hand'
+    walk docs/tutorial/two-servers.md '^### Publish a web server|^### Verify it'
     within 60 "a visitor is served" fetches http://192.0.2.11/large
 }
 

@@ -35,7 +35,7 @@ publish_release() {
 }
 
 line_of_the_manual() { # $1: how the line ends
-    grep -m 1 -o "curl .*install.sh | .*$1\$" docs/how-to/install.md | sed "s|URL|$url|"
+    grep -m 1 -o "curl .*install.sh | .*$1\$" docs/reference/installation.md | sed "s|URL|$url|"
 }
 
 a_refusal_changes_nothing() {
@@ -107,7 +107,7 @@ cloud_init_joins_a_host() {
     say "cloud-init joins a host that has no Docker, and installs no recommended packages"
     local seed=$place/h4/var/lib/cloud/seed/nocloud
     install -D <(echo 'instance-id: h4') "$seed/meta-data"
-    sed -n '/^#cloud-config/,/^```/p' docs/how-to/install.md |
+    sed -n '/^#cloud-config/,/^```/p' docs/reference/installation.md |
         sed -e '$d' -e "s|URL|$url|" -e "s|TOKEN|$(token)|" >"$seed/user-data"
     rm -f "$place/h4/etc/cloud/cloud-init.disabled"
     echo 'APT::Install-Recommends "false";' >"$place/h4/etc/apt/apt.conf.d/no-recommends"
@@ -137,7 +137,9 @@ the_shop_is_split() (
     on h4 <<<'cd shop; docker compose up -d; [ "$(docker ps --format {{.Names}} | sort | xargs)" = "shop-api-1 shop-worker-1" ]'
     on h1 <<<'plait doctor docker >said; ! grep "restart docker" said'
     ip netns exec "$far" curl -fsSm 10 http://192.0.2.11:8080/api/orders/1
-    walk docs/tutorial/shop.md '^## [5-6]' h4
+    walk docs/how-to/compose.md '^## Move it back' h4
+    eventually h1 'curl -fsS http://localhost:8080/api/orders/2'
+    walk docs/tutorial/shop.md '^## 5' h4
 )
 
 names_outside_plait_resolve_as_before() (

@@ -12,8 +12,9 @@ import pytest
 from tests.lab.host_uplink.edge import rules
 from tests.lab.reference.folders import NOTES, SERVER, Folder, paste
 from tests.lab.reference.images import EXAMPLE
-from tests.lab.reference.judge import observe
+from tests.lab.reference.judge import observe, observe_the_bridge
 from tests.lab.reference.shop import AGENT_OPTIONS, PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
+from tests.support.guide_blocks import blocks_below
 
 from plait.lab.host import plait_command
 from plait.lab.outside import FAR_V4
@@ -50,7 +51,7 @@ def test_the_shop_is_split_and_moved_back_with_one_command_on_each_host(servers,
         folder.write({".env": f"PAYMENT_URL=http://{PAYMENT_NAME}/\n"})
     together, spread = (Shop(servers, hosts, driver="bridge") for hosts in (TOGETHER, SPREAD))
     h1.compose("up", "--wait")
-    on_the_bridge, files = observe(together), h1.files()
+    on_the_bridge, files = observe_the_bridge(together), h1.files()
 
     before = h1.running()
     h1.move("web", "stamp", "db", "cache")
@@ -481,8 +482,9 @@ def test_a_project_keeps_its_subnet_and_its_fixed_address(folders):
 
 def test_the_guide_restores_a_dump_on_another_host_and_retires_the_shop(servers, folders, tmp_path):
     h1, h2 = folders
-    page = (EXAMPLE.parents[1] / "docs/how-to/replace-server.md").read_text().replace("h4", "h2")
-    dump, restore, end = (text for kind, text in re.findall(r"```(.*)\n((?s:.*?))```", page) if not kind)
+    dump, restore = blocks_below("../reference/service-data.md", "Restore from an SQL dump")
+    restore = restore.replace("h4", "h2")
+    (end,) = blocks_below("change-application.md", "Retire an application")
     psql = "exec", "-T", "db", "psql", "-U", "shop", "-c"
     for folder in folders:
         shutil.copytree(EXAMPLE, folder.path, dirs_exist_ok=True)
