@@ -16,7 +16,10 @@ from plait.store import keys
 from plait.store.api import Snapshot
 
 _Place = tuple[str, object]
-_FRAMES = {types.CoroutineType: ("cr_frame", "cr_await"), types.AsyncGeneratorType: ("ag_frame", "ag_await")}
+_FRAMES: dict[type, tuple[str, str]] = {
+    types.CoroutineType: ("cr_frame", "cr_await"),
+    types.AsyncGeneratorType: ("ag_frame", "ag_await"),
+}
 
 
 def sizes(root: object, *, without: tuple[type, ...] = ()) -> Counter[str]:

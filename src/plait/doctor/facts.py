@@ -175,7 +175,6 @@ class Facts:
 
 async def gather(config: Config, asked: Collection[str]) -> Facts:
     """Ask all at once; takes `PATIENCE_S` at most."""
-    local: Facts
     async with closed_after(DatabaseReader()) as reader:
         local, cluster, agent = await asyncio.gather(
             gather_local(config, (), reader),
@@ -187,7 +186,8 @@ async def gather(config: Config, asked: Collection[str]) -> Facts:
     else:
         living = [each.state.live for each in cluster.overview.hosts if each.state.live is not None]
     hosts = {each.name: each for each in living}
-    return replace(local, cluster=cluster, agent=agent, living=hosts, asked=asked, may_send=True)
+    facts: Facts = replace(local, cluster=cluster, agent=agent, living=hosts, asked=asked, may_send=True)
+    return facts
 
 
 async def gather_local(config: Config, living: Iterable[LiveHost], reader: DatabaseReader) -> Facts:

@@ -162,12 +162,13 @@ def _options(
         raise click.UsageError("this machine has no route to other hosts: give --address") from None
     if called.is_unspecified:
         raise click.UsageError(f"no host can connect to {called}: use '--address ADDRESS --listen {called}'")
+    given["image_labels"] = ImageLabels(given["image_labels"])
     return ControllerOptions(
         name=name or socket.gethostname().partition(".")[0],
         store=store,
         address=str(called),
         listen=str(checks.ip(listen, "--listen") if listen else called),
-        **given | {"image_labels": ImageLabels(given["image_labels"])},
+        **given,
     )
 
 

@@ -165,7 +165,7 @@ class Subnets(NamedObjects[Subnet]):
                 )
             spare_keys[:] = spares.spares_among(claims.items).values()
             exits = await leaving(self.store, subnet) if len(claims.items) > len(spare_keys) else None
-            compares = (
+            compares: tuple[Compare, ...] = (
                 view.unchanged,
                 KeyAt(keys.subnet(subnet.network, subnet.id), view.revisions[subnet.id]),
                 PrefixUnchanged(keys.address.prefix(subnet.id), claims.revision),

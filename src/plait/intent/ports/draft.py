@@ -5,7 +5,7 @@ A draft outlives the attempts at committing it; only the values that collided ar
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -59,6 +59,7 @@ class PortDraft:
         if not self.id.startswith(network.id):
             self.id = names.new_id(network.id)
         mac = addresses.mac_of(self.id, self.mac_attempt) if spec.mac is None else checks.mac(spec.mac)
+        flags: dict[str, Any] = {ANNEX_FLAGS[each.kind]: True for each in spec.annexes}
         port = Port(
             id=self.id,
             name=self.id if spec.name is None else spec.name,
@@ -68,7 +69,7 @@ class PortDraft:
             addresses=tuple(await self.addresses(view, searches, mac, kept_free)),
             groups=tuple(sorted({groups[group] for group in spec.groups})) if spec.groups else (),
             address_pairs=canonical_pairs(spec.address_pairs, mac) if spec.address_pairs else (),
-            **plain(msgspec.structs.asdict(spec)) | {ANNEX_FLAGS[each.kind]: True for each in spec.annexes},
+            **plain(msgspec.structs.asdict(spec)) | flags,
         )
         check_policy(port)
         return port

@@ -143,11 +143,12 @@ class PortObject(_AllFields, AddressedObject):
         )
 
     async def create(self, intent: Intent) -> None:
+        annexes: dict[str, Any] = {name: each.record() for name, each in self.annexes.items()}
         spec = PortSpec(
             name=self.name,
             subnets=self.subnets,
             qos=qos_change(self.qos).of(None),
-            **settings_of(self) | {name: each.record() for name, each in self.annexes.items()},
+            **settings_of(self) | annexes,
         )
         await intent.ports.create(spec)
 
