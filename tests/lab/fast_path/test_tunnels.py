@@ -1,4 +1,4 @@
-"""The shortcut between the datapath's VXLAN device and the kernel's WireGuard, with a capture of the underlay."""
+"""The shortcut between the VXLAN device and the kernel's WireGuard, with a capture of the underlay."""
 
 import os
 import signal
