@@ -6,8 +6,12 @@
 import asyncio
 import os
 import re
-from collections.abc import Iterator
+import select
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from itertools import permutations, product
 
 import pytest
@@ -23,12 +27,12 @@ from plait.doctor.facts import Finding
 from plait.model.host_uplink import Listener
 from plait.model.policy import Protocol
 from plait.net import nftables
-from plait.net.firewall import legacy, listing, moves
+from plait.net.firewall import forward_rules, legacy, listing, moves
 from plait.net.firewall.matches import ACCEPT, Packet, Unnamed
 from plait.net.firewall.rules import decisions
 from plait.net.host_uplink import firewalls, forwarding
 from plait.net.host_uplink.link import DEVICE
-from plait.net.host_uplink.ruleset import TABLE, Ruleset, Target
+from plait.net.host_uplink.ruleset import TABLE, Guard, Ruleset, Target
 from plait.net.namespaces import inside
 
 DEVICES = {"far": "eth0", "vpn": "wg0", "bridged": "br-0a", "moved": DEVICE}
@@ -191,6 +195,167 @@ def test_the_policy_of_a_docker_without_bridges_closes_no_port() -> None:
     assert reconcile().keys() == {"firewall-drops-port"}
 
 
+# -- established connections
+
+ESTABLISHED = "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
+ISOLATION = "DOCKER-ISOLATION-STAGE-1"
+OF_ALL_DOCKERS = [
+    "-P FORWARD DROP",
+    *DOCKER,
+    *(f"-N {name}" for name in ("DOCKER", ISOLATION, "DOCKER-ISOLATION-STAGE-2")),
+    f"-A {ISOLATION} -i br-0a ! -o br-0a -j DOCKER-ISOLATION-STAGE-2",
+    "-A DOCKER-ISOLATION-STAGE-2 -o br-0a -j DROP",
+]
+DOCKERS = {
+    20: [
+        *OF_ALL_DOCKERS,
+        f"-A FORWARD -j {ISOLATION}",
+        f"-A FORWARD -o br-0a {ESTABLISHED}",
+        "-A FORWARD -o br-0a -j DOCKER",
+        "-A FORWARD -i br-0a ! -o br-0a -j ACCEPT",
+    ],
+    28: [
+        *OF_ALL_DOCKERS,
+        *(f"-N DOCKER-{name}" for name in ("FORWARD", "CT", "BRIDGE")),
+        "-A FORWARD -j DOCKER-FORWARD",
+        *(f"-A DOCKER-FORWARD -j {name}" for name in ("DOCKER-CT", ISOLATION, "DOCKER-BRIDGE")),
+        "-A DOCKER-FORWARD -i br-0a -o br-0a -j DROP",
+        "-A DOCKER-FORWARD -i br-0a ! -o br-0a -j ACCEPT",
+        f"-A DOCKER-CT -o br-0a {ESTABLISHED}",
+        "-A DOCKER-BRIDGE -o br-0a -j DOCKER",
+        "-A DOCKER ! -i br-0a -o br-0a -j DROP",
+    ],
+}
+Talk = Callable[[], list[bool]]
+
+
+@pytest.fixture
+def converse() -> Iterator[Callable[..., Talk]]:
+    """Opens a connection of UDP. The result sends a datagram each way, and returns which ones arrive."""
+
+    def bound(name: str, version: int) -> socket.socket:
+        family = socket.AF_INET if version == 4 else socket.AF_INET6
+        end = stack.enter_context(inside(MACHINES[name], partial(socket.socket, family, socket.SOCK_DGRAM)))
+        end.bind((address(name, version), 5000))
+        return end
+
+    def arrives(sender: socket.socket, receiver: socket.socket) -> bool:
+        sender.sendto(b"?", receiver.getsockname())
+        return bool(select.select([receiver], [], [], 0.1)[0] and receiver.recv(1))
+
+    def opened(client: str = "moved", server: str = "far", version: int = 4) -> Talk:
+        ends = bound(client, version), bound(server, version)
+        assert [arrives(*each) for each in permutations(ends)] == [True, True]
+        return lambda: [arrives(*each) for each in permutations(ends)]
+
+    with ExitStack() as stack:
+        yield opened
+
+
+def write(tool: str, *lines: str) -> None:
+    sh(f"{tool}-restore -w --noflush <<'END'\n*filter\n" + "\n".join(lines) + "\nCOMMIT\nEND")
+
+
+def packets_in_docker_s_chains(tool: str) -> str:
+    return sh(f"{tool}-save -c | grep -e '-j {ISOLATION}'")
+
+
+def takes_the_shortcut(tool: str, talk: Talk) -> bool:
+    before = packets_in_docker_s_chains(tool)
+    assert talk() == [True, True]
+    return packets_in_docker_s_chains(tool) == before
+
+
+@router
+@pytest.mark.parametrize(
+    ("tool", "docker"),
+    [("iptables-nft", 20), ("iptables-nft", 28), ("iptables-legacy", 20), ("ip6tables-nft", 28)],
+)
+def test_an_established_connection_skips_docker_s_rules_until_docker_user_bans_it(
+    converse, tool: str, docker: int
+) -> None:
+    write(tool, *DOCKERS[docker])
+    assert reconcile() == {}
+    version = 6 if "6" in tool else 4
+    talk = converse(version=version)
+    assert takes_the_shortcut(tool, talk)
+    write(tool, *(f"-A DOCKER-USER {end} {address('far', version)} -j DROP" for end in ("-s", "-d")))
+    assert talk() == [False, False]
+    inside(HOST, firewalls.close_all)
+    assert DEVICE not in sh(f"{tool}-save")
+
+
+@router
+@pytest.mark.parametrize(
+    ("docker", "ban"),
+    [
+        (28, ["-I FORWARD 4 -s {} -j DROP"]),
+        (28, ["-N f2b", "-A f2b -s {} -j REJECT", "-I FORWARD 3 -j f2b"]),
+        (28, ["-I DOCKER-FORWARD -s {} -j DROP"]),
+        (28, ["-N DOCKER-BANS", "-A DOCKER-BANS -s {} -j DROP", "-I DOCKER-CT -j DOCKER-BANS"]),
+        (28, [f"-I {ISOLATION} ! -d 192.0.2.0/24 -i br-0a -j DROP"]),
+        (20, ["-I FORWARD 5 -s {} -j DROP"]),
+        (20, [f"-I {ISOLATION} -s {{}} -j DROP"]),
+    ],
+)
+def test_a_refusal_among_docker_s_rules_ends_an_established_connection(converse, docker, ban) -> None:
+    write("iptables", *DOCKERS[docker])
+    reconcile()
+    talk = converse("bridged", "moved")
+    write("iptables", *(each.format(address("bridged", 4)) for each in ban))
+    inside(HOST, lambda: firewalls._apply(listing.read(), partial(forward_rules.edit, probes=[])))
+    assert not talk()[0], "the refusal waits for the shortcut's new place"
+    reconcile()
+    assert not talk()[0]
+    settled = rules()
+    reconcile()
+    assert rules() == settled
+
+
+@router
+@pytest.mark.parametrize("docker", DOCKERS)
+def test_the_shortcut_follows_a_restart_of_docker_and_then_rests(converse, docker: int) -> None:
+    write("iptables", *DOCKERS[docker])
+    reconcile()
+    talk = converse()
+    for name in (ISOLATION if docker == 20 else "DOCKER-FORWARD", "DOCKER-USER"):
+        write("iptables", f"-D FORWARD -j {name}", f"-I FORWARD -j {name}")
+    assert not takes_the_shortcut("iptables", talk)
+    assert reconcile() == {}
+    assert takes_the_shortcut("iptables", talk)
+    settled = rules()
+    assert reconcile() == {}
+    assert (rules(), settled.count(DEVICE)) == (settled, 4)
+
+
+@router
+def test_a_docker_that_keeps_displacing_the_shortcut_is_no_fault(monkeypatch) -> None:
+    def read(real=listing.read) -> list[listing.Table]:
+        write("iptables", "-D FORWARD -j DOCKER-FORWARD", "-I FORWARD 2 -j DOCKER-FORWARD")
+        return real()
+
+    write("iptables", *DOCKERS[28])
+    monkeypatch.setattr(listing, "read", read)
+    assert reconcile() == {}
+
+
+@router
+def test_the_shortcut_leaves_with_docker_s_jumps() -> None:
+    write("iptables", *DOCKERS[28])
+    reconcile()
+    write("iptables", "-D FORWARD -j DOCKER-USER", "-D FORWARD -j DOCKER-FORWARD")
+    assert reconcile().keys() == {"firewall-drops-port"}
+    assert f"{DEVICE} -m conntrack --ctstate" not in sh("iptables-save")
+    assert {OUT, IN} & passing() == {OUT}
+
+
+def test_the_shortcut_has_a_comment_by_which_earlier_versions_remove_it() -> None:
+    write("iptables", *DOCKERS[28])
+    reconcile()
+    added = set(sh(f"iptables -S | grep {DEVICE}").splitlines()) - set(FORMER)
+    assert ['comment "Plait: replies"' in rule for rule in added] == [True, True]
+
+
 # -- the operator's chains
 
 NO_MAIL = "tcp dport 25 drop"
@@ -347,6 +512,28 @@ def test_a_host_routes_for_no_device_until_another_program_switches_forwarding_o
     assert unrelated() == of_v6
     inside(HOST, forwarding.switch_off)
     assert inside(HOST, forwarding.settings) == {4: "0", 6: "1"}
+
+
+def test_the_guard_ends_an_established_connection_that_the_host_routes_no_more(converse) -> None:
+    sh("sysctl -w net.ipv4.conf.wg0.forwarding=1 net.ipv4.conf.eth0.forwarding=1")
+    forward_for_plait()
+    talk = converse("vpn", "far")
+    inside(HOST, lambda: nftables.Table(TABLE).write(*Ruleset(exits={}, guard=Guard(versions=(4,))).chains()))
+    assert talk() == [False, False]
+
+
+@pytest.mark.parametrize("ends", list(permutations(("moved", "far"))))
+def test_both_ends_of_a_connection_get_the_segment_size_of_the_route(ends: tuple[str, str]) -> None:
+    client, server = ends
+    sh(f"""nft 'table ip own {{ chain in {{ type nat hook prerouting priority dstnat
+        tcp dport 80 dnat to {address(server, 4)}:81; }}; }}'""")
+    forward_for_plait()
+    with (
+        inside(MACHINES[server], partial(socket.create_server, ("", 81))) as listener,
+        inside(MACHINES[client], partial(socket.create_connection, (address(server, 4), 80), 10)) as own,
+        listener.accept()[0] as other,
+    ):
+        assert max(each.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) for each in (own, other)) <= 1360
 
 
 def test_a_device_with_its_own_setting_keeps_forwarding() -> None:

@@ -1,11 +1,16 @@
 """The mesh's guards in a real kernel. A veth pair stands for the WireGuard device."""
 
+import fcntl
 import os
+import select
 import shutil
 import socket
+import struct
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -24,6 +29,7 @@ from plait.net.namespaces import NamespaceUnusable, inside
 HOST = f"guards-{os.getpid()}"
 WAY = MeshPath("0a1b2c3d", "198.19.0.1", IPv4Network(NEW_NETWORK), is_userspace=False)
 PEER = "198.19.0.2"
+TUNSETIFF, TUN, TAP = 0x400454CA, 1, 2
 NETWORKD = Path("/usr/lib/systemd/systemd-networkd")
 
 
@@ -104,24 +110,41 @@ def test_either_guard_alone_admits_packets_of_the_mesh_device_only(guards: MeshG
             run("ip", "netns", "del", f"{HOST}-{device}")
 
 
-def test_a_container_on_a_bridge_answers_a_peer_and_begins_nothing(guards: MeshGuards) -> None:
+@pytest.mark.parametrize("is_userspace", [False, True])
+def test_a_container_on_a_bridge_answers_a_peer_and_begins_nothing(is_userspace: bool) -> None:
+    """The mesh's entry has its real type here: without Ethernet for WireGuard, a tap for the switch."""
     container, peer = f"{HOST}-container", f"{HOST}-peer"
+    way = replace(WAY, is_userspace=is_userspace)
+
+    def tunnel_end() -> int:
+        end = os.open("/dev/net/tun", os.O_RDWR)
+        stack.callback(os.close, end)
+        fcntl.ioctl(end, TUNSETIFF, struct.pack("16sH22x", way.entry.encode(), TAP if is_userspace else TUN))
+        return end
+
+    def receive(udp: socket.socket) -> tuple[bytes, tuple[str, int]]:
+        while udp not in (ready := select.select([udp, *ends], [], [], 10)[0]):
+            assert ready, "no datagram arrives"
+            for end in ready:
+                os.write(ends[ends.index(end) - 1], os.read(end, 2000))
+        return udp.recvfrom(100)
 
     def bound(place: str, port: int) -> socket.socket:
         udp = inside(place, lambda: socket.socket(type=socket.SOCK_DGRAM))
-        udp.settimeout(10)
         udp.bind(("", port))
         return udp
 
-    try:
-        for place, device, address, gateway in (
-            (container, "eth0", "192.0.2.2", "192.0.2.1"),
-            (peer, WAY.device, PEER, WAY.address),
-        ):
+    with ExitStack() as stack:
+        for place in (container, peer):
             run("ip", "netns", "add", place)
-            sh(f"""ip link set x{device} netns {place} up
-                ip -n {place} address add {address}/24 dev x{device}
-                ip -n {place} route add default via {gateway} dev x{device} onlink""")
+            stack.callback(run, "ip", "netns", "del", place)
+        sh(f"ip link del {WAY.device}")
+        ends = [inside(place, tunnel_end) for place in (HOST, peer)]
+        sh(f"""ip link set xeth0 netns {container} up; ip -n {container} address add 192.0.2.2/24 dev xeth0
+            ip -n {container} route add default via 192.0.2.1
+            ip link set {way.entry} up; ip address add {way.address}/24 dev {way.entry}
+            ip -n {peer} link set {way.entry} up; ip -n {peer} address add {PEER}/24 dev {way.entry}""")
+        inside(HOST, MeshGuards(way, has_docker=True).ensure_table)
         sh("""sysctl -qw net.ipv4.ip_forward=1
             nft 'table ip engine {
                 chain in { type nat hook prerouting priority dstnat; udp dport 53 dnat to 192.0.2.2; }
@@ -129,13 +152,10 @@ def test_a_container_on_a_bridge_answers_a_peer_and_begins_nothing(guards: MeshG
             }'""")
         with bound(container, 53) as server, bound(container, 0) as other, bound(peer, 7948) as client:
             client.sendto(b"query", (WAY.address, 53))
-            _, address = server.recvfrom(100)
+            _, address = receive(server)
             other.sendto(b"tunnel", address)
             server.sendto(b"reply", address)
-            assert client.recv(100) == b"reply"
-    finally:
-        for place in (container, peer):
-            run("ip", "netns", "del", place)
+            assert receive(client)[0] == b"reply"
 
 
 def test_a_host_that_leaves_removes_its_own_policy_only(guards: MeshGuards) -> None:

@@ -58,6 +58,32 @@ def test_rules_in_docker_user_hold_for_a_container_s_address_and_port(stage: Sta
         assert ask(box.namespace, FAR_V4, 7000) == ("far", host.address)
 
 
+def test_a_ban_in_docker_user_ends_open_connections(stage: Stage) -> None:
+    stage.network("web")
+    box, host = stage.start("one", "web", "-p8002:8000"), stage.host
+    with ExitStack() as stack:
+        pairs = []
+        for client, to, server, port in (
+            (stage.far, (host.address, 8002), box.namespace, 8000),
+            (box.namespace, (FAR_V4, 7000), stage.far, 7000),
+        ):
+            listener = stack.enter_context(inside(server, partial(socket.create_server, ("", port))))
+            own = stack.enter_context(inside(client, partial(socket.create_connection, to, 10)))
+            pairs.append((own, stack.enter_context(listener.accept()[0])))
+        listing = partial(host.run, "iptables", "--wait", "-S", "FORWARD")
+        wait_until(
+            lambda: "--ctstate ESTABLISHED" in listing().splitlines()[2], "the shortcut is in its place"
+        )
+        with rules(host, "DOCKER-USER", f"-s {FAR_V4} -j DROP", f"-d {FAR_V4} -j DROP"):
+            ends = [end for pair in pairs for end in pair]
+            for end in ends:
+                end.send(b"?")
+            assert select.select(ends, [], [], 1)[0] == []
+        for end in ends:
+            end.settimeout(30)
+            assert end.recv(1) == b"?"
+
+
 def test_the_host_is_the_gateway_and_reaches_its_containers(stage: Stage) -> None:
     stage.network("web", *DUAL)
     box, host = stage.start("one", "web", "-p127.0.0.1:8002:80", "-p8003:80/udp"), stage.host

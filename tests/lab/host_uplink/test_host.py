@@ -98,7 +98,7 @@ def test_a_forward_chain_that_drops_lets_it_pass_behind_docker_user(servers: Ser
     run("-P", "FORWARD", "DROP")
     try:
         works(servers)
-        assert run("-S", "FORWARD").count("plait-host") == 2
+        assert run("-S", "FORWARD").count("plait-host -j ACCEPT") == 2
         run("-A", "DOCKER-TEST", "-s", FAR_V4, "-j", "DROP")
         with serving(servers.one.namespace, "one", 80):
             assert is_silent(servers.far, servers.h1.address, 8080)

@@ -10,23 +10,28 @@ Rule 1: outside Docker's chain, no rule of Plait's accepts a connection from ano
 Rule 2: a chain whose decisions no listing shows gets no rule.
 Rule 3: earlier versions accepted both directions at the top of each chain. If the operator's rules would
 block egress without those, egress keeps that place until the chain is loaded again.
+Rule 4: in Docker's chain, a shortcut accepts established connections earlier. It skips only Docker's rules.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
+from plait.net.firewall.docker_rules import is_written_by_docker
+from plait.net.firewall.docker_user import bridges
 from plait.net.firewall.listing import NFT, Chain, Table
-from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, targets
+from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, outcomes, targets
 from plait.net.firewall.rules import Decision, decisions, estimate, jumps, place_ahead, reached
 
 _HTTPS = 443
 _ISOLATION = "DOCKER-ISOLATION-STAGE-1"
 _OF_DOCKER = re.compile(r"DOCKER(-(BRIDGE|CT|FORWARD|INGRESS|INTERNAL|ISOLATION(-STAGE-[12])?))?")
+_INTERNAL = re.compile(r" ! -[sd] .* -j DROP")
 _ANY = Packet(version=None, states=None)
+_OF_LINK = replace(_ANY, device=DEVICE), replace(_ANY, departure=DEVICE)
 _GENERAL = re.compile(r"(meta l4proto|ip protocol|-p|ct state|--(ct)?state|(meta )?pkttype|(-m )?limit) ")
 """The conditions of a chain's last refusals, such as a reset for TCP, which single out no traffic."""
 
@@ -46,7 +51,7 @@ class OwnRule(NamedTuple):
 
     def is_listed_as(self, rule: str) -> bool:
         if self.comment:
-            return f'comment "{self.comment}"' in rule
+            return f'comment "{self.comment}"' in rule and (self not in _SHORTCUT or self.iptables in rule)
         bare = re.sub(r"^-A \S+ | counter", "", rule)
         return bare in (f"{self.nft} accept", f"{self.iptables} -j ACCEPT")
 
@@ -67,7 +72,11 @@ _QUERIES = OwnRule(
 _KEPT = tuple(
     each._replace(comment=f"{each.comment} until a reload") for each in (_EGRESS, _REPLIES, _QUERIES)
 )
-_OWN = _FROM, _TO, _EGRESS, _REPLIES, _QUERIES, *_KEPT
+_SHORTCUT = tuple(
+    _REPLIES._replace(iptables=f"{each.iptables} -m conntrack --ctstate ESTABLISHED") for each in (_TO, _FROM)
+)
+"""Only for iptables. Earlier versions know the comment, so they remove these rules after a downgrade."""
+_OWN = *_SHORTCUT, _FROM, _TO, _EGRESS, _REPLIES, _QUERIES, *_KEPT
 
 
 class Place(NamedTuple):
@@ -142,6 +151,9 @@ def edit(table: Table, base: Chain, probes: Sequence[Packet]) -> Edit:
     """Return the change that gives a forward chain Plait's rules. `probes`: packets of `egress`."""
     present = list(_own_rules(table, _reached(table, base)))
     if (number := behind_docker(table, base)) is not None:
+        if any(own in _SHORTCUT for _, own in present):
+            start = _shortcut_start(table, base, number)
+            present = [(at, own) for at, own in present if own not in _SHORTCUT or at.number < start]
         return _towards(table, present, (_FROM, _TO), Place(base.name, number))
     former = [place for place, own in present if own in (_TO, *_KEPT)]
     if all(own != _TO for _, own in present):  # Without its partner, this rule is the operator's.
@@ -156,9 +168,43 @@ def edit(table: Table, base: Chain, probes: Sequence[Packet]) -> Edit:
     return _towards(table, present, _of_versions(table, (_EGRESS, _REPLIES, _QUERIES)), place)
 
 
+def shortcut(table: Table, base: Chain) -> Edit:
+    """Return the change that puts the shortcut where it saves most. `edit` removes an unsafe one."""
+    end = behind_docker(table, base)
+    if end is None or table.tool == NFT:
+        return Edit()
+    start = _shortcut_start(table, base, end)
+    present = [(at, own) for at, own in _own_rules(table, [base.name]) if own in _SHORTCUT]
+    if not any(DEVICE not in rule for rule in base.rules[start:end]):
+        return Edit([at for at, _ in present])
+    return _towards(table, present, _SHORTCUT, Place(base.name, start))
+
+
 def removal(table: Table, base: Chain) -> Edit:
     """Return the change that removes all of Plait's rules."""
     return Edit([place for place, _ in _own_rules(table, _reached(table, base))])
+
+
+def _shortcut_start(table: Table, base: Chain, end: int) -> int:
+    """Return the first place from which only Docker's own rules would meet the link's packets up to `end`."""
+    own, names = {at.number for at, _ in _own_rules(table, [base.name])}, bridges([table])
+    earlier = (number for number in reversed(range(end)) if number not in own)
+    return next((at + 1 for at in earlier if not _may_skip(table, base.rules[at], names)), 0)
+
+
+def _may_skip(table: Table, rule: str, names: Collection[str]) -> bool:
+    """Docker refuses an established connection only at an internal network, if DOCKER-USER admitted it."""
+
+    def is_harmless(each: str) -> bool:
+        is_for_others = any(outcomes(each, _ANY)) and not any(any(outcomes(each, it)) for it in _OF_LINK)
+        return is_for_others or (is_written_by_docker(table, each, names) and not _INTERNAL.search(each))
+
+    called = reached(table, targets(rule))
+    is_plain_jump = bool(called) and rule == f"-A FORWARD -j {called[0]}"
+    inner = (each for name in called for each in table.chains[name].rules)
+    return (
+        all(map(is_dockers, called)) and (is_plain_jump or is_harmless(rule)) and all(map(is_harmless, inner))
+    )
 
 
 def _of_versions(table: Table, rules: Sequence[OwnRule]) -> list[OwnRule]:
@@ -226,6 +272,7 @@ def _own_rules(table: Table, chains: Iterable[str]) -> Iterator[tuple[Place, Own
             for own in _OWN if DEVICE in rule else ():
                 if own.is_listed_as(rule) and (own.comment or chain.hook):
                     yield Place(chain.name, number), own
+                    break
 
 
 def _blanked(table: Table, places: Sequence[Place]) -> Table:

@@ -5,6 +5,7 @@ target as the zone of Docker's bridges.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 
 from plait.model.host_uplink import version_of
@@ -38,6 +39,10 @@ def open_all() -> list[Table]:
         tables = listing.read()
     else:
         raise NamespaceUnusable(f"another program keeps moving the rules for {DEVICE}: see 'nft monitor'")
+    # The shortcut only saves time, so it gets one try. Whatever disturbs that try causes another call.
+    with suppress(NamespaceUnusable):
+        if _apply(tables, forward_rules.shortcut):
+            tables = listing.read()
     if any(table.name == _FIREWALLD and not _has_zone(table) for table in tables):
         run("firewall-cmd", _ZONE, f"--change-interface={DEVICE}")
         tables = listing.read()

@@ -125,6 +125,8 @@ class Ruleset:
             chain("published", self._published()),
             *self._before_kube_proxy(),
             chain("unrelated", self.guard.rules()),
+            # A namespace inside an endpoint may not know the MTU, and a server may never get the ICMP error.
+            chain("mss", (f"{way} tcp option maxseg size set rt mtu" for way in (_IN, _OUT))),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
             chain(
                 "dnat_arriving", ("ip daddr 127.0.0.0/8 return", *dnat), hook=_hook("nat", "prerouting", -95)
@@ -244,9 +246,8 @@ class Ruleset:
             yield f"ip daddr {self.mesh} {opening} drop"
 
     def _forward(self) -> Iterator[str]:
-        # A namespace inside an endpoint may not know the MTU, and a server may never get the ICMP error.
-        for way in (_IN, _OUT):
-            yield f"tcp flags & syn == syn {way} tcp option maxseg size set rt mtu"
+        # Every forwarded packet meets the rules up to the first `accept`, so they are few.
+        yield "tcp flags & syn == syn jump mss"
         for version in self.guard.versions:
             yield f'iifname != "{DEVICE}" oifname != "{DEVICE}" meta nfproto ipv{version} jump unrelated'
         yield "ct state established,related accept"

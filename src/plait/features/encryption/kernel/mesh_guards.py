@@ -78,7 +78,9 @@ class MeshGuards:
         # The source is part of the rule, because a VPN of the host may have other addresses of the prefix.
         leave = f"ip saddr {path.address} ip daddr {path.network} oifname != {own} drop"
         come = f"ip daddr {path.address} iifname != {own} drop"
+        # WireGuard is no Ethernet device, and a type costs each forwarded packet less than a set of names.
         forward = (
+            *(() if path.is_userspace else ("meta oiftype ether accept",)),
             f"oifname != {own} accept",
             f'iifname "{DEVICE}" accept',  # The host uplink's table passes only replies.
             *self._replies,
