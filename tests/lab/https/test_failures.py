@@ -68,7 +68,7 @@ def test_a_name_that_the_ca_cannot_reach_is_reported_with_the_reason(stage: Stag
     stage.run(stage.network(), "lost", f"plait.http={lost}")
     stage.wait_for_problem(f"host h1: {lost} has no certificate (", f"host h2: {lost} has no certificate (")
     assert "no solvers" not in stage.problems()
-    stage.wait_for_problem(f"http://{lost}:80/.well-known/acme-challenge/")  # The CA's own reason.
+    stage.wait_for_problem(f'could not resolve URL "http://{lost}:80"')  # The CA's own reason.
     assert "let all its DNS records name hosts with a proxy" in stage.problems()
     assert stage.browser.request(name, stage.h1).status == 200
 
