@@ -28,6 +28,12 @@ STREAMS_OUTLIVE_RELOAD = "stream_close_delay"
 FINDS_CLIENTS = "trusted_proxies_strict"
 """A field that Caddy knows since 2.8. Without it, a client behind a trusted proxy can forge its address."""
 _ACCESS_LOG, _ERROR_LOG = "http.log.access", "http.log.error"
+_WITHOUT_REQUEST = {
+    "format": "filter",
+    "wrap": {"format": "json"},
+    "fields": {"request": {"filter": "delete"}},
+}
+"""Caddy encodes each request in advance for each log that might get a line about it."""
 _CHALLENGES_PORT = 8080
 """Caddy answers only its own challenges here, so none is passed on twice. It is not published."""
 _FAIL = {"handle": [{"handler": "static_response", "status_code": "{http.error.status_code}"}]}
@@ -51,7 +57,23 @@ _FORGEABLE = [
     *(f"x{a}forwarded{b}{word}" for a, b in ("_-", "-_", "__") for word in ("for", "host", "proto")),
     *(f"x{a}real{b}ip" for a, b in product("-_", repeat=2) if "_" in a + b),
 ]
-"""In lower case, because Caddy would convert them for each request."""
+_CANONICAL = ["-".join(map(str.capitalize, name.split("-"))) for name in _FORGEABLE]
+"""As Go spells them, because Caddy would convert them for each request."""
+_DELETE_FORGEABLE: Json = {
+    "match": [{"not": [{"header": dict.fromkeys(_CANONICAL)}]}],
+    "handle": [{"handler": "headers", "request": {"delete": _FORGEABLE}}],
+}
+"""To look for these headers costs much less than to delete them."""
+_KEEP_REAL_IP: Json = {
+    "match": [{"header_regexp": {"Connection": {"pattern": "(?i)x-real-ip"}}}],
+    "handle": [
+        {
+            "handler": "headers",
+            "request": {"replace": {"Connection": [{"search_regexp": "(?i)x-real-ip", "replace": "close"}]}},
+        }
+    ],
+}
+"""Caddy removes the headers that a client lists in Connection, after Plait has set this one."""
 _REPEATABLE = {"method": ["GET", "HEAD"], "header": {"Content-Length": None}}
 """The requests that are sent again if a backend closes a reused connection (Go's `Request.isReplayable`)."""
 _HOLD_SMALL_BODY = {
@@ -66,7 +88,7 @@ _CHOOSE_POOL = {
     "handler": "map",
     "source": "{time.now.unix}",
     "destinations": [_POOL],
-    "mappings": [{"input_regexp": "(.)$", "outputs": ["${1}"]}],
+    "mappings": [{"input_regexp": "^.{9}(.)$", "outputs": ["${1}"]}],
 }
 """The last digit of the second. The pools must be few, because Go may keep a request of each for ever."""
 _KEEP_ALIVE = {"idle_timeout": "500ms", "max_idle_conns_per_host": 1024}
@@ -140,7 +162,7 @@ def idle(settings: ProxySettings) -> Json:
             "roll_size_mb": 1,
             "roll_keep": 1,
         },
-        "encoder": {"format": "json"},
+        "encoder": _WITHOUT_REQUEST,
         # The logger that has the CA's reasons has another name in each release.
         "exclude": ["admin", "http.log", "http.handlers", "http.authentication", "http.stdlib"],
         "level": "ERROR",
@@ -200,7 +222,10 @@ class Configuration:
             ],
         }
         tls = {"certificates": certificates, "automation": {"policies": [{"issuers": [_ca(self.settings)]}]}}
-        return idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
+        whole = idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
+        if STREAMS_OUTLIVE_RELOAD not in self.fields:  # Only newer releases name a request in their warnings.
+            whole["logging"]["logs"]["default"]["encoder"] = _WITHOUT_REQUEST
+        return whole
 
     @property
     def _finds_clients(self) -> bool:
@@ -241,7 +266,8 @@ class Configuration:
         if host in self.closed:
             return _answer(503)
         strip = [{"handler": "rewrite", "strip_path_prefix": path}] if path and route.options.strip else []
-        forward = [*({"handle": [handler]} for handler in strip), *self._forwards(name, route)]
+        headers = _DELETE_FORGEABLE, _KEEP_REAL_IP, {"handle": [*strip, self._real_ip()]}
+        forward: list[Json] = [*headers, *self._forwards(name, route)]
         if (custom := self.settings.custom.get(host)) is None:
             return _subroute(_HOLD_SMALL_BODY, *forward)
         upstream = {"handle": [{"handler": "vars", "upstream": str(route.target)}]}
@@ -249,6 +275,11 @@ class Configuration:
             {"errors": {"routes": [*custom.error_routes, _UNAVAILABLE, _FAIL]}} if custom.error_routes else {}
         )
         return _subroute(_HOLD_SMALL_BODY, upstream, *custom.routes, *forward) | errors
+
+    def _real_ip(self) -> Json:
+        """The handler `reverse_proxy` would copy all headers once more to set one."""
+        client = "{http.vars.client_ip}" if self._finds_clients else "{http.request.remote.host}"
+        return {"handler": "headers", "request": {"set": {"X-Real-Ip": [client]}}}
 
     def _forwards(self, name: str, route: Route) -> Iterator[Json]:
         """Yield the routes to the backends; see docs/design/access.md, "Connections to backends"."""
@@ -268,18 +299,15 @@ class Configuration:
 
     def _forward(self, name: str, route: Route, dials: Sequence[str], transport: Json) -> Json:
         """While two releases have different ports, half the backends may refuse, and a try takes a second."""
-        client = "{http.vars.client_ip}" if self._finds_clients else "{http.request.remote.host}"
-        headers = {"X-Real-Ip": [client]}
-        if "tls" in transport:  # Newer releases would send the backend's address.
-            headers["Host"] = ["{http.request.hostport}"]
         handler: Json = {
             "handler": "reverse_proxy",
             "upstreams": [{"dial": dial} for dial in dials],
             "transport": transport,
             "load_balancing": {"try_duration": "10s"},
-            "headers": {"request": {"set": headers, "delete": _FORGEABLE}},
             "trusted_proxies": list(self.settings.trusted_proxies),
         }
+        if "tls" in transport:  # Newer releases would send the backend's address.
+            handler["headers"] = {"request": {"set": {"Host": ["{http.request.hostport}"]}}}
         if len(route.backends) > 1:
             handler["health_checks"] = {"passive": {"fail_duration": "5s", "max_fails": 2}}
         if route.options.sticky and route.backends:
