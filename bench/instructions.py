@@ -1,139 +1,170 @@
-"""The instructions that encrypted traffic costs on Debian's kernels, beside plain WireGuard.
+"""The instructions that traffic costs on Debian's kernel, with the agents, beside Docker's own networks.
 
-    bench/run instructions [--runs 3] [--suites bookworm trixie]
+    bench/run instructions [--rows PATTERN] [--contenders peer default on] [--runs 3] [--suite bookworm]
 
-A lab runs in QEMU, whose clock counts instructions, so this machine may be busy. Two hosts have real agents,
-encryption and the host uplink. The other two route a bridge over WireGuard. All four have NAT rules like
-Docker's. A figure has all instructions of both hosts, their wire, the client and the server; only the agents
-are stopped meanwhile.
+Real agents and Debian's newest Docker run in QEMU, whose clock counts instructions, so this machine may be
+busy. Nothing is stopped. A figure has what a load adds to the same lab at rest: in both hosts with their
+daemons, the wire, the client and the server. The rest has its own row. A ratio is the peer's median divided
+by each of Plait's runs, so above 1 Plait is cheaper.
 
-A stream's cost depends on how many packets each step finds waiting. So it is measured twice: as the one
-processor schedules it, and with whole batches.
+A run lasts 2 s, after a warm-up. A small program sends requests of 64 bytes on one connection (1,000 a
+second), opens connections with one request each (200), or downloads (50 MB). Through WireGuard it sends
+fewer. Each daemon is counted with its cheapest run, at rest as under load. So work that recurs at least every
+2 s is included, and rarer work, which would swamp a count, is not.
+
+The project's peer is a Docker bridge on each of two hosts without Plait, routed over plain WireGuard. It
+neither filters nor balances, and has no `br_netfilter`. With the fast path on, a connection that passes a
+group or a service is counted once it is in the cache. The slow pool has 100 such connections, which were busy
+15 s before the count, and now have one request a second each. Its runs last 10 s.
+
+A visitor is wrk on four open connections. The shop is a minimal application in Python, which sends three
+queries to PostgreSQL on the other host. The page is one of nginx. The peer's Caddy has its defaults.
+
+In the swarm, a client asks the virtual address of three tasks on the other node. Plait has no groups there,
+and encrypts only beside the overlay with IPsec.
 """
 
 import argparse
+import json
+import os
+import platform
+import re
 import subprocess
+import sys
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
-from functools import partial
-from pathlib import Path
+from functools import cache, partial
+from statistics import median
+from typing import NamedTuple
 
-from frame.counting import (
-    CONNECTION,
-    OURS,
-    REQUEST,
-    STREAM,
-    Contender,
-    emulate,
-    take_turns,
-)
-from frame.pair import take_large_packets
+from frame import counted_labs as labs
+from frame import counting, database, emulator
+from frame.counted_labs import DEFAULT, FAST, PEER
+from frame.counting import Exchanges, Visits
 from frame.record import Record
-from peers import plain_wireguard
-from plait.intent import Intent, egress
-from plait.intent.services.service_spec import ServiceSpec
-from plait.lab.endpoint import Endpoint
-from plait.lab.host import UNDERLAY_LINK
-from plait.lab.lab import Lab
-from plait.lab.waiting import wait_until
-from plait.model.policy import Protocol
-from plait.model.services import ServicePort
+from plait.lab.errors import require
 
-PLAIN, PLAIT = "plain WireGuard", "Plait"
-ONE_BACKEND, TWO_BACKENDS = "Plait, a service with one backend", "Plait, a service with two backends"
-THEIRS = ("h3", "h4")
-LIKE_DOCKER = """table ip docker {
-    chain published { tcp dport 81 dnat to 172.17.0.2; }
-    chain in { type nat hook prerouting priority -100; fib daddr type local jump published; }
-    chain own { type nat hook output priority -100; fib daddr type local jump published; }
-    chain out { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 masquerade; }
-}"""
-BATCHED = STREAM._replace(what="a byte of a stream in whole batches")
+CONTENDERS = {PEER: "", DEFAULT: "Plait", FAST: "Plait with the fast path"}
+BRIDGE, WIREGUARD, OVERLAY = "Docker's bridge", "plain WireGuard", "Docker's overlay"
+
+REQUEST = Exchanges("a request", 1000)
+CONNECTION = Exchanges("a connection", 200, connections=0)
+DOWNLOAD = Exchanges("a MB of a download", 50, answer_bytes=1_000_000)
+PLAIN = REQUEST, CONNECTION, DOWNLOAD
+ENCRYPTED = REQUEST._replace(per_s=600), CONNECTION._replace(per_s=100), DOWNLOAD._replace(per_s=5)
+SLOW_POOL = Exchanges("a request of a slow pool", 100, connections=100, seconds=10)
+# Caddy collects its garbage every few hundred requests.
+SHOP = Visits("the shop by HTTPS", "https://shop.example.com/", 500)
+PUBLISHED_SHOP = Visits("the shop by a published port", f"http://shop:{labs.APPLICATION_PORT}/", 300)
+PAGE = Visits("a page by HTTPS", "https://page.example.com/", 500)
+POST = PAGE._replace(what="a POST by HTTPS", method="POST")
 
 
-@contextmanager
-def contenders() -> Iterator[tuple[Lab, dict[str, Contender]]]:
-    with Lab.up("counted", hosts=4, provider=True, encryption=True) as lab, ExitStack() as stack:
-        take_large_packets(lab)
-        lab.provider.remove_filter()
-        for host in lab.hosts.values():
-            host.run("nft", LIKE_DOCKER)
-        theirs = [lab.host(name) for name in THEIRS]
-        for host in theirs:
-            host.switch.kill_vswitchd()
-        plain_wireguard.connect(theirs, stack)
-        plain = [plain_wireguard.bridged(lab, host) for host in theirs]
-        yield lab, {PLAIN: Contender(plain[1].v4, 80, [end.namespace for end in plain]), **on_plait(lab)}
+class Row(NamedTuple):
+    """The first of the `contenders` is the measure of the others, and is called `peer`."""
+
+    path: str
+    load: Exchanges | Visits
+    peer: str
+    contenders: tuple[str, ...] = tuple(CONTENDERS)
+
+    @property
+    def name(self) -> str:
+        return f"{self.path}: {self.load.what}"
 
 
-def on_plait(lab: Lab) -> dict[str, Contender]:
-    """Return the contenders in a network as Docker's plugin creates it: with egress, and without groups."""
-    run, network = lab.frontend.run, lab.network("web", "10.0.0.0/24")
-    uplink = run(lambda intent: egress.enable_host_uplink(intent.store))
-    run(lambda intent: egress.connect(intent, network, router=None, external=uplink.id))
-    for name in OURS:
-        lab.host(name).start_agent(dns=False, lease_ttl_s=120)
-    lab.wait_ready(*OURS, timeout_s=300)
-    client = lab.endpoint("client", network="web", host="h1")
-    servers = [lab.endpoint(name, network="web", host="h2") for name in ("one", "two")]
+ROWS = (
+    *(Row(path, load, BRIDGE) for path in (labs.PUBLISHED, labs.EGRESS, labs.WITHIN) for load in PLAIN),
+    *(Row(labs.BETWEEN, load, WIREGUARD) for load in ENCRYPTED),
+    *(Row(labs.TRACKED_WITHIN, load, BRIDGE) for load in PLAIN),
+    *(Row(labs.TRACKED_BETWEEN, load, WIREGUARD) for load in ENCRYPTED),
+    *(Row(labs.VISITOR, load, f"{BRIDGE} and {WIREGUARD}") for load in (SHOP, PUBLISHED_SHOP)),
+    *(Row(labs.VISITOR, load, BRIDGE, (PEER, DEFAULT)) for load in (PAGE, POST)),
+    Row(labs.TRACKED_WITHIN, SLOW_POOL, CONTENDERS[DEFAULT], (DEFAULT, FAST)),
+    *(Row(labs.SWARM, load, OVERLAY) for load in PLAIN),
+    # The running tasks keep their MTU, which is too large for a download through WireGuard.
+    *(Row(labs.ENCRYPTED_SWARM, load, f"{OVERLAY} with IPsec", (PEER, DEFAULT)) for load in ENCRYPTED[:2]),
+)
 
-    def service(port: int, backends: Sequence[Endpoint]) -> Contender:
-        spec = ServiceSpec(name=f"at-{port}", network="web", ports=(ServicePort(Protocol.TCP, port, port),))
 
-        async def create(intent: Intent) -> str:
-            made = await intent.services.create(spec)
-            for each in backends:
-                await intent.backends.add(made.id, each.name)
-            return made.ips[0]
+def count(stage: labs.Stage, rows: Sequence[Row], runs: int) -> Iterator[tuple[str, list[float]]]:
+    """Yield the figures of a stage, each with its name."""
+    counting.separate_daemons(stage.lab)
+    rest = cache(partial(counting.at_rest, stage.lab, runs=runs))
+    windows_of = cache(lambda load, route: load.count(stage.lab, route, runs))
+    for row in rows:
+        route, requests, at_rest = stage.routes[row.path], row.load.requests, rest(row.load.seconds)
+        if row is rows[0]:
+            yield f"{stage.name}: a second at rest", [window.per_s for window in at_rest]
+        windows = windows_of(row.load, route)
+        yield row.name, [cost / requests for cost in row.load.beyond(at_rest, windows)]
+        if row.load is SLOW_POOL:
+            yield (
+                f"{row.name}, with the machine's rest",
+                [cost / requests for cost in counting.steady(windows)],
+            )
 
-        return Contender(run(create), port, [end.namespace for end in (client, *backends)])
 
-    found = {
-        PLAIT: Contender(servers[0].v4, 80, (client.namespace, servers[0].namespace)),
-        ONE_BACKEND: service(8001, servers[:1]),
-        TWO_BACKENDS: service(8002, servers),
+def measure(rows: Sequence[Row], contenders: Sequence[str], runs: int) -> None:
+    """Print a line of JSON for each figure. It runs in the emulated machine."""
+    chosen = {
+        each: [row for row in rows if each in row.contenders and each in contenders] for each in CONTENDERS
     }
-    for each in found.values():
-        wait_until(partial(client.reaches, each.address), f"{each.address} answers", timeout_s=60)
-    wait_until(lambda: not lab.host("h1").ask("status")["pending"], "the switch has all flows")
-    return found
+    for stage in labs.stages({each: {row.path for row in own} for each, own in chosen.items()}):
+        here = [row for row in chosen[stage.contender] if row.path in stage.routes]
+        for what, values in count(stage, here, runs) if here else ():
+            print(json.dumps([platform.release(), what, stage.contender, values]), flush=True)
 
 
-def use_whole_batches(lab: Lab) -> None:
-    """Poll the wire as a network card does, and let no thread that wakes interrupt another."""
-    Path("/sys/kernel/debug/sched/features").write_text("NO_WAKEUP_PREEMPTION")
-    script = f"""cd /sys/class/net
-        ethtool -K {UNDERLAY_LINK} gro on
-        echo 200000 >{UNDERLAY_LINK}/gro_flush_timeout; echo 1 >{UNDERLAY_LINK}/napi_defer_hard_irqs
-        for each in $(wg show all peers | cut -f1); do echo 1 >$each/threaded; done"""
-    for host in lab.hosts.values():
-        # A veth polls only for a peer that has no segmentation offload.
-        peer = f"ethtool -K {host.name} tso off tx-udp-segmentation off"
-        for namespace, lines in ((lab.settings.fabric, peer), (host.namespace, script)):
-            subprocess.check_output(["ip", "netns", "exec", namespace, "sh", "-ec", lines])
+def add_figures(record: Record, kernel: str, what: str, costs: dict[str, list[float]]) -> None:
+    add = partial(record.add, at=kernel)
+    row = max((row for row in ROWS if what.startswith(row.name)), key=lambda row: len(row.name), default=None)
+    for contender in (each for each in CONTENDERS if each in costs):
+        values, who = costs[contender], CONTENDERS[contender] or (row.peer if row else "the peer")
+        add(what, values, who=who, unit="instructions")
+        if row and contender != row.contenders[0] and (theirs := costs.get(row.contenders[0])):
+            add(f"{what}, against {row.peer}", [median(theirs) / ours for ours in values], who=who, unit="×")
 
 
-def measure(program: str, runs: int) -> None:
-    with contenders() as (lab, everyone):
-        direct = {who: everyone[who] for who in (PLAIN, PLAIT)}
-        for load, among in ((REQUEST, everyone), (CONNECTION, everyone), (STREAM, direct)):
-            take_turns(lab, program, load, among, runs)
-        use_whole_batches(lab)
-        take_turns(lab, program, BATCHED, direct, runs)
+def use_newest_docker() -> None:
+    unpack = "scripts/unpack", "sid", "docker.io", "docker-cli", "containerd"
+    root = subprocess.check_output(unpack, text=True).strip()
+    os.environ["PATH"] = f"{root}/usr/sbin:{root}/usr/bin:{os.environ['PATH']}"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--rows", default="", help="a regular expression, such as '^egress|the shop'")
+    parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, default=list(CONTENDERS))
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--suites", nargs="+", default=["bookworm", "trixie"], help="releases of Debian")
-    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    parser.add_argument("--suite", default="bookworm", help="a release of Debian")
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
+    try:
+        rows = [row for row in ROWS if re.search(options.rows, row.name)]
+    except re.error as error:
+        parser.error(f"--rows {options.rows!r} is no regular expression: {error}")
+    if not rows:
+        parser.error(
+            "\n  ".join([f"no row matches {options.rows!r}; the rows are:", *(r.name for r in ROWS)])
+        )
     if options.inside:
-        measure(options.inside, options.runs)
+        measure(rows, options.contenders, options.runs)
         return
-    record = Record("instructions")
-    for suite in options.suites:
-        emulate(record, suite, __file__, options.runs)
+    require("qemu-system-x86_64", "gcc", "wrk", "caddy", "nginx", "pg_ctlcluster")
+    use_newest_docker()
+    counting.compile_program()
+    database.create()
+    is_whole = len(rows) == len(ROWS) and set(options.contenders) == set(CONTENDERS)
+    record = Record("instructions", part="" if is_whole else "part")
+    figures: defaultdict[tuple[str, str], dict[str, list[float]]] = defaultdict(dict)
+    try:
+        for kernel, what, contender, values in emulator.run(__file__, options.suite, memory="4G"):
+            print(f"{what} ({contender}):", *(f"{value:,.0f}" for value in values), file=sys.stderr)
+            figures[kernel, what][contender] = values
+    finally:
+        for (kernel, what), costs in figures.items():
+            add_figures(record, kernel, what, costs)
 
 
 if __name__ == "__main__":

@@ -1,129 +1,173 @@
-"""Counts the instructions of TCP exchanges in the machine of `emulated`, where each takes a nanosecond."""
+"""Loads whose instructions are counted in the machine of `emulated`, where each takes a nanosecond."""
 
-import json
-import platform
+import os
 import re
-import signal
 import subprocess
-import sys
-import tempfile
-import time
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from statistics import median
 from typing import NamedTuple
 
-from frame.meters import cpu_s
-from frame.record import Record
 from plait.lab import netns
 from plait.lab.lab import Lab
+from plait.lab.waiting import wait_until
 
-FRAME = Path(__file__).parent
-OURS = ("h1", "h2")
-_EXPIRY_S = 11
-"""A cached flow expires after 10 idle seconds, and the switch looks for such flows twice a second."""
-
-
-class Load(NamedTuple):
-    """The arguments of `exchanges.c`, and the number of units in them."""
-
-    what: str
-    connections: int
-    requests: int
-    request_bytes: int
-    units: int
+FRAME = Path(__file__).resolve().parent
+PROGRAM = FRAME.parents[1] / ".venv/bench/exchanges"
+PORT = 7000
+_BUSY_PER_S = 60
+"""The requests on each connection of a pool while it is busy."""
+_BUSY_S, _SLOWING_S = 3, 15
+_RUN_S = 2
+_DAEMONS = Path("/sys/fs/cgroup/daemons")
+"""`exchanges.c` reads the cgroups in it."""
+_CLIENTS = 4
 
 
-STREAM = Load("a byte of a stream", 1, 4, 1_500_000, units=6_000_000)
-REQUEST = Load("a request of 64 bytes", 1, 200, 64, units=200)
-CONNECTION = Load("a connection with one request", 320, 1, 64, units=320)
-FIRST_CONNECTIONS = Load("one of 500 connections, with the cache's filling and expiry", 400, 1, 64, units=500)
-"""The program's warm-up counts, too. It is only for hosts without encryption, because an agent that is
-stopped for so long may time out and close its mesh."""
-
-
-class Contender(NamedTuple):
-    """`namespaces` are those of the client and then of its servers, by name or path."""
+class Route(NamedTuple):
+    """The namespaces are names or paths. `is_tracked`: by a security group or a service."""
 
     address: str
-    port: int
-    namespaces: Sequence[str]
+    client: str
+    servers: tuple[str, ...]
+    is_tracked: bool = False
 
 
-def machine_busy_ns() -> int:
-    idle_ns = re.findall(r"idle_sleeptime *: (\d+)", Path("/proc/timer_list").read_text())[0]
-    return time.monotonic_ns() - int(idle_ns)
+class Window(NamedTuple):
+    """The instructions of the whole machine while some time passed, and each daemon's part of them."""
+
+    passed_ns: float
+    instructions: float
+    daemons: tuple[float, ...] = ()
+
+    @property
+    def per_s(self) -> float:
+        return 1e9 * self.instructions / self.passed_ns
 
 
-@contextmanager
-def agents_stopped(lab: Lab) -> Iterator[None]:
-    with ExitStack() as stack:
-        for host in map(lab.host, OURS):
-            agent = host.agent
-            assert agent is not None, host.last_log_line
-            agent.id.signal(signal.SIGSTOP)
-            stack.callback(agent.id.signal, signal.SIGCONT)
-            # The switch would spend this turn's instructions on the cached flows of the last one.
+class Exchanges(NamedTuple):
+    """A load of `exchanges.c`. A run lasts whole seconds, so that each has the same periodic work."""
+
+    what: str
+    per_s: int
+    connections: int = 1
+    answer_bytes: int = 64
+    seconds: int = _RUN_S
+
+    @property
+    def requests(self) -> int:
+        return self.per_s * self.seconds
+
+    def count(self, lab: Lab, route: Route, runs: int) -> list[Window]:
+        purge(lab)
+        with self._started(route) as send:
+            self._warm_up(lab, route, send)
+            return [send(self.seconds, self.per_s) for _ in range(runs)]
+
+    def beyond(self, rest: Sequence[Window], windows: Sequence[Window]) -> list[float]:
+        """Return the instructions that the load has added in each window."""
+        return [instructions - median(steady(rest)) for instructions in steady(windows)]
+
+    def _warm_up(self, lab: Lab, route: Route, send: Callable[[int, int], Window]) -> None:
+        busy_per_s = max(self.per_s, _BUSY_PER_S * self.connections) if self.connections > 1 else self.per_s
+
+        def is_admitted() -> bool:
+            send(1, busy_per_s)
+            return len(lab.host("h1").ask("fast_path")["ways"]) >= 2 * self.connections
+
+        send(_BUSY_S if busy_per_s > self.per_s else 1, busy_per_s)
+        if route.is_tracked and self.connections and _has_cache(lab):
+            wait_until(is_admitted, "the fast path admits the connections", timeout_s=30, every_s=0)
+        if busy_per_s > self.per_s:
+            send(_SLOWING_S, self.per_s)
+
+    @contextmanager
+    def _started(self, route: Route) -> Iterator[Callable[[int, int], Window]]:
+        numbers = map(str, (PORT, self.connections, self.answer_bytes))
+        namespaces = (netns.RUN_NETNS / namespace for namespace in (route.client, *route.servers))
+        command = [PROGRAM, route.address, *numbers, *namespaces]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+
+            def send(seconds: int, per_s: int) -> Window:
+                print(seconds, per_s, file=program.stdin, flush=True)
+                if not (line := program.stdout and program.stdout.readline()):
+                    raise subprocess.CalledProcessError(program.wait(), command)
+                passed_ns, instructions, *daemons = map(float, line.split())
+                return Window(passed_ns, instructions, tuple(daemons))
+
+            yield send
+
+
+class Visits(NamedTuple):
+    """Requests of wrk on a few open connections, without a pause."""
+
+    what: str
+    url: str
+    requests: int
+    method: str = "GET"
+    seconds: int = _RUN_S
+    """Of a run at rest."""
+
+    def count(self, lab: Lab, route: Route, runs: int) -> list[Window]:
+        purge(lab)
+        command = ["wrk", "-t1", f"-c{_CLIENTS}", "-d120", f"-s{FRAME / 'visits.lua'}", self.url]
+        variables = {"ADDRESS": route.address, "METHOD": self.method, "REQUESTS": self.requests, "RUNS": runs}
+        environment = os.environ | {name: str(value) for name, value in variables.items()}
+        run = partial(subprocess.check_output, command, env=environment, text=True)
+        output = netns.inside(route.client, run)
+        windows = [Window(*map(float, pair)) for pair in re.findall(r"window\t(\d+)\t(\d+)", output)]
+        assert len(windows) == runs, output
+        return windows
+
+    def beyond(self, rest: Sequence[Window], windows: Sequence[Window]) -> list[float]:
+        """The machine is always busy, so periodic work is a small part of these windows."""
+        rest_per_s = median(window.per_s for window in rest)
+        return [window.instructions - rest_per_s * window.passed_ns / 1e9 for window in windows]
+
+
+def at_rest(lab: Lab, seconds: int, *, runs: int) -> list[Window]:
+    nowhere = Route("127.0.0.1", lab.provider.far, (lab.provider.far,))
+    return Exchanges("rest", per_s=0, connections=0, seconds=seconds).count(lab, nowhere, runs)
+
+
+def steady(windows: Sequence[Window]) -> list[float]:
+    """Return the instructions of each window, if every daemon always costs as much as in its cheapest one."""
+    least = sum(map(min, zip(*(window.daemons for window in windows), strict=True)))
+    return [window.instructions - sum(window.daemons) + least for window in windows]
+
+
+def separate_daemons(lab: Lab) -> None:
+    """Give each daemon of the hosts a cgroup, which also counts the programs that it starts."""
+    for process in lab.journal.processes():
+        host, _, daemon = process.name.partition("/")
+        if host in lab.hosts:
+            (cgroup := _DAEMONS / f"{host}-{daemon}").mkdir(parents=True, exist_ok=True)
+            _move_tree(process.id.pid, cgroup)
+
+
+def _move_tree(pid: int, cgroup: Path) -> None:
+    with suppress(FileNotFoundError, ProcessLookupError):  # A child may end at any time.
+        if Path(f"/proc/{pid}/cgroup").read_text() == "0::/\n":  # A container stays in its own.
+            (cgroup / "cgroup.procs").write_text(str(pid))
+        for children in Path(f"/proc/{pid}/task").glob("*/children"):
+            for child in children.read_text().split():
+                _move_tree(int(child), cgroup)
+
+
+def purge(lab: Lab) -> None:
+    """Empty the datapaths, or the switches would spend a load's time on the cached flows of the last one."""
+    for host in lab.hosts.values():
+        if host.agent is not None:
             host.switch.appctl("revalidator/purge")
-        yield
 
 
-def count(lab: Lab, program: str, load: Load, contender: Contender) -> tuple[int, float]:
-    """Return the instructions of a load, and those of the switches while its cached flows expire."""
-    numbers = contender.port, load.connections, load.requests, load.request_bytes
-    namespaces = [netns.RUN_NETNS / each for each in contender.namespaces]
-    switches = [each.id.pid for each in lab.journal.processes() if each.name.endswith("ovs-vswitchd")]
-    with agents_stopped(lab):
-        began_ns = machine_busy_ns()
-        warm_ns = subprocess.check_output([program, contender.address, *map(str, numbers), *namespaces])
-        if load is not FIRST_CONNECTIONS:
-            return int(warm_ns), 0
-        whole_ns, before_s = machine_busy_ns() - began_ns, sum(map(cpu_s, switches))
-        time.sleep(_EXPIRY_S)
-        return whole_ns, 1e9 * (sum(map(cpu_s, switches)) - before_s)
+def _has_cache(lab: Lab) -> bool:
+    host = lab.host("h1")
+    return host.agent is not None and 'fast_path = "on"' in host.agent_options.read_text()
 
 
-def take_turns(lab: Lab, program: str, load: Load, among: Mapping[str, Contender], runs: int) -> None:
-    """Print one line of JSON with the costs of a load. The first contender is the peer."""
-    costs = defaultdict(list)
-    for run in range(runs):
-        turns = {who: count(lab, program, load, among[who]) for who in list(among)[:: -1 if run % 2 else 1]}
-        _, at_rest = turns[next(iter(among))]  # The peer leaves no flows in the switches.
-        for who, (traffic, expiry) in turns.items():
-            costs[who].append((traffic + max(0, expiry - at_rest)) / load.units)
-    report(load.what, costs)
-
-
-def report(what: str, costs: Mapping[str, Sequence[float]]) -> None:
-    print(json.dumps({"kernel": platform.release(), "what": what, "costs": costs}), flush=True)
-
-
-def emulate(record: Record, suite: str, script: str, runs: int) -> None:
-    """Run `script --inside PROGRAM` on the kernel of a release of Debian, and record the turns it takes."""
-    # The emulated machine would take minutes to compile these.
-    subprocess.run([sys.executable, "-m", "compileall", "-q", "src", "bench"], check=True)
-    with tempfile.TemporaryDirectory() as folder:
-        program = f"{folder}/exchanges"
-        for source in FRAME.glob("*.c"):
-            subprocess.run(["gcc", "-O2", "-pthread", "-o", f"{folder}/{source.stem}", source], check=True)
-        command = FRAME / "emulated", suite, sys.executable, script, "--inside", program, "--runs", str(runs)
-        with subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True
-        ) as machine:
-            for line in machine.stdout or ():
-                if line.startswith("{"):
-                    _add(record, **json.loads(line))
-                else:
-                    print(line, end="", file=sys.stderr)
-    if machine.returncode:
-        sys.exit(f"the machine with {suite} has failed")
-
-
-def _add(record: Record, *, kernel: str, what: str, costs: Mapping[str, Sequence[float]]) -> None:
-    peer = next(iter(costs))
-    for who, own in costs.items():
-        record.add(what, own, who=who, at=kernel, unit="instructions")
-        if who != peer:
-            ratios = [theirs / ours for theirs, ours in zip(costs[peer], own, strict=True)]
-            record.add(f"{what}, against {peer}", ratios, who=who, at=kernel, unit="×")
+def compile_program() -> None:
+    PROGRAM.parent.mkdir(exist_ok=True)
+    subprocess.run(["gcc", "-O2", "-pthread", "-o", PROGRAM, FRAME / "exchanges.c"], check=True)

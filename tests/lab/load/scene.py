@@ -23,6 +23,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.services.service_spec import ServiceSpec
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
+from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.processes import spawn
 from plait.lab.waiting import wait_until
@@ -35,7 +36,7 @@ CLIENTS = 4
 TRACKER = Path("/proc/sys/net/netfilter")
 _STARTS_WITHIN_S = 300
 _NGINX = """daemon off; master_process off; pid {pid}; events {{}}
-http {{ access_log off; server {{ listen 80; return 200 "{page}"; }} }}"""
+http {{ access_log off; keepalive_requests 1000000; server {{ listen 80; return 200 "{page}"; }} }}"""
 
 
 class Side(NamedTuple):
@@ -64,10 +65,6 @@ class Wrk(NamedTuple):
         ((answered, failed),) = re.findall(r"requests\t(\d+)\t(\d+)", output)
         return int(answered), int(failed)
 
-    def busy_ns(self, requests: int) -> float:
-        """Return the time for which so many requests keep a machine with one processor busy."""
-        return float(self._run(60, COUNT=str(requests)).partition("busy\t")[2])
-
     def _run(self, seconds: int, **variables: str) -> str:
         script = Path(__file__).with_name("paced.lua")
         command = ["wrk", "-t1", f"-c{CLIENTS}", f"-d{seconds}", f"-s{script}", self.url]
@@ -88,24 +85,44 @@ def web_loads(lab: Lab, side: Side) -> Iterator[tuple[str, Wrk]]:
 
 
 def serve(lab: Lab, namespace: str, port: int, command: Sequence[str]) -> None:
-    """Run a server until the lab ends, and return once it listens."""
+    """Run a server in a namespace (a name or a path) until the lab ends, and return once it listens."""
 
     def listens() -> bool:
         with suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)):
             return True
         return False
 
-    name = f"{namespace}-{port}"
-    spawn(
-        command, name=name, journal=lab.journal.path, log=lab.directory / f"{name}.log", namespace=namespace
-    )
+    name, inside = _name(namespace, port), ("nsenter", f"--net={netns.RUN_NETNS / namespace}")
+    spawn((*inside, *command), name=name, journal=lab.journal.path, log=lab.directory / f"{name}.log")
     wait_until(partial(netns.inside, namespace, listens), f"{name} listens", timeout_s=60, every_s=0.2)
 
 
-def serve_page(lab: Lab, server: Endpoint) -> None:
-    file = lab.directory / f"{server.name}.nginx"
+def _name(namespace: str, port: int) -> str:
+    return f"{namespace.replace('/', '-').lstrip('-')}-{port}"
+
+
+def serve_page(lab: Lab, namespace: str) -> None:
+    file = lab.directory / f"{_name(namespace, 80)}.nginx"
     file.write_text(_NGINX.format(pid=f"{file}.pid", page="x" * 600))
-    serve(lab, server.namespace, 80, ("nginx", "-e", "stderr", "-c", str(file)))
+    serve(lab, namespace, 80, ("nginx", "-e", "stderr", "-c", str(file)))
+
+
+def serve_proxy(lab: Lab, host: LabHost) -> None:
+    """Run Plait's proxy on a host, as its unit does."""
+    folder = lab.directory / "caddy"
+    settings = ProxySettings(run_dir=str(folder), certificates=(certificate(lab),), ca="https://127.0.0.1/")
+    lab.journal.namespace(namespace := host.ask("proxy")["namespace"])
+    host.ask("proxy setup", **msgspec.to_builtins(settings))
+    unit.write_files(folder, settings, None)
+    serve(lab, namespace, 443, unit.command(folder, namespace))
+
+
+def serve_plain_proxy(lab: Lab, namespace: str, backends: Mapping[str, str]) -> None:
+    """Run a Caddy with its defaults. `backends` has an address with a port for each site."""
+    tls, file = " ".join(certificate(lab)), lab.directory / "Caddyfile"
+    sites = (f"{site} {{\ntls {tls}\nreverse_proxy {backend}\n}}\n" for site, backend in backends.items())
+    file.write_text("".join(sites))
+    serve(lab, namespace, 443, ("env", f"HOME={lab.directory}", "caddy", "run", f"--config={file}"))
 
 
 def certificate(lab: Lab) -> tuple[str, str]:
@@ -133,14 +150,9 @@ def on_plait(lab: Lab, **options: bool | int) -> Side:
     )
     for server in (near, far):
         netns.ip_batch(["route add default via 10.0.0.1"], namespace=server.namespace)
-        serve_page(lab, server)
+        serve_page(lab, server.namespace)
     side = Side(client, {"near": near, "remote": far}, run(_create_services))
-    h1, folder = client.host, lab.directory / "caddy"
-    settings = ProxySettings(run_dir=str(folder), certificates=(certificate(lab),), ca="https://127.0.0.1/")
-    lab.journal.namespace(namespace := h1.ask("proxy")["namespace"])
-    h1.ask("proxy setup", **msgspec.to_builtins(settings))
-    unit.write_files(folder, settings, None)
-    serve(lab, namespace, 443, unit.command(folder, namespace))
+    serve_proxy(lab, client.host)
     for what, load in web_loads(lab, side):
         wait_until(partial(_is_answered, load), what, timeout_s=60)
     return side
