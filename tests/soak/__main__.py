@@ -7,9 +7,9 @@ up, every flow as a fresh compile has it, and every pair of a network has to ans
 All kinds come once before one comes again; after them come rounds with several faults at once. The same seed
 brings the same faults to the same hosts. The report lists each outage and its length.
 
-One host has Docker, and all options but `reach` are the defaults. An endpoint on each host pings 100 times a
-second, streams, and uses a service. A full disk is simulated by a limit on the size of the process's files,
-and only the clocks of agents and resolvers jump.
+One host has Docker, and all have a cluster's defaults: WireGuard, gossip, self-checks and the host uplink. An
+endpoint on each host pings 100 times a second, streams, and uses a service. A full disk is simulated by a
+limit on the size of the process's files, and only the clocks of agents and resolvers jump.
 
 Status 1: an endpoint had an unexpected outage, a thread died, or an audit failed, which leaves the lab up.
 """
@@ -45,7 +45,7 @@ ACT_EVERY_S = 0.7
 def main() -> int:
     options = _options()
     print(f"seed {options.seed}", flush=True)
-    lab = Lab.up(f"soak-{os.getpid()}", hosts=HOSTS, store="etcd", members=MEMBERS, persistent=True)
+    lab = Lab.up(f"soak-{os.getpid()}", hosts=HOSTS, cluster=True, members=MEMBERS, persistent=True)
     report = Report()
     try:
         _run(lab, options, report)
@@ -69,7 +69,7 @@ def _options() -> argparse.Namespace:
     length.add_argument("--faults", type=int, help="so many rounds")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     parser.add_argument("--containers", type=int, default=15)
-    parser.add_argument("--reach", default="watch", help="the agents' option")
+    parser.add_argument("--reach", default="", help="the agents' option, in place of a cluster's")
     for flag, meaning in (("--only", "a kind that is to come"), ("--without", "a kind that is left out")):
         parser.add_argument(flag, action="append", default=[], choices=FAULTS, metavar="KIND", help=meaning)
     return parser.parse_args()

@@ -10,7 +10,7 @@ from tests.support.daemons import gobgp
 
 from plait.lab.engine import WITHOUT_BRIDGE, Engine
 from plait.lab.errors import CommandError
-from plait.lab.host import AS_INSTALLED, LabHost
+from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.storage import EtcdMember
@@ -21,7 +21,7 @@ HOSTS, MEMBERS = 5, 3
 
 
 class Stage:
-    """A lab whose agents have default options but for `reach`, and each a wall clock of its own."""
+    """A lab whose agents have a cluster's options, but for `reach` if that is given, and each a wall clock of its own."""
 
     def __init__(self, lab: Lab, reach: str, choose: random.Random) -> None:
         self.lab = lab
@@ -46,7 +46,8 @@ class Stage:
         with pytest.MonkeyPatch.context() as patched:
             patched.setenv("LD_PRELOAD", str(self._wall_clock))
             patched.setenv("WALL_CLOCK", str(host.directory / "clock"))
-            host.start_agent(reach=self._reach, docker=host is self.engine.host, **AS_INSTALLED)
+            reach = {"reach": self._reach} if self._reach else {}
+            host.start_agent(docker=host is self.engine.host, **reach)
 
     def wait_ready(self, *, timeout_s: float) -> None:
         """Wait for agents and sessions of BGP. No single fault can, because another one may still last."""
