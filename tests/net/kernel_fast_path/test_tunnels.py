@@ -100,6 +100,25 @@ class Hosts:
             client = socket.create_connection((SERVER[version], 80), 10)
             return Pair(*map(self._stack.enter_context, (client, listener.accept()[0])))
 
+    def close_stack(self) -> bytes:
+        """Drop all packets in the IP stack. Return a packet that the other host might send."""
+        (pair := self.connect()).chat(1)
+        pair.reset(pair.server)
+        wait_until(lambda: select.select([pair.client], [], [], 0)[0], "the connection is quiet")
+        sh("nft add chain inet host closed '{ type filter hook prerouting priority 0; policy drop; }'")
+        own = self.sent[-1]
+        return own[:12] + own[16:20] + own[12:16] + own[20:]
+
+    def reaches_vxlan(self, packet: bytes) -> bool:
+        """Return whether a packet from "wg" does."""
+
+        def received() -> int:
+            return int(sh("tc -s qdisc show dev vxlan ingress").split("pkt")[0].split()[-1])
+
+        before = received()
+        os.write(self.own_end, packet)
+        return received() > before
+
 
 def in_stack() -> tuple[int, int]:
     """Return the tunnel packets that this host's firewall has seen leave and arrive since the last call."""
@@ -117,6 +136,9 @@ def chat_in_stack(pair: Pair, size: int = 20) -> tuple[bool, bool]:
 async def hosts(bare_router: Router) -> AsyncIterator[Hosts]:
     """The agent's threads are made here, and so share the test's namespace."""
     with ExitStack() as stack:
+        # The programs have a state for each processor.
+        stack.callback(os.sched_setaffinity, 0, processors := os.sched_getaffinity(0))
+        os.sched_setaffinity(0, [min(processors)])
         hosts = Hosts(stack)
         await hosts.open_shortcut()
         assert hosts.shortcut.refusal == ""
@@ -229,24 +251,16 @@ async def test_connections_continue_after_the_vxlan_device_has_lost_its_programs
     ids=["address", "port", "length", "extension", "no VNI", "reserved", "protocol", "fragment"],
 )
 async def test_only_this_host_s_vxlan_is_unwrapped(hosts: Hosts, offset: int, value: int) -> None:
-    def received() -> int:
-        return int(sh("tc -s qdisc show dev vxlan ingress").split("pkt")[0].split()[-1])
-
-    def arrives(packet: bytes) -> bool:
-        before = received()
-        os.write(hosts.own_end, packet)
-        return received() > before
-
-    pair = hosts.connect()
-    pair.chat(1)
-    pair.reset(pair.server)
-    wait_until(lambda: select.select([pair.client], [], [], 0)[0], "the connection is quiet")
-    sh("nft add chain inet host closed '{ type filter hook prerouting priority 0; policy drop; }'")
-    own = hosts.sent[-1]
-    packet = bytearray(own[:12] + own[16:20] + own[12:16] + own[20:])
-    assert arrives(packet)
+    packet = bytearray(hosts.close_stack())
+    assert hosts.reaches_vxlan(packet)
     packet[offset] = value
-    assert not arrives(packet)
+    assert not hosts.reaches_vxlan(packet)
+
+
+async def test_no_packet_overtakes_one_that_is_still_in_the_stack(hosts: Hosts) -> None:
+    plain = hosts.close_stack()
+    syn = plain[:83] + b"\2" + plain[84:]
+    assert [hosts.reaches_vxlan(packet) for packet in (plain, syn, plain)] == [True, False, False]
 
 
 async def test_the_key_of_an_ipv6_tunnel_is_not_replaced(hosts: Hosts) -> None:
