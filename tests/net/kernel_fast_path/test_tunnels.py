@@ -35,10 +35,12 @@ _COUNTERS = """table inet host {
     chain output { type filter hook output priority 0; udp dport 4789 counter name sent; }
     chain input { type filter hook input priority 0; udp dport 4789 counter name received; }
 }"""
+_QUIET = "table ip6 quiet { chain output { type filter hook output priority 0; meta l4proto icmpv6 drop; }; }"
 in_both_versions = pytest.mark.parametrize("version", [4, 6])
 
 
 def _tun(name: str, address: str) -> int:
+    sh(f"nft '{_QUIET}'")
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _TUN_WITHOUT_INFO))
     sh(f"ip address add {address}/24 dev {name}; ip link set {name} mtu 1420 up")
