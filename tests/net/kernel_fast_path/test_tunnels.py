@@ -238,7 +238,7 @@ async def test_no_device_that_inherits_the_index_of_wireguard_gets_a_packet(host
 
 
 async def test_connections_continue_after_the_vxlan_device_has_lost_its_programs(hosts: Hosts) -> None:
-    pair = hosts.connect()
+    pair = hosts.connect(6)  # Unlike the switch, routing would take a diverted packet of IPv4.
     sh("tc qdisc del dev vxlan clsact")
     assert chat_in_stack(pair) == (True, True)
     hosts.shortcut.devices_changed({"vxlan"})
