@@ -108,6 +108,7 @@ def in_batches(lab: Lab) -> Iterator[None]:
     """WireGuard then merges segments and passes many packets on at once, as it does on a busy host.
 
     Its receiving threads run only when nothing else does, and this thread runs before its other ones.
+    All share a processor, because a veth reorders the packets that TCP sends from two.
     """
 
     def set_threaded(value: int) -> None:
@@ -115,16 +116,20 @@ def in_batches(lab: Lab) -> Iterator[None]:
             host.run("sh", "-c", f"echo {value} >/sys/class/net/{way_of(lab, host).device}/threaded")
 
     set_threaded(1)
+    processors = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, [0])
     threads = [f"napi/{way_of(lab, host).device}"[:15] for host in lab.hosts.values()]
     for process in Path("/proc").glob("[0-9]*/comm"):
         with suppress(OSError):
             if process.read_text()[:15] in threads:
                 os.sched_setscheduler(int(process.parent.name), os.SCHED_IDLE, os.sched_param(0))
+                os.sched_setaffinity(int(process.parent.name), [0])
     os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     try:
         yield
     finally:
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+        os.sched_setaffinity(0, processors)
         set_threaded(0)
 
 
