@@ -89,7 +89,8 @@ ROWS = (
 
 def count(stage: labs.Stage, rows: Sequence[Row], runs: int) -> Iterator[tuple[str, list[float]]]:
     """Yield the figures of a stage, each with its name."""
-    counting.separate_daemons(stage.lab)
+    stage.lab.close()  # This process would follow the store.
+    counting.separate_daemons()
     rest = cache(partial(counting.at_rest, stage.lab, runs=runs))
     windows_of = cache(lambda load, route: load.count(stage.lab, route, runs))
     for row in rows:

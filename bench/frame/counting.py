@@ -138,22 +138,17 @@ def steady(windows: Sequence[Window]) -> list[float]:
     return [window.instructions - sum(window.daemons) + least for window in windows]
 
 
-def separate_daemons(lab: Lab) -> None:
-    """Give each daemon of the hosts a cgroup, which also counts the programs that it starts."""
-    for process in lab.journal.processes():
-        host, _, daemon = process.name.partition("/")
-        if host in lab.hosts:
-            (cgroup := _DAEMONS / f"{host}-{daemon}").mkdir(parents=True, exist_ok=True)
-            _move_tree(process.id.pid, cgroup)
-
-
-def _move_tree(pid: int, cgroup: Path) -> None:
-    with suppress(FileNotFoundError, ProcessLookupError):  # A child may end at any time.
-        if Path(f"/proc/{pid}/cgroup").read_text() == "0::/\n":  # A container stays in its own.
-            (cgroup / "cgroup.procs").write_text(str(pid))
-        for children in Path(f"/proc/{pid}/task").glob("*/children"):
-            for child in children.read_text().split():
-                _move_tree(int(child), cgroup)
+def separate_daemons() -> None:
+    """Give each other session of the emulated machine a cgroup, which also counts the programs it starts."""
+    for cgroup in _DAEMONS.glob("[0-9]*"):
+        with suppress(OSError):  # Only those of ended daemons are empty.
+            cgroup.rmdir()
+    for pid in (_DAEMONS.parent / "cgroup.procs").read_text().split():
+        with suppress(ProcessLookupError):
+            # The kernel's threads have the session 0.
+            if (session := os.getsid(int(pid))) not in (0, os.getsid(0)):
+                (cgroup := _DAEMONS / str(session)).mkdir(parents=True, exist_ok=True)
+                (cgroup / "cgroup.procs").write_text(pid)
 
 
 def purge(lab: Lab) -> None:
