@@ -67,13 +67,13 @@ class Speed(NamedTuple):
 
 
 def speed_of(row: Row) -> Speed:
-    """Return a row's result, without the comparisons with earlier versions. Raises ValueError."""
+    """Return a row's result by default, without the comparisons with earlier versions. Raises ValueError."""
     section = FIGURES.read_text().partition(f"\n## {row.section}\n")[2].partition("\n## ")[0]
     lines = (line[2:].split(" | ") for line in section.splitlines() if line.startswith("| "))
     ratios = [
         float(median)
-        for what, at, _, _, _, median, *_ in lines
-        if re.fullmatch(row.what, what) and not at.startswith("Plait at")
+        for what, at, who, _, _, median, *_ in lines
+        if re.fullmatch(row.what, what) and not at.startswith("Plait at") and not who.endswith("fast path")
     ]
     if not ratios:
         raise ValueError(f"section {row.section} of {FIGURES} has no figure {row.what!r}")
