@@ -13,9 +13,9 @@ fewer. Each daemon is counted with its cheapest run, at rest as under load. So w
 2 s is included, and rarer work, which would swamp a count, is not.
 
 The project's peer is a Docker bridge on each of two hosts without Plait, routed over plain WireGuard. It
-neither filters nor balances, and has no `br_netfilter`. With the fast path on, a connection that passes a
-group or a service is counted once it is in the cache. The slow pool has 100 such connections, which were busy
-15 s before the count, and now have one request a second each. Its runs last 10 s.
+neither filters nor balances, and has no `br_netfilter`. With the fast path on, an open connection between
+containers is counted once it is in the cache. The slow pool has 100 connections with a group and a service,
+which were busy 15 s before the count, and now have one request a second each. Its runs last 10 s.
 
 A visitor is wrk on four open connections. The shop is a minimal application in Python, which sends three
 queries to PostgreSQL on the other host. The page is one of nginx. The peer's Caddy has its defaults.

@@ -111,7 +111,7 @@ def _project_on_plait(contenders: list[str]) -> Iterator[Stage]:
         scene.serve_proxy(lab, first.host)
         for path, (name, backend) in backends.items():
             address = lab.frontend.run(lambda intent, name=name: intent.services.get(name)).ips[0]
-            routes[path] = Route(address, member.namespace, (backend.namespace,), is_tracked=True)
+            routes[path] = Route(address, member.namespace, (backend.namespace,), may_be_cached=True)
         for contender in contenders:
             if contender != contenders[0]:
                 _restart_agents(lab, "wireguard", contender)
@@ -130,8 +130,8 @@ def _serve_project(lab: Lab, client: Container, near: Container, remote: Contain
     return {
         PUBLISHED: published,
         EGRESS: client.to(outside),
-        WITHIN: client.to(near),
-        BETWEEN: client.to(remote),
+        WITHIN: client.to(near)._replace(may_be_cached=True),
+        BETWEEN: client.to(remote)._replace(may_be_cached=True),
         VISITOR: published,
     }
 
@@ -145,7 +145,7 @@ def _swarm(wanted: Wanted) -> Iterator[Stage]:
         # This bridge stands for a wire.
         netns.configure(lab.settings.fabric, {"bridge/bridge-nf-call-iptables": 0})
         theirs, ours = (_deploy(swarm, *STACKS[who]) for who in (OVERLAY, PLAIT))
-        ours = ours._replace(is_tracked=True)
+        ours = ours._replace(may_be_cached=True)
         yield Stage(SWARM, PEER, lab, {SWARM: theirs})
         yield Stage(SWARM, DEFAULT, lab, {SWARM: ours})
         if SWARM in wanted[FAST]:

@@ -27,12 +27,12 @@ _CLIENTS = 4
 
 
 class Route(NamedTuple):
-    """The namespaces are names or paths. `is_tracked`: by a security group or a service."""
+    """The namespaces are names or paths. `may_be_cached`: it passes no uplink."""
 
     address: str
     client: str
     servers: tuple[str, ...]
-    is_tracked: bool = False
+    may_be_cached: bool = False
 
 
 class Window(NamedTuple):
@@ -78,7 +78,7 @@ class Exchanges(NamedTuple):
             return len(lab.host("h1").ask("fast_path")["ways"]) >= 2 * self.connections
 
         send(_BUSY_S if busy_per_s > self.per_s else 1, busy_per_s)
-        if route.is_tracked and self.connections and _has_cache(lab):
+        if route.may_be_cached and self.connections and _has_cache(lab):
             wait_until(is_admitted, "the fast path admits the connections", timeout_s=30, every_s=0)
         if busy_per_s > self.per_s:
             send(_SLOWING_S, self.per_s)
