@@ -5,7 +5,7 @@
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo lint check test ci gate test-all coverage matrix machines soak bench docs site lock wheel deb release workflows clean
-.PHONY: setup-labs can-run-labs ruff types ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
+.PHONY: setup-labs can-run-labs ruff types ansible-lint ci-rest quick-neutron pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 .PHONY: api mutants manifests gossip worlds removals histories uplink chains upgrade parting outage
 .PHONY: ask connectivity controllers direct doctor mesh mirrors monitoring page shares
 
@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(PATH):/usr/sbin:/sbin
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
-CODE := src tests bench kubernetes openstack stores packaging examples
+CODE := src tests bench kubernetes openstack stores packaging examples ansible
 # Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
 # The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
@@ -50,7 +50,7 @@ setup-labs: can-run-labs
 demo: ## Show routers, security groups and `plait why` in a lab of three hosts, and list the other demos (DEMO=NAME)
 	@scripts/demo $(DEMO)
 
-lint: ruff types ## ruff, mypy --strict, import layers
+lint: ruff types ansible-lint ## ruff, mypy --strict, import layers, ansible-lint
 
 ruff:
 	@scripts/setup test
@@ -62,6 +62,9 @@ types:
 	$(BIN)/mypy
 	cd openstack && ../$(BIN)/mypy
 	$(BIN)/lint-imports
+
+ansible-lint:
+	scripts/ansible lint
 
 # Lint, and all tests of `make ci` that need no root (TESTS="tests/unit/wire -x": only these, with the slow ones).
 check: $(if $(TESTS),setup,lint)
@@ -77,7 +80,7 @@ ci: setup-labs ## As test, then types, costly tests, contracts and each feature'
 
 # Labs count packets, so they run after the tests that keep all processors busy, not beside them.
 ci-rest: setup-labs
-	@$(MAKE) --no-print-directory --jobs 2 --output-sync types quick-neutron
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync types ansible-lint quick-neutron
 	$(AS_ROOT) env $(IN_MEMORY) $(PYTEST) --rest --strict-skips --durations=10 $(PER_CORE) $(ROOTLESS) $(PYTEST_ARGS)
 	$(AS_ROOT) env $(IN_MEMORY) $(DATAPATH) $(PYTEST) --rest --strict-skips --durations=15 $(LAB_WORKERS) $(ROOTLESS:%=--ignore=%) $(PYTEST_ARGS)
 
@@ -103,7 +106,7 @@ coverage: ## Measure which lines the tests without root run; fails below the flo
 matrix: pythons switches stores databases engines speakers proxies kernel kubernetes libvirt openstack
 matrix: ## Test with other versions of dependencies, all databases, the kernel datapath, Kubernetes, Neutron
 
-machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, virtual, podman, stores, sites, ml2ovs, kubeadm or arm64: one kind)
+machines: can-run-labs deb $(if $(filter arm64,$(KIND)),release) ## Follow the manual on fresh Debian hosts, and let them fail (KIND=manual, server, confined, moved, upgraded, years, notified, replaced, evpn, swarm, controllers, relays, direct, bgp, openstack, containers, shapes, release, ansible, virtual, podman, stores, sites, ml2ovs, kubeadm or arm64: one kind)
 	$(AS_ROOT) env KEEP=$(KEEP) RECORD=$(RECORD) $(if $(KIND),KIND=$(KIND) scripts/machines,$(call SUITE,machines))
 
 soak: ## Inject faults into five hosts under traffic, then audit them (SOAK="--faults 200")
@@ -143,7 +146,7 @@ wheel: ## Build dist/plait-*.whl and plait_kubernetes-*.whl for real hosts
 deb: ## Build dist/plait_*.deb for Debian 12 and 13 and Ubuntu 24.04 and 26.04: it needs no network to install
 	@scripts/deb
 
-release: ## Build dist/release: packages for amd64 and arm64, wheels, install.sh, checksums, a signed apt repository
+release: ## Build dist/release: packages for amd64 and arm64, wheels, the Ansible collection, install.sh, checksums, a signed apt repository
 	@scripts/setup gpg:gpg gpg-agent:gpg-agent apt-ftparchive:apt-utils
 	@scripts/release
 

@@ -24,14 +24,20 @@ create() { # $1: host
     [ "$1" != h3 ] || address=(10.77.0.2 10.77.0.1)
     in_turn build_base $release
     cp -a "$cache/$release" "$place/$1"
+    equip "$place/$1" $release
     prepare "$1" "$place/$1"
     if [ "$1" = $ubuntu_host ]; then
         resemble_ubuntu "$place/$1" "${address[@]}"
     else
         static_address eth1 "${address[@]}" >"$place/$1/etc/network/interfaces.d/eth1"
     fi
+    hand_over "$1"
     connect "$1"
 }
+
+# A kind may change a host's disk while it still reaches this machine's mirror, and once more before it boots.
+equip() { :; }
+hand_over() { :; }
 
 new_namespace() { # $1: host; a namespace copies this machine's IPv4 settings, but a server boots without forwarding
     ip netns add "$run-$1"

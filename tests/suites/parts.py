@@ -147,6 +147,7 @@ def machines() -> Iterator[Part]:
             "containers",
             "shapes",
             "release",
+            "ansible",
             "virtual",
         ),
     )

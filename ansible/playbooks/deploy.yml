@@ -1,0 +1,83 @@
+---
+- name: Plan the deployment
+  hosts: plait
+  become: true
+  gather_facts: false
+  vars:
+    ansible_pipelining: true
+    plait_application_name: "{{ plait_application | default(plait_project | default('') | plait.cluster.project_name) }}"
+    plait_placed: "{{ plait_placement | default({}) }}"
+  tasks:
+    - name: Survey the hosts
+      ansible.builtin.import_role:
+        name: plait.cluster.plait
+        tasks_from: survey
+      vars:
+        plait_also: "{{ plait_placed.values() | flatten | unique | select('in', groups.plait) | list if plait_placed is mapping else [] }}"
+
+    - name: Read the applications
+      ansible.builtin.command:
+        cmd: plait application list --output json
+      delegate_to: "{{ plait_hosts | plait.cluster.best_informed }}"
+      when: plait_hosts | plait.cluster.best_informed | length > 0
+      run_once: true
+      check_mode: false
+      changed_when: false
+      register: plait_applications
+
+    - name: Choose the hosts
+      ansible.builtin.set_fact:
+        plait_plan: >-
+          {{ plait_hosts | plait.cluster.deployment_plan(
+               plait_application_name, plait_placed, plait_applications.stdout | default('[]') | from_json) }}
+      run_once: true
+
+    - name: Stop if the plan is refused
+      ansible.builtin.fail:
+        msg: "{{ plait_plan.refusal }}"
+      when: plait_plan.refusal is defined
+      run_once: true
+
+    - name: Check the project on its hosts
+      plait.cluster.project:
+        project: &project
+          folder: "{{ plait_project | default('') }}"
+          env_file: "{{ plait_env_file | default('') }}"
+          exclude: "{{ plait_exclude | default([]) }}"
+          seed: "{{ plait_seed | default([]) }}"
+          path: "{{ plait_project_path | default('/srv/' ~ plait_plan.name) }}"
+          command: "{{ plait_deploy_command | default('') }}"
+        plan: "{{ plait_plan }}"
+      when: inventory_hostname in plait_plan.order
+      any_errors_fatal: true
+      register: plait_checked
+
+    - name: Place the services
+      ansible.builtin.command:
+        argv: "{{ item }}"
+      delegate_to: "{{ plait_hosts | plait.cluster.best_informed }}"
+      loop: "{{ plait_plan.commands }}"
+      run_once: true
+      changed_when: true
+
+    - name: Queue the hosts
+      ansible.builtin.add_host:
+        name: "{{ item }}"
+        groups: plait_deploy_queue
+      loop: "{{ plait_plan.order }}"
+      changed_when: false
+
+- name: Deploy on one host
+  hosts: plait_deploy_queue
+  serial: 1
+  become: true
+  gather_facts: false
+  vars:
+    ansible_pipelining: true
+  tasks:
+    - name: Copy the project, and run its deployment
+      plait.cluster.project:
+        project: *project
+        plan: "{{ plait_plan }}"
+        checked: "{{ plait_checked }}"
+        force: "{{ plait_force | default(false) }}"

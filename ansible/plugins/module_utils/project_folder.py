@@ -1,0 +1,191 @@
+"""Updates a project's folder on a host from a staged copy of the laptop's.
+
+Rule 1: a path is data if a container can write to it, unless its label plait.no-data says otherwise. It stays
+data when no service mounts it any more.
+Rule 2: data is created only where the host has nothing. It is never replaced or removed.
+Rule 3: a single file is no data while it is as the last deployment has left it.
+Rule 4: a file is removed only if a deployment has copied it, and nothing has changed it. `.env` never is.
+"""
+
+import hashlib
+import os
+import re
+import shutil
+import stat
+import tempfile
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from . import env_files
+
+FOLDER = "folder"
+"""The digest of a folder."""
+_SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
+
+
+class Mount(NamedTuple):
+    """A path of the host in a container."""
+
+    source: str
+    is_writable: bool
+    is_no_data: bool = False
+
+
+class Changes(NamedTuple):
+    """Names in the folder. `kept`: the files that differ from the laptop's, and are data."""
+
+    copied: list[str]
+    removed: list[str]
+    kept: list[str]
+
+
+def mounts_in(config: Mapping[str, Any], folder: str) -> Iterator[Mount]:
+    """Yield the mounts in the JSON of `docker compose config`, with the volumes that bind a folder."""
+    for service in config["services"].values():
+        entries = _SEPARATOR.split(service.get("labels", {}).get("plait.no-data", ""))
+        paths = [
+            re.sub(r"^[^:]*:(/[^:]*)(:\w+)?$", r"\1", entry.strip()) for entry in entries if entry.strip()
+        ]
+        declared = {os.path.normpath(os.path.join(folder, path)) for path in paths}
+        for mount in service.get("volumes", ()):
+            source = name = mount.get("source", "")
+            if mount["type"] != "bind":
+                source = (config.get("volumes", {}).get(name) or {}).get("driver_opts", {}).get("device", "")
+            if source.startswith("/"):
+                names = {
+                    os.path.normpath(os.path.join(folder, key)) for key in (name, source, mount["target"])
+                }
+                yield Mount(source.replace("$$", "$"), not mount.get("read_only"), bool(names & declared))
+
+
+def is_within(path: str, folder: str) -> bool:
+    return Path(path).is_relative_to(folder)
+
+
+def data_paths(folder: str, mounts: Collection[Mount], former: Iterable[str]) -> list[str]:
+    """Apply rule 1. `former`: the paths that containers or earlier deployments have written to.
+
+    Raises ValueError if the whole folder is data.
+    """
+    declared = {os.path.normpath(mount.source) for mount in mounts if mount.is_no_data}
+    writable = {os.path.normpath(mount.source) for mount in mounts if mount.is_writable}
+    read_only = {os.path.normpath(mount.source) for mount in mounts} - writable
+    names = set()
+    for path in {*writable, *(set(former) - read_only)} - declared:
+        if path in writable and is_within(os.path.realpath(folder), os.path.realpath(path)):
+            raise ValueError(
+                f"a service can write to {path}, so the whole project is data: mount it :ro, or list it in "
+                "the label plait.no-data"
+            )
+        for inner, outer in ((path, folder), (os.path.realpath(path), os.path.realpath(folder))):
+            if is_within(inner, outer) and inner != outer:
+                names.add(os.path.relpath(inner, outer))
+    return sorted(names)
+
+
+def digest(path: Path) -> str | None:
+    """Return what identifies a file with its mode, a link or a folder; None if there is nothing."""
+    if path.is_symlink():
+        return f"link {os.readlink(path)}"
+    if not path.is_file():
+        return FOLDER if path.is_dir() else "special" if path.exists() else None
+    if path.name == ".env":
+        text = env_files.users_text(path.read_text(errors="surrogateescape"))
+        return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()
+    with path.open("rb") as file:
+        return f"{hashlib.file_digest(file, 'sha256').hexdigest()} {stat.S_IMODE(path.stat().st_mode):o}"
+
+
+def digests(stage: Path) -> dict[str, str]:
+    return {str(path.relative_to(stage)): str(digest(path)) for path in sorted(stage.rglob("*"))}
+
+
+def _content(identity: str | None) -> str | None:
+    return identity and re.sub(r"^([0-9a-f]{64}) \d+$", r"\1", identity)
+
+
+def changes(folder: Path, new: Mapping[str, str], old: Mapping[str, str], data: Collection[str]) -> Changes:
+    """Return what turns `folder` into `new`. `old`: the last deployment's digests. Raises ValueError."""
+    existing = {os.path.realpath(folder / name) for name in data if os.path.exists(folder / name)}
+    existing |= {_location(folder / name) for name in data if os.path.lexists(folder / name)}
+
+    def is_data(name: str) -> bool:
+        path = Path(_location(folder / name))
+        return not existing.isdisjoint(map(str, (path, *path.parents)))
+
+    def is_untouched(name: str) -> bool:
+        return name in old and _content(digest(folder / name)) == _content(old[name])
+
+    def is_single_file(name: str) -> bool:
+        return name in data and not (folder / name).is_dir() and not any(map(is_data, _parents(name)))
+
+    def holds_data(name: str) -> bool:
+        return any(is_within(path, name) for path in data if os.path.lexists(folder / path))
+
+    copied, removed, kept = set[str](), set[str](), list[str]()
+    for name in sorted(old, reverse=True):
+        is_gone = name not in new or (old[name] == FOLDER and new[name] != FOLDER)
+        if is_gone and name != ".env" and is_untouched(name) and not is_data(name):
+            inside = (folder / name).iterdir() if old[name] == FOLDER else ()
+            if not holds_data(name) and all(f"{name}/{path.name}" in removed for path in inside):
+                removed.add(name)
+    for name, wanted in new.items():
+        path = folder / name
+        if name in removed or not copied.isdisjoint(_parents(name)):
+            copied.add(name)
+        elif (is_data(name) and not is_single_file(name)) or _matches(path, wanted):
+            continue
+        elif is_data(name) and not is_untouched(name):
+            if _content(digest(path)) != _content(wanted):
+                kept.append(name)
+        elif path.is_dir() and (holds_data(name) or not path.is_symlink()):
+            raise ValueError(f"{path} is a folder, but yours is not: remove it, or add it to plait_exclude")
+        else:
+            copied.add(name)
+    return Changes(sorted(copied), sorted(removed, reverse=True), kept)
+
+
+def _matches(path: Path, wanted: str) -> bool:
+    """A host may have a link to another disk in place of a folder."""
+    return path.is_dir() if wanted == FOLDER else digest(path) == wanted
+
+
+def _location(path: Path) -> str:
+    """Return the path with the links to its folder resolved."""
+    return os.path.join(os.path.realpath(path.parent), path.name)
+
+
+def _parents(name: str) -> list[str]:
+    return [str(parent) for parent in Path(name).parents[:-1]]
+
+
+def apply(stage: Path, folder: Path, planned: Changes, mounted: Collection[str]) -> None:
+    """Carry out the changes. New files get the folder's owner. Raises OSError.
+
+    A `mounted` file keeps its inode, because its container would otherwise keep the old content.
+    """
+    for name in planned.removed:
+        path = folder / name
+        path.rmdir() if digest(path) == FOLDER else path.unlink()
+    owner, copied = folder.stat(), set(planned.copied)
+    for name in planned.copied:
+        source, path = stage / name, folder / name
+        if not copied.isdisjoint(_parents(name)):
+            continue
+        if str(path) in mounted and not (path.is_symlink() or source.is_symlink() or source.is_dir()):
+            shutil.copy(source, path)
+            continue
+        # A new folder appears whole, because a half would count as data at the next run.
+        with tempfile.TemporaryDirectory(dir=path.parent, prefix=".plait-ansible-") as beside:
+            fresh = Path(beside, "new")
+            if digest(source) == FOLDER:
+                shutil.copytree(source, fresh, symlinks=True)
+                with suppress(FileNotFoundError):
+                    path.unlink()
+            else:
+                shutil.copy(source, fresh, follow_symlinks=False)
+            for made in (fresh, *(() if fresh.is_symlink() else fresh.rglob("*"))):
+                os.lchown(made, owner.st_uid, owner.st_gid)
+            fresh.replace(path)

@@ -1,0 +1,290 @@
+# shellcheck shell=bash
+# docs/how-to/ansible.md with real ansible-core, over SSH as a user with sudo. The trials follow each other.
+
+page=docs/how-to/ansible.md
+token_form='plait-1-[a-z2-7]{52}'
+
+all_trials() {
+    the_inventory_is_written
+    a_refused_installation_changes_nothing
+    two_hosts_form_a_cluster
+    a_cluster_that_was_made_by_hand_is_kept
+    the_shop_is_deployed
+    a_new_version_loses_no_request
+    a_running_project_keeps_its_data
+    a_third_host_joins_after_a_failure
+    three_hosts_become_managers
+    the_upgrade_stops_at_a_broken_host
+    the_upgrade_loses_no_request
+    no_secret_was_shown_or_left
+}
+
+# $1: playbook, $2: its exit status, $3: further arguments. Each run is as verbose as users make it, and its output is kept.
+play() {
+    local status=0
+    say "plait.cluster.$1 ${3:-}"
+    on_laptop "ansible-playbook -i ${inventory:-inventory.yml} plait.cluster.$1 -vvv --diff ${3:-}" >"$place/output" || status=$?
+    cat "$place/output" >>"$place/outputs"
+    grep -E '^(\[ERROR\]|\S+ +: ok=)' "$place/output" || true
+    [ $status = "$2" ] || fail "the playbook has exited with $status:"$'\n'"$(tail -n 60 "$place/output" | cut -c -2000)"
+}
+
+has_said() { grep -qF -- "$1" "$place/output" || fail "the output lacks: $1"; }
+
+has_changed() { # $1: exactly these hosts of the last run
+    [ "$(awk '/ : ok=/ && !/changed=0/ { print $1 }' "$place/output" | xargs)" = "$1" ] || fail "the changed hosts are not '$1'"
+}
+
+state_of() { # $1: hosts; their files, packages, services and containers. Certificates and firewalls have their own timers.
+    local host
+    for host in $1; do
+        on "$host" <<'END'
+find /etc/apt /etc/docker /etc/plait/plait.toml /srv /home /var/lib/dpkg/status -regex ".*/[.]\(ansible\|sudo_as.*\)" -prune -o \
+    -type f -printf '%p %T@ %m\n' 2>/dev/null | sort
+ls -A /home/admin/.ansible/tmp 2>/dev/null || true
+systemctl show --value -p MainPID plait-agent docker
+[ ! -e /usr/bin/docker ] || docker ps -aq | xargs -r docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort
+END
+    done
+}
+
+keeps() { # $1: hosts, which the other arguments leave as they are
+    local before
+    before=$(state_of "$1")
+    "${@:2}"
+    diff <(echo "$before") <(state_of "$1") || fail "'${*:2}' has changed $1"
+}
+
+changes_nothing() { # $1: playbook, $2: further arguments
+    keeps "$hosts" play "$1" 0 "${2:-}"
+    has_changed ''
+}
+
+while_unreachable() { # $1: a host, whose sshd is down while the other arguments run
+    on "$1" <<<'systemctl stop ssh.socket 2>/dev/null || true; systemctl stop ssh'
+    on_laptop "for socket in .ansible/cp/*; do [ ! -S \$socket ] || ssh -qS \$socket -O exit any || true; done" >/dev/null
+    "${@:2}"
+    on "$1" <<<'systemctl start ssh'
+}
+
+inventory_of_the_page() { block $page "$(grep -n "^\`\`\`yaml $1" $page | cut -d : -f 1)"; }
+
+the_inventory_is_written() {
+    local host
+    inventory_of_the_page inventory.yml >"$laptop/inventory.yml"
+    OWN_VALUES=/ansible-playbook/d follow $page '^## Install'
+    for host in $hosts; do
+        on "$host" <<<"systemd-run --quiet --unit=watcher -p StandardOutput=file:/run/commands \
+            sh -c 'while sleep 0.3; do ps -eww -o args; done | grep --line-buffered -E \"cluster (join|promote)|plait-1\"'"
+    done
+    on h1 <<<'apt-get install docker.io >/dev/null 2>&1'
+    pull_images h1
+    on h1 <<<'docker run -d --name before nginx'
+}
+
+a_refused_installation_changes_nothing() {
+    keeps "$hosts" play install 0 --check
+    has_changed 'h1 h2'
+    keeps "$hosts" play install 2 '-e plait_package=nowhere'
+    has_said 'nowhere, which is or has no plait_*_'
+    keeps "$hosts" play install 2 '-e plait_manager=true'
+    has_said 'the cluster would have 2 managers'
+    keeps "$hosts" while_unreachable h2 play install 4
+    has_said 'h2 did not answer, and may have a cluster already'
+}
+
+two_hosts_form_a_cluster() {
+    local running='docker inspect -f "{{.State.Pid}} {{.State.StartedAt}}" before; pidof dockerd' before
+    before=$(on h1 <<<"$running")
+    OWN_VALUES='s/cluster.install$/& -vvv --diff/' follow $page '^## Install' >>"$place/outputs"
+    [ "$(on h1 <<<"$running")" = "$before" ] || fail "the container or Docker was restarted"
+    has_ubuntus_programs h2
+    on h2 <<<'plait status; plait cluster status | xargs | grep "h1 manager alive .* h2 host alive"'
+    on_each 'h1 h2' 'plait config show image_labels | grep -w refuse'
+    on h1 <<<'plait cluster token --withdraw | grep "^0 tokens"; plait cluster token -q >/dev/null'
+    changes_nothing install
+    changes_nothing install --check
+    on h1 <<<'plait cluster token --withdraw | grep "^1 tokens"'
+    keeps "$hosts" play install 2 "-e '{plait_options: {log_levle: debug}}'"
+    has_said "unknown option 'log_levle' in plait_options"
+}
+
+a_cluster_that_was_made_by_hand_is_kept() {
+    say "h4 has a cluster of its own, and then stands for a node of OpenStack"
+    cp "$laptop"/release/{install.sh,*.deb} "$place/h4/root"
+    on h4 <<<'sh install.sh init --no-docker --name old >/dev/null 2>&1; echo "log_format = \"json\"" >>/etc/plait/plait.toml'
+    sed -i '/^    h2:/a\    h4: {ansible_host: 192.0.2.14, plait_docker: false}' "$laptop/inventory.yml"
+    keeps "$hosts" play install 2
+    has_said 'h1 and h4 belong to different clusters'
+    inventory_of_the_page openstack.yml >"$laptop/openstack.yml"
+    # The other nodes don't exist, and this one's manager is the only one.
+    sed -i -e 's/{control1.*/{control1.example.com: {ansible_host: 192.0.2.14}}/' -e '/hosts: {\(network\|"compute\)/d' "$laptop/openstack.yml"
+    echo 'nova_metadata_secret: "Secret-of-Nova"' >"$laptop/vault.yml"
+    inventory=openstack.yml play install 0 '-e @vault.yml'
+    inventory=openstack.yml changes_nothing install '-e @vault.yml'
+    on h4 <<'END'
+plait config show --changed host log_format metadata_proxy image_labels | xargs | tee said
+grep 'host old .* log_format json .* metadata_proxy http://192.0.2.11:8775 /etc/plait/plait.toml$' said
+[ "$(stat -c %a /etc/plait/plait.toml)" = 600 ]
+plait cluster leave --force; apt-get purge plait wireguard-go; rm -rf /var/lib/plait-etcd install.sh plait_*.deb
+END
+    sed -i '/^    h4:/d' "$laptop/inventory.yml"
+}
+
+order() { ip netns exec "$far" curl -sm 10 --noproxy '*' "http://192.0.2.11:8080/api/orders" -d tea "$@"; }
+
+is_paid() { [[ $(ip netns exec "$far" curl -sm 10 --noproxy '*' "http://192.0.2.11:8080/api/orders/$1") == *'"paid"'* ]]; }
+
+under_requests() { # Run the arguments while a visitor orders.
+    rm -f "$place/enough"
+    while [ -d "$place" ] && [ ! -e "$place/enough" ] && kill -0 $$ 2>/dev/null; do
+        order -o /dev/null -w '%{http_code}\n' || true
+        sleep 0.2
+    done >"$place/requests" &
+    local visitor=$!
+    "$@"
+    touch "$place/enough"
+    wait $visitor
+    say "the statuses of the requests: $(sort "$place/requests" | uniq -c)"
+    [ "$(sort -u "$place/requests")" = 201 ] || fail "a request has failed"
+}
+
+the_shop_is_deployed() {
+    pull_shop_images
+    printf '%s\r\n' 'DB_PASSWORD="Secret-of-db"' "PAYMENT_URL='http://far.example/large'" >"$laptop/shop/.env"
+    keeps "$hosts" play deploy 2 "-e '{plait_seed: []}'"
+    has_said 'init is data, because a service can write to it'
+    keeps "$hosts" play deploy 2 "-e '{plait_placement: {db: h1, apy: h2}}'"
+    has_said "no valid service 'apy'"
+    keeps "$hosts" while_unreachable h2 play deploy 4
+    keeps "$hosts" play deploy 0 --check
+    has_changed 'h1 h2'
+    on h1 <<<'[ -z "$(plait application list -q)" ]'
+    OWN_VALUES='s/cluster.deploy$/& -vvv --diff/' follow $page '^## Deploy a project' >>"$place/outputs"
+    within 60 "the shop takes an order" quietly order -f
+    within 60 "the order is paid" is_paid 1
+    on h2 <<<'plait application show shop | xargs | grep "api server h1,h2 h1,h2 .* db server h1 h1 .* worker server h2 h2"
+        [ "$(stat -c %a /srv/shop/.env)" = 600 ]'
+    changes_nothing deploy
+    changes_nothing deploy "--check -e '{plait_placement: {}}'"
+    changes_nothing install
+    keeps "$hosts" play deploy 2 "-e '{plait_placement: {db: h2}}'"
+    has_said 'takes db from h1, which has its data'
+}
+
+fail_and_deploy() {
+    echo 'import os; print("the last line of", os.environ["DATABASE_URL"]); raise SystemExit(3)' >"$laptop/shop/app/api.py"
+    keeps h2 play deploy 2
+    has_said 'the last line of postgresql://shop:********@db/shop'
+    cp examples/shop/app/api.py "$laptop/shop/app"
+    echo 'ALTER TABLE orders ADD colour int' >"$laptop/shop/app/migrations/002-colour.sql"
+    play deploy 0
+}
+
+a_new_version_loses_no_request() {
+    under_requests fail_and_deploy
+    on_each 'h1 h2' 'cd /srv/shop; docker compose exec -T api cat /app/migrations/002-colour.sql'
+    [[ $(order) == *colour* ]] || fail "the migration has not run"
+}
+
+a_running_project_keeps_its_data() {
+    say "a project without deploy.sh runs on h1's bridge, in a folder with a space; the laptop has other data"
+    local notes="$laptop/my notes" there="$place/h1/home/admin/my notes"
+    mkdir -p "$notes/the data" "$notes/old pages"
+    echo 'services:
+  app: {image: nginx, stop_signal: SIGKILL, restart: always, environment: {KEY: $KEY}, volumes: ["./the data:/data"]}
+  viewer: {image: nginx, stop_signal: SIGKILL, restart: always}' >"$notes/compose.yaml"
+    echo 'services: {app: {labels: {stage: production}}}' >"$notes/compose.override.yaml"
+    cp -r "$notes" "$there"
+    echo real >"$there/the data/note"
+    echo trial | tee "$notes/the data/"{note,other} >"$notes/old pages/a page"
+    printf '%s\r\n' '# a comment' 'KEY="Secret with \"quotes\""' >"$laptop/production.env"
+    printf '%s\n' 'plait_project: my notes' 'plait_env_file: production.env' 'plait_placement: {app: h1, viewer: h2}' >"$laptop/notes.yml"
+    on h1 <<<'cd "/home/admin/my notes"; docker compose up -d'
+    keeps "$hosts" play deploy 2 '-e @notes.yml'
+    has_said 'mynotes runs from /home/admin/my notes, not from /srv/mynotes'
+    printf '%s\n' 'plait_project_path: /home/admin/my notes' 'plait_exclude: [/the data]' >>"$laptop/notes.yml"
+    play deploy 0 '-e @notes.yml'
+    changes_nothing deploy '-e @notes.yml'
+    on h1 <<<"docker exec mynotes-app-1 sh -c 'echo \$KEY' | grep -xF 'Secret with \"quotes\"'; cat '/home/admin/my notes/old pages/a page'"
+    eventually h2 'docker exec mynotes-viewer-1 busybox timeout 3 wget -qO- http://app/data/note | grep real'
+    rm -r "$notes/old pages"
+    keeps h2 play deploy 0 "-e @notes.yml -e '{plait_exclude: []}' --limit h1"
+    [ ! -e "$there/old pages" ] || fail "a removed folder has stayed"
+    [ "$(cd "$there/the data" && grep -r .)" = note:real ] || fail "the data has changed"
+    printf '%s\n' 'KEY="Secret without its end' >"$laptop/production.env"
+    keeps "$hosts" play deploy 2 '-e @notes.yml'
+    has_said 'Compose refuses the project'
+}
+
+publish_release() ( # $1: a package
+    export GNUPGHOME=$place/keys
+    trap 'gpgconf --kill gpg-agent' EXIT
+    [ -d "$GNUPGHOME" ] || { mkdir -m 700 "$GNUPGHOME" && gpg -q --batch --passphrase '' --quick-gen-key Trial ed25519; }
+    install -D -m 644 -t "$place/site/plait" "$1"
+    PLAIT_URL=http://far.example/plait PLAIT_SIGNING_KEY=Trial scripts/release "$place/site/plait" >/dev/null
+)
+
+a_third_host_joins_after_a_failure() {
+    say "h4 installs from a repository, and is admitted before it fails to install WireGuard"
+    publish_release dist/plait_*.deb
+    sed -i '/^    h2:/a\    h4: {ansible_host: 192.0.2.14, plait_docker: false, plait_package: "http://far.example/plait"}' "$laptop/inventory.yml"
+    on h4 <<<'mv /var/local/packages/wireguard-go_*.deb .'
+    keeps 'h1 h2' play install 2
+    has_said wireguard-go
+    on h1 <<<'plait cluster status | grep ^h4; plait cluster token --withdraw | grep "^0 tokens"'
+    on h4 <<<'mv wireguard-go_*.deb /var/local/packages'
+    keeps 'h1 h2' play install 0 '--limit h4'
+    on h4 <<<'plait host list | grep "^h4 .*alive"; plait config show image_labels | grep -w refuse; [ ! -e /usr/bin/docker ]'
+}
+
+three_hosts_become_managers() {
+    sed -i -E '/^    h[24]:/s/}$/, plait_manager: true}/' "$laptop/inventory.yml"
+    keeps "$hosts" while_unreachable h4 play install 4
+    has_said 'the cluster would have 2 managers, so h2 stays as it is'
+    under_requests play install 0
+    on h1 <<<'plait cluster status | grep -c "manager *alive" | grep -x 3; plait cluster token --withdraw | grep "^0 tokens"'
+    changes_nothing install
+}
+
+the_upgrade_stops_at_a_broken_host() {
+    say "the agent of a newer package does not start"
+    dpkg-deb --raw-extract dist/plait_*.deb "$place/broken"
+    sed -i 's/^Version: .*/&.0/' "$place/broken/DEBIAN/control"
+    sed -i 's|^ExecStart=.*|ExecStart=/bin/false|' "$place/broken/usr/lib/systemd/system/plait-agent.service"
+    mkdir "$laptop/broken"
+    dpkg-deb -Zzstd -z1 --build "$place/broken" "$laptop/broken"
+    keeps "$hosts" play upgrade 2 '-e plait_package=broken'
+    has_said '[site-no-proxy shop.example.com]'
+    OWN_VALUES='/ansible-galaxy\|ansible-playbook/d' follow $page '^## Upgrade'
+    keeps "$hosts" while_unreachable h4 play upgrade 4 '-e plait_package=broken'
+    keeps "$hosts" play upgrade 0 '-e plait_package=broken --check'
+    has_changed 'h1 h2 h4'
+    sed -i -E '/^    h[12]:/s/}$/, plait_upgrade_last: true}/' "$laptop/inventory.yml"
+    keeps 'h1 h2' play upgrade 2 '-e plait_package=broken -e plait_wait_s=10'
+    has_said "this host's agent does not run"
+    keeps "$hosts" play upgrade 2 '-e plait_package=broken'
+    on h4 <<<'apt-get install --allow-downgrades plait=$(apt-cache madison plait | cut -d "|" -f 2 | xargs); plait status --wait 120'
+}
+
+the_upgrade_loses_no_request() {
+    local before running='docker inspect -f {{.State.StartedAt}} $(docker ps -q)'
+    before=$(on_each 'h1 h2' "$running" | sort)
+    rm "$laptop"/release/*.deb
+    pack_newer_package "$laptop/release"
+    publish_release "$laptop"/release/*.deb
+    OWN_VALUES='/problem accept/d; s/cluster.upgrade$/& -vvv --diff/' under_requests follow $page '^## Upgrade' >>"$place/outputs"
+    echo "$(wc -l <"$place/requests") requests"
+    on_each "$hosts" 'dpkg-query -W plait | grep "\.1$"'
+    [ "$(on_each 'h1 h2' "$running" | sort)" = "$before" ] || fail "a container was restarted"
+    changes_nothing upgrade
+}
+
+no_secret_was_shown_or_left() {
+    say "no output, command line or log has a secret, and no file has a token"
+    ! grep -E "$token_form|Secret" "$place/outputs" | cut -c -300 | grep . || fail "Ansible has shown a secret"
+    ! grep -rlE "$token_form" "$laptop" || fail "the laptop has a token"
+    on_each 'h2 h4' 'grep -m 1 "cluster join" /run/commands'
+    on_each "$hosts" "[ -z \"\$(grep -rlsE '$token_form' /run/commands /etc /home /root /tmp /var/tmp /var/log /var/lib/plait)\" ]
+        [ -z \"\$(journalctl | grep -E '$token_form|Secret')\" ]"
+}
