@@ -4,7 +4,6 @@
   become: true
   gather_facts: false
   vars:
-    ansible_pipelining: true
     plait_application_name: "{{ plait_application | default(plait_project | default('') | plait.cluster.project_name) }}"
     plait_placed: "{{ plait_placement | default({}) }}"
   tasks:
@@ -72,8 +71,7 @@
   serial: 1
   become: true
   gather_facts: false
-  vars:
-    ansible_pipelining: true
+  vars_files: [../roles/plait/vars/main.yml]
   tasks:
     - name: Copy the project, and run its deployment
       plait.cluster.project:

@@ -3,8 +3,6 @@
   hosts: plait
   become: true
   gather_facts: false
-  vars:
-    ansible_pipelining: true
   tasks:
     - name: Survey the hosts
       ansible.builtin.import_role:
@@ -39,16 +37,8 @@
   serial: 1
   become: true
   gather_facts: false
-  vars:
-    ansible_pipelining: true
   tasks:
-    - name: Upgrade the package
-      plait.cluster.package:
-        source: "{{ plait_package }}"
-        state: "{{ plait_state }}"
-        docker: false
-
-    - name: Wait until the cluster is healthy
-      plait.cluster.health:
-        wait_s: "{{ plait_wait_s }}"
-      when: not ansible_check_mode
+    - name: Upgrade the host
+      ansible.builtin.import_role:
+        name: plait.cluster.plait
+        tasks_from: upgrade

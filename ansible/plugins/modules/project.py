@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import tarfile
+import tempfile
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -23,6 +24,10 @@ _RECORD = ".plait-ansible.json"
 """The digests of the copied `files`, the paths of `data`, and the fingerprint of what is `deployed`."""
 _WITHOUT_SCRIPT = "plait docker move --no-start && docker compose build && plait docker move"
 _LAST_LINES = 120
+
+
+class ProgramError(Exception):
+    """A headline, and a program's output, which may have values of an env file."""
 
 
 def unpack(archive: str, stage: Path) -> None:
@@ -55,7 +60,7 @@ def link_hosts_files(stage: Path, folder: Path, skipped: Collection[Path]) -> No
 
 
 def read_config(module: AnsibleModule, root: Path, folder: Path, old: Collection[str]) -> dict[str, Any]:
-    """Return the project as Compose will see it in `folder`. Raises ValueError."""
+    """Return the project as Compose will see it in `folder`. Raises ValueError, ProgramError."""
     stage = Path(f"{root}{folder}")
     link_hosts_files(stage, folder, {folder / name for name in old if name != ".env"})
     if (env := stage / ".env").exists():
@@ -70,7 +75,7 @@ def read_config(module: AnsibleModule, root: Path, folder: Path, old: Collection
         [*command, "--format=json"], cwd=str(stage), environ_update={"PWD": str(stage)}
     )
     if status:
-        raise ValueError(f"Compose refuses the project: {errors.replace(str(root), '').strip()}")
+        raise ProgramError("Compose refuses the project:", errors.replace(str(root), ""))
     return json.loads(output.replace(str(root), ""))
 
 
@@ -131,7 +136,7 @@ def save(folder: Path, record: Mapping[str, Any]) -> None:
 
 
 def run(module: AnsibleModule, folder: Path, root: Path, new: Mapping[str, str]) -> dict[str, Any]:
-    """Return the module's result. Raises ValueError, OSError."""
+    """Return the module's result. Raises ValueError, ProgramError, OSError."""
     params, stage = module.params, Path(f"{root}{folder}")
     record = json.loads(host.text_of(folder / _RECORD) or '{"files": {}, "data": [], "deployed": ""}')
     shutil.copytree(stage, Path(f"{root}-read{folder}"), symlinks=True, copy_function=os.link)
@@ -182,8 +187,7 @@ def run(module: AnsibleModule, folder: Path, root: Path, new: Mapping[str, str])
         errors="replace",
     )
     if status:
-        lines = output.splitlines()[-_LAST_LINES:]
-        raise ValueError("\n".join((f"The deployment has failed in {folder}:", *lines)))
+        raise ProgramError(f"The deployment has failed in {folder}:", output)
     save(folder, record | {"deployed": fingerprint})
     return result | {"notes": re.findall(r"^warning: (.*)", output, re.MULTILINE)}
 
@@ -204,16 +208,21 @@ def main() -> None:
         module.fail_json(
             msg=f"plait_project_path is {str(folder)!r}: write a folder of its own, like /srv/shop"
         )
-    root = Path(module.tmpdir).resolve() / "stage"
-    root.mkdir(0o700)
-    stage = Path(f"{root}{folder}")
-    unpack(module.params["archive"], stage)
-    new = project_folder.digests(stage)
-    secrets = env_texts(stage, folder, names=[*new, *(os.listdir(folder) if folder.is_dir() else ())])
-    try:
-        result = run(module, folder, root, new)
-    except (ValueError, OSError) as error:
-        module.fail_json(msg=env_files.masked(str(error), secrets))
+    # Not in Ansible's folder, which its user could not remove with root's files in it.
+    with tempfile.TemporaryDirectory(prefix="plait-ansible-", dir="/var/tmp") as work:
+        root = Path(work, "stage").resolve()
+        stage = Path(f"{root}{folder}")
+        try:
+            unpack(module.params["archive"], stage)
+            new = project_folder.digests(stage)
+            secrets = env_texts(stage, folder, names=[*new, *(os.listdir(folder) if folder.is_dir() else ())])
+            result = run(module, folder, root, new)
+        except (ValueError, OSError) as error:
+            module.fail_json(msg=str(error))
+        except ProgramError as error:
+            headline, output = error.args
+            lines = env_files.masked(output, secrets).splitlines()[-_LAST_LINES:]
+            module.fail_json(msg="\n".join((headline, *lines)), changed=module.params["deploy"])
     for note in result.pop("notes", ()):
         module.warn(env_files.masked(note, secrets))
     module.exit_json(**result)

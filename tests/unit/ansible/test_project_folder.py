@@ -108,6 +108,14 @@ def test_a_folder_around_data_is_not_replaced(host: Host, new: str) -> None:
         host.deploy({"var": new}, ["var/db"])
 
 
+def test_a_link_on_the_path_to_data_is_neither_replaced_nor_removed(host: Host) -> None:
+    write(host.root, {"disk/db/a": "real"})
+    host.deploy({"var": "->../disk"})
+    with pytest.raises(ValueError, match="var is a folder"):
+        host.deploy({"var": "->elsewhere"}, ["var/db"])
+    assert host.deploy({}, ["var/db"]).removed == []
+
+
 def test_a_mounted_file_is_updated_in_place_until_the_host_changes_it(host: Host) -> None:
     host.deploy({"acme.json": "1"}, ["acme.json"])
     with (host.folder / "acme.json").open() as in_container:

@@ -20,7 +20,7 @@ def _canonical(requirement: str) -> str:
     return re.sub(r"[-_.]+", "-", re.split(r"[<>=!~\[; ]", requirement)[0]).lower()
 
 
-@pytest.mark.parametrize("lock", LOCKS)
+@pytest.mark.parametrize("lock", [*LOCKS, "ansible/requirements.lock"])
 def test_a_lock_names_no_index_and_every_line_has_a_hash(lock: str) -> None:
     text = (ROOT / lock).read_text()
     assert "://" not in text
