@@ -153,7 +153,7 @@ the_shop_is_deployed() {
     pull_shop_images
     printf '%s\r\n' 'DB_PASSWORD="Secret-of-db"' "PAYMENT_URL='http://far.example/large'" >"$laptop/shop/.env"
     keeps "$hosts" play deploy 2 "-e '{plait_seed: []}'"
-    has_said 'init is data, because a service can write to it'
+    has_said "'init' is data, because a service can write to it"
     keeps "$hosts" play deploy 2 "-e '{plait_placement: {db: h1, apy: h2}}'"
     has_said "no valid service 'apy'"
     keeps "$hosts" while_unreachable h2 play deploy 4

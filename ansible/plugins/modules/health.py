@@ -3,24 +3,21 @@
 import time
 from typing import Any
 
-from ansible.module_utils.basic import AnsibleModule
-
 from ..module_utils import host, options_file
 
 
 def described(problem: dict[str, Any]) -> str:
     if not problem["code"]:
         return problem["text"]
-    return "{kind} {name}: {text}: {remedy} [{key}]".format(**problem, key=host.key_of(problem))
+    return "{kind} {name}: {text} [{key}]".format(**problem, key=host.key_of(problem))
 
 
 def main() -> None:
-    module = AnsibleModule(
+    module = host.start(
         {
             "wait_s": {"type": "int", "required": True},
             "earlier": {"type": "list", "elements": "str", "default": []},
-        },
-        supports_check_mode=True,
+        }
     )
     deadline = time.monotonic() + module.params["wait_s"]
     own = ("host", options_file.parsed(host.text_of(host.FOLDER / "cluster.toml")).get("host"))

@@ -35,12 +35,11 @@ def restart_agent(module: AnsibleModule) -> bool:
 
 
 def main() -> None:
-    module = AnsibleModule(
+    module = host.start(
         {
             "options": {"type": "dict", "required": True, "no_log": True},
             "checklist": {"type": "bool", "required": True},
-        },
-        supports_check_mode=True,
+        }
     )
     options = module.params["options"]
     # The journal has got none of the values. Messages and --diff may have those that are no secret.

@@ -1,7 +1,6 @@
 """Runs install.sh: the `installer` that the action has sent with a package, or that of the `url`."""
 
 import re
-from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible.module_utils.urls import fetch_url
@@ -24,14 +23,13 @@ def has_newer(module: AnsibleModule, installed: str) -> bool:
 
 
 def main() -> None:
-    module = AnsibleModule(
+    module = host.start(
         {
             "url": {},
             "installer": {},
             "is_member": {"type": "bool", "required": True},
             "docker": {"type": "bool", "required": True},
-        },
-        supports_check_mode=True,
+        }
     )
     url, installer = module.params["url"], module.params["installer"]
     before = host.installed_version(module)
@@ -39,11 +37,16 @@ def main() -> None:
         module.exit_json()
     if module.check_mode:
         module.exit_json(changed=True)
-    if url:
-        installer = str(Path(module.tmpdir, "install.sh"))
-        Path(installer).write_bytes(download(module, "install.sh"))
-    command = ["sh", installer, *([] if module.params["docker"] else ["--no-docker"])]
-    status, _, errors = module.run_command(command, environ_update={"PLAIT_URL": url or ""})
+    status, _, errors = module.run_command(
+        [
+            "sh",
+            *(["-s", "--"] if url else [installer]),
+            *([] if module.params["docker"] else ["--no-docker"]),
+        ],
+        data=download(module, "install.sh") if url else None,
+        binary_data=True,
+        environ_update={"PLAIT_URL": url or ""},
+    )
     if status:
         module.fail_json(msg="\n".join(errors.splitlines()[-20:]))
     for line in re.findall(r"^install: (?:warning: )?((?<=warning: ).*|to do: .*)", errors, re.M):

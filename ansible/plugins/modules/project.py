@@ -195,13 +195,12 @@ def run(module: AnsibleModule, folder: Path, root: Path, new: Mapping[str, str])
 def main() -> None:
     names = {"type": "list", "elements": "str", "required": True}
     flag = {"type": "bool", "default": False}
-    module = AnsibleModule(
+    module = host.start(
         {
             **{key: {"required": True} for key in ("archive", "path", "name", "command")},
             **dict.fromkeys(("named", "placed", "services"), names),
             **dict.fromkeys(("deploy", "force", "is_stopped"), flag),
-        },
-        supports_check_mode=True,
+        }
     )
     folder = Path(os.path.normpath(os.path.expanduser(module.params["path"])))
     if not folder.is_absolute() or len(folder.parts) < 3:

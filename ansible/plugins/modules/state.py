@@ -34,7 +34,7 @@ def options_in(module: AnsibleModule, name: str) -> dict[str, object]:
 
 
 def main() -> None:
-    module = AnsibleModule({}, supports_check_mode=True)
+    module = host.start({})
     if sys.version_info < (3, 11):  # noqa: UP036
         module.fail_json(msg="this host's Python is too old: use Debian 12 or 13, or Ubuntu 24.04 or 26.04")
     is_member, is_manager = ((host.FOLDER / name).exists() for name in ("cluster.toml", "pki/ca.key"))

@@ -107,7 +107,7 @@ def data_to_leave_out(
         has_files = not path.is_dir() or any(other.startswith(f"{name}/") for other in files)
         if not exists and has_files:
             raise ValueError(
-                f"{name} is data, because a service can write to it, and this host lacks it: add it to "
+                f"{name!r} is data, because a service can write to it, and this host lacks it: add it to "
                 "plait_seed to begin with your copy, or to plait_exclude to begin without; or mount it :ro"
             )
     return left_out

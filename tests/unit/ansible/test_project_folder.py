@@ -177,7 +177,7 @@ def test_a_host_gets_the_laptop_s_data_only_by_a_declaration(tmp_path: Path, nam
     files = laptop.project_files(project(tmp_path))
     assert laptop.data_to_leave_out(files, {name: True, "nginx.conf": False, "logs": False}, [name]) == [name]
     assert laptop.data_to_leave_out(files, {name: False}, [f"./{name}"]) == []
-    with pytest.raises(ValueError, match=f"{name} is data"):
+    with pytest.raises(ValueError, match=f"'{name}' is data"):
         laptop.data_to_leave_out(files, {name: False}, [])
 
 
