@@ -4,7 +4,6 @@ import re
 
 from ..module_utils import host
 
-
 _WITH_TOKEN = (
     f"import runpy, sys; sys.argv.append(input()); runpy.run_path({host.PLAIT!r}, run_name='__main__')"
 )
