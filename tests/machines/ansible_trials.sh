@@ -243,6 +243,8 @@ three_hosts_become_managers() {
     keeps "$hosts" while_unreachable h4 play install 4
     has_said 'the cluster would have 2 managers, so h2 stays as it is'
     under_requests play install 0
+    # Each agent restarts once when its timer learns of the new managers, which would look like a later playbook's change.
+    on_each "$hosts" 'systemctl start plait-renew'
     on h1 <<<'plait cluster status | grep -c "manager *alive" | grep -x 3; plait cluster token --withdraw | grep "^0 tokens"'
     changes_nothing install
 }
