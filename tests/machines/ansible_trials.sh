@@ -206,7 +206,7 @@ a_running_project_keeps_its_data() {
     printf '%s\n' 'plait_project_path: /home/admin/my notes' 'plait_exclude: [/the data]' >>"$laptop/notes.yml"
     play deploy 0 '-e @notes.yml'
     changes_nothing deploy '-e @notes.yml'
-    on h1 <<<"docker exec mynotes-app-1 sh -c 'echo \$KEY' | grep -xF 'Secret with \"quotes\"'; cat '/home/admin/my notes/old pages/a page'"
+    on h1 <<<"docker exec mynotes-app-1 sh -c 'echo \$KEY' | grep -x 'S.cret with \"quotes\"'; cat '/home/admin/my notes/old pages/a page'"
     eventually h2 'docker exec mynotes-viewer-1 busybox timeout 3 wget -qO- http://app/data/note | grep real'
     rm -r "$notes/old pages"
     keeps h2 play deploy 0 "-e @notes.yml -e '{plait_exclude: []}' --limit h1"
@@ -287,6 +287,7 @@ no_secret_was_shown_or_left() {
     ! grep -E "$token_form|Secret" "$place/outputs" | cut -c -300 | grep . || fail "Ansible has shown a secret"
     ! grep -rlE "$token_form" "$laptop" || fail "the laptop has a token"
     on_each 'h2 h4' 'grep -m 1 "cluster join" /run/commands'
-    on_each "$hosts" "[ -z \"\$(grep -rlsE '$token_form' /run/commands /etc /home /root /tmp /var/tmp /var/log /var/lib/plait)\" ]
-        [ -z \"\$(journalctl | grep -E '$token_form|Secret')\" ]"
+    # The journal has this command, too.
+    on_each "$hosts" "! { grep -rlsE '$token_form' /run/commands /etc /home /root /tmp /var/tmp /var/log /var/lib/plait || true
+        journalctl | grep -E '$token_form|S[e]cret'; } | grep ."
 }
