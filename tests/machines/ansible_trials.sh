@@ -265,7 +265,8 @@ the_upgrade_stops_at_a_broken_host() {
     sed -i -E '/^    h[12]:/s/}$/, plait_upgrade_last: true}/' "$laptop/inventory.yml"
     keeps 'h1 h2' play upgrade 2 '-e plait_package=broken -e plait_wait_s=10'
     has_said "this host's agent does not run"
-    keeps "$hosts" play upgrade 2 '-e plait_package=broken'
+    keeps 'h1 h2' play upgrade 2 '-e plait_package=broken' # systemd keeps restarting h4's agent.
+    has_changed ''
     on h4 <<<'apt-get install --allow-downgrades plait=$(apt-cache madison plait | cut -d "|" -f 2 | xargs); plait status --wait 120'
 }
 
