@@ -202,12 +202,23 @@ def main() -> None:
     # Modules and views have few cycles, and imports or bulk work would have them searched again and again.
     gc.set_threshold(5000)
     interrupts.listen()
+    _find_system_programs()
     _report_membership(sys.argv[1:])
     code = run(sys.argv[1:])
     _report_certificates(sys.argv[1:], code)
     # Otherwise the interpreter visits each object several times before it ends: a sixth of a listing's time.
     gc.freeze()
     sys.exit(code)
+
+
+def _find_system_programs() -> None:
+    """Add the folders that cron, plain `su` and some settings of sudo leave out of root's PATH.
+
+    Without them, a firewall's program would seem not to be installed.
+    """
+    folders = (os.environ.get("PATH") or os.defpath).split(os.pathsep)
+    missing = [folder for folder in ("/usr/local/sbin", "/usr/sbin", "/sbin") if folder not in folders]
+    os.environ["PATH"] = os.pathsep.join([*folders, *missing])
 
 
 def _report_membership(args: Sequence[str]) -> None:
