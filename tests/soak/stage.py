@@ -21,7 +21,7 @@ HOSTS, MEMBERS = 5, 3
 
 
 class Stage:
-    """A lab whose agents have a cluster's options, but for `reach` if that is given, and each a wall clock of its own."""
+    """A lab whose agents have a cluster's options but for a given `reach`, and each its own wall clock."""
 
     def __init__(self, lab: Lab, reach: str, choose: random.Random) -> None:
         self.lab = lab

@@ -113,6 +113,28 @@ def test_a_refused_connection_is_not_examined_at_each_tick(router: Router, monke
     assert router.map("streams").is_empty
 
 
+def test_a_half_closed_connection_is_examined_at_each_tick_only_for_a_while(
+    router: Router, monkeypatch
+) -> None:
+    router.open_fast().client.shutdown(socket.SHUT_WR)
+    monkeypatch.setattr(Connection, "is_over", lambda *_: False)
+    for key, stream in router.programs.connections.streams().items():  # The server keeps sending.
+        router.map("streams").put(key, STREAM.pack(*stream._replace(left_ns=2**62)))
+    assert [router.sweep(after_s) for after_s in (0, 1, 2, 11, 12, 13, 22)] == [1, 1, 1, 1, 0, 0, 1]
+
+
+def test_a_busy_connection_whose_ways_were_evicted_is_not_taken_for_slow(router: Router, monkeypatch) -> None:
+    pair = router.open_fast()
+    monkeypatch.setattr(Connection, "is_over", lambda *_: False)
+    pair.chat(1000)
+    router.sweep(after_s=11)
+    for key in router.map("ways").all_keys():
+        router.map("ways").remove(key)
+    pair.chat(300)
+    router.sweep(after_s=22)
+    assert pair.tracked[0] > max(ESTABLISHED_S)
+
+
 def test_all_streams_are_read_in_batches(router: Router) -> None:
     written = {number.to_bytes(44): number.to_bytes(STREAM.size) for number in range(1000)}
     streams = router.map("streams")

@@ -36,6 +36,7 @@ _COUNTERS = """table inet host {
     chain input { type filter hook input priority 0; udp dport 4789 counter name received; }
 }"""
 _QUIET = "table ip6 quiet { chain output { type filter hook output priority 0; meta l4proto icmpv6 drop; }; }"
+LEASE_NS = 3600 * 10**9
 in_both_versions = pytest.mark.parametrize("version", [4, 6])
 
 
@@ -135,8 +136,9 @@ def chat_in_stack(pair: Pair, size: int = 20) -> tuple[bool, bool]:
 
 
 @pytest.fixture
-async def hosts(bare_router: Router) -> AsyncIterator[Hosts]:
+async def hosts(bare_router: Router, monkeypatch) -> AsyncIterator[Hosts]:
     """The agent's threads are made here, and so share the test's namespace."""
+    monkeypatch.setattr(tunnels, "LEASE_NS", LEASE_NS)
     with ExitStack() as stack:
         # The programs have a state for each processor.
         stack.callback(os.sched_setaffinity, 0, processors := os.sched_getaffinity(0))
@@ -155,7 +157,10 @@ async def test_the_firewall_sees_only_the_start_of_a_connection(hosts: Hosts, ve
 
 
 @in_both_versions
-async def test_a_packet_gets_the_header_that_the_kernel_would_give_it(hosts: Hosts, version: int) -> None:
+@pytest.mark.parametrize("ecn", [0, 1])
+async def test_a_packet_gets_the_header_that_the_kernel_would_give_it(
+    hosts: Hosts, version: int, ecn: int
+) -> None:
     def header() -> bytes:
         hosts.sent.clear()
         pair.chat(1, 500)
@@ -165,6 +170,7 @@ async def test_a_packet_gets_the_header_that_the_kernel_would_give_it(hosts: Hos
         return packet[:4] + packet[8:10] + packet[12:20] + packet[22:50]
 
     hosts.route_to("10.9.0.2", "tos 0x20")
+    sh(f"echo {ecn} >/proc/sys/net/ipv4/tcp_ecn")
     pair = hosts.connect(version)
     by_shortcut = header()
     hosts.shortcut.use_mesh(None)
@@ -179,6 +185,15 @@ async def test_a_withdrawn_mesh_closes_the_shortcut_at_once(hosts: Hosts) -> Non
     assert chat_in_stack(pair) == (True, True)
     await hosts.open_shortcut()
     assert chat_in_stack(pair) == (False, False)
+
+
+async def test_the_shortcut_closes_unless_an_agent_renews_it(hosts: Hosts, monkeypatch) -> None:
+    pair = hosts.connect()
+    for lease_ns, passes_stack in ((-(10**9), True), (LEASE_NS, False)):
+        monkeypatch.setattr(tunnels, "LEASE_NS", lease_ns)
+        await hosts.shortcut.follow(VXLAN)
+        pair.chat(1)
+        assert chat_in_stack(pair) == (passes_stack, passes_stack)
 
 
 async def test_a_mesh_that_is_withdrawn_while_the_devices_get_the_programs_stays_closed(
@@ -209,9 +224,9 @@ async def test_a_packet_that_is_too_large_for_the_mesh_passes_the_stack(hosts: H
 
 
 @in_both_versions
-async def test_packets_with_ecn_pass_the_stack(hosts: Hosts, version: int) -> None:
+async def test_packets_with_ecn_arrive_by_the_stack(hosts: Hosts, version: int) -> None:
     sh("echo 1 >/proc/sys/net/ipv4/tcp_ecn")
-    assert chat_in_stack(hosts.connect(version)) == (True, True)
+    assert chat_in_stack(hosts.connect(version)) == (False, True)
 
 
 @in_both_versions

@@ -124,7 +124,7 @@ class Mesh(UnderlayPart):
         self._has_path = asyncio.Event()
         self._offered: MeshEntry | None = None
         self._device_key = ""
-        self._is_unsaved = self._lacks_policy = False
+        self._is_unsaved = self._lacks_policy = self._is_guarded = False
         self.questions = Questions()
         self.contacts = Contacts(
             self,
@@ -233,9 +233,9 @@ class Mesh(UnderlayPart):
             self._driver.appear_again()
 
     def _offer_entry(self) -> None:
-        """Offer the device to the fast path, unless a detour's routes or confinement's rules apply."""
+        """Offer the guarded device to the fast path, unless a detour or a confinement applies."""
         path, entry = self._path, None
-        is_plain = self.detours.is_closed and not self._engine.view.count(Confinement)
+        is_plain = self._is_guarded and self.detours.is_closed and not self._engine.view.count(Confinement)
         if path is not None and not path.is_userspace and self.kind == wireguard.KERNEL and is_plain:
             entry = MeshEntry(path.device, path.address, path.network)
         if entry != self._offered:
@@ -258,8 +258,10 @@ class Mesh(UnderlayPart):
                 self._filter.report(await to_its_end(self._guards.refused) if self.confined else {})
                 await to_its_end(partial(self._guards.ensure_table, self._filter.rules(self._path)))
                 await self._ensure_policy(self._guards)
+                self._is_guarded = True
             except BaseException:
-                self._filtered_at = -inf
+                self._filtered_at, self._is_guarded = -inf, False
+                self._offer_entry()
                 raise
 
     async def _ensure_policy(self, guards: MeshGuards) -> None:

@@ -249,7 +249,7 @@ class Ruleset:
         # Every forwarded packet meets the rules up to the first `accept`, so they are few.
         yield "tcp flags & syn == syn jump mss"
         for version in self.guard.versions:
-            yield f'iifname != "{DEVICE}" oifname != "{DEVICE}" meta nfproto ipv{version} jump unrelated'
+            yield f'meta nfproto ipv{version} iifname != "{DEVICE}" oifname != "{DEVICE}" jump unrelated'
         yield "ct state established,related accept"
         # Only the host may have the addresses of the link. The kernel checks that for IPv4 alone.
         yield f'{_OUT} iifname != "{DEVICE}" ip6 saddr {_set((SUBNETS[6], PROXY[6]))} drop'

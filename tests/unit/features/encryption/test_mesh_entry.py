@@ -39,6 +39,7 @@ def mesh(cache: Cache, monkeypatch) -> Mesh:
     mesh = Mesh.__new__(Mesh)
     mesh._engine, mesh._driver = SimpleNamespace(view=View("h1")), SimpleNamespace(parts=Parts(cache))
     mesh._path, mesh._offered, mesh.kind = PATH, None, wireguard.KERNEL
+    mesh._is_guarded = True
     mesh.detours = Detours(Questions(), asyncio.Lock(), mesh._offer_entry)
     return mesh
 
@@ -76,4 +77,15 @@ async def test_the_device_is_withdrawn_while_a_host_is_confined(mesh: Mesh, cach
 async def test_wireguard_in_userspace_is_not_offered(mesh: Mesh, cache: Cache) -> None:
     mesh.kind = wireguard.USERSPACE
     await take_round(mesh)
+    assert cache.mesh is None
+
+
+async def test_the_device_is_withdrawn_when_its_guards_can_t_be_written(mesh: Mesh, cache: Cache) -> None:
+    def fail() -> None:
+        raise OSError("refused")
+
+    await take_round(mesh)
+    mesh._guards, mesh._filtered_at = SimpleNamespace(ensure_route=fail), float("-inf")
+    with pytest.raises(OSError, match="refused"):
+        await mesh._guard()
     assert cache.mesh is None

@@ -5,13 +5,14 @@
 //
 // A redirect to a device's ingress drops the tunnel's key, so the header comes off only at the VXLAN device.
 //
-// Rule 1: only TCP packets without SYN and ECN take the shortcut, and only single ones arrive by it. No program can remove
-//         the tunnel from the kernel's description of a merged packet.
+// Rule 1: only TCP packets without SYN take the shortcut, and only single ones without ECN arrive by it. No program can
+//         remove the tunnel from the kernel's description of a merged packet.
 // Rule 2: a packet goes only to a device in the map `devices`, from which the kernel removes a device that it deletes.
 //         So no other device can inherit WireGuard's index, and get a plain packet.
 // Rule 3: both paths keep one order, and end in the same queue. The IP stack gets its packets only after `divert` has seen
 //         a whole batch, so the rest of a batch follows the first of them.
 // Rule 4: `divert` stands aside if its packets no longer reach `unwrap`.
+// Rule 5: the shortcut closes unless the agent renews it, because an earlier version may follow a killed agent.
 #include <linux/bpf.h>
 #include <linux/errno.h>
 #include <linux/if_ether.h>
@@ -25,7 +26,8 @@
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
 
-#define ECN 0x03
+#define ECN 0x03 /* both bits: congestion */
+#define ECT_0 0x02
 #define FRAGMENT bpf_htons(0x3fff)
 #define DONT_FRAGMENT bpf_htons(0x4000)
 #define HAS_VNI bpf_htonl(1 << 27)
@@ -45,7 +47,7 @@ struct outer {
 #define ADDED (sizeof(struct outer) - ETH_HLEN)
 
 /* In the host's byte order: this host's address and the mask of the mesh, and VXLAN's UDP port. */
-struct settings { __u32 address, mask, port; };
+struct settings { __u64 until_ns; __u32 address, mask, port, rest; };
 
 #define MAP(name, kind, v, n) \
     struct { __uint(type, kind); __uint(key_size, 4); __uint(value_size, sizeof(v)); __uint(max_entries, n); } name SEC(".maps")
@@ -66,12 +68,12 @@ static __always_inline __u32 plain_tcp_headers(struct __sk_buff *skb, struct eth
     if (skb->vlan_present || (void *)(ip6 + 1) > end) return 0; /* IPv4 with TCP is as long */
     if (eth->h_proto == bpf_htons(ETH_P_IP)) {
         struct tcphdr *tcp = (void *)(ip + 1);
-        if (ip->ihl != 5 || ip->protocol != IPPROTO_TCP || ip->tos & ECN || ip->frag_off & FRAGMENT || tcp->syn) return 0;
+        if (ip->ihl != 5 || ip->protocol != IPPROTO_TCP || ip->frag_off & FRAGMENT || tcp->syn) return 0;
         return ETH_HLEN + sizeof *ip + tcp->doff * 4;
     }
     struct tcphdr *tcp = (void *)(ip6 + 1);
     if (eth->h_proto != bpf_htons(ETH_P_IPV6) || (void *)(tcp + 1) > end) return 0;
-    if (ip6->nexthdr != IPPROTO_TCP || ip6->flow_lbl[0] >> 4 & ECN || tcp->syn) return 0;
+    if (ip6->nexthdr != IPPROTO_TCP || tcp->syn) return 0;
     return ETH_HLEN + sizeof *ip6 + tcp->doff * 4;
 }
 
@@ -80,18 +82,21 @@ SEC("tc") int wrap(struct __sk_buff *skb) {
     struct ethhdr *eth = (void *)(long)skb->data;
     __u32 headers = plain_tcp_headers(skb, eth);
     if (!headers) return TC_ACT_UNSPEC;
+    __u8 *ip = (void *)(eth + 1), ecn = (eth->h_proto == bpf_htons(ETH_P_IP) ? ip[1] : ip[1] >> 4) & ECN;
     struct outer o __attribute__((aligned(8))) = {.flags = HAS_VNI, .inner = *eth};
     struct settings *s = entry(&settings, 0);
     __u32 *wireguard = entry(&devices, WIREGUARD), mtu = 0;
     struct bpf_tunnel_key key = {};
-    if (!s || !wireguard || bpf_skb_get_tunnel_key(skb, &key, sizeof key, 0)) return TC_ACT_UNSPEC;
+    if (!s || !wireguard || bpf_ktime_get_coarse_ns() > s->until_ns) return TC_ACT_UNSPEC;
+    if (bpf_skb_get_tunnel_key(skb, &key, sizeof key, 0)) return TC_ACT_UNSPEC;
     __u32 source = key.remote_ipv4, destination = key.local_ipv4; /* the key names them as the receiver would */
     if ((source && source != s->address) || (destination ^ s->address) & s->mask || destination == s->address)
         return TC_ACT_UNSPEC;
     bpf_check_mtu(skb, *wireguard, &mtu, 0, 0); /* it lets all large packets pass, but tells the MTU */
     if ((skb->gso_size ? headers + skb->gso_size : skb->len) + ADDED > mtu) return TC_ACT_UNSPEC;
 
-    o.ip = (struct iphdr){.version = 4, .ihl = 5, .tos = key.tunnel_tos, .tot_len = bpf_htons(skb->len + ADDED),
+    __u8 tos = (key.tunnel_tos & ~ECN) | (ecn == ECN ? ECT_0 : ecn); /* as INET_ECN_encapsulate */
+    o.ip = (struct iphdr){.version = 4, .ihl = 5, .tos = tos, .tot_len = bpf_htons(skb->len + ADDED),
                           .frag_off = DONT_FRAGMENT, .ttl = key.tunnel_ttl, .protocol = IPPROTO_UDP,
                           .saddr = bpf_htonl(s->address), .daddr = bpf_htonl(destination)};
     __u32 sum = bpf_csum_diff(0, 0, (void *)&o, sizeof o.ip, 0);
@@ -127,7 +132,7 @@ SEC("tc") int divert(struct __sk_buff *skb) {
     }
     __u64 now = bpf_ktime_get_coarse_ns();
     if (!*since_ns) *since_ns = now;
-    if (now - *since_ns > LONGEST_WAIT_NS) return TC_ACT_UNSPEC; /* rule 4 */
+    if (now - *since_ns > LONGEST_WAIT_NS || now > s->until_ns) return TC_ACT_UNSPEC; /* rules 4 and 5 */
 
     struct ethhdr inner = o->inner; /* from it the kernel takes the protocol that the packet has after `unwrap` */
     if (bpf_skb_change_head(skb, ETH_HLEN, 0)) return TC_ACT_UNSPEC;

@@ -81,10 +81,12 @@ class Reviews:
             if own_zones:
                 self._admissions_left -= 1
                 self._connections.admit(connection, own_zones, shared_zones)
-        if is_period_over:
+        # An ended connection is examined at each tick for one period. It may be half closed for days.
+        is_ending = connection.has_ended and (has_changed or (last.is_ending and not is_period_over))
+        if is_period_over or (is_ending and has_changed):
             last = last._replace(since_ns=now_ns, packets=last.packets if packets is None else packets)
         for key, stream in connection.streams.items():
-            self._last[key] = last._replace(state=_state(stream), is_ending=connection.has_ended)
+            self._last[key] = last._replace(state=_state(stream), is_ending=is_ending)
 
 
 def _state(stream: Stream) -> tuple[int, int, bool]:
@@ -95,4 +97,5 @@ def _is_slow(connection: Connection, packets: int | None, last: _Review, now_ns:
     """An admitted connection without valid ways stays, because handing it back would drop packets."""
     if packets is None:
         return not connection.admissions
-    return (packets - last.packets) * 10**9 < LEAST_PACKETS_PER_S * (now_ns - last.since_ns)
+    recent = packets - last.packets if packets >= last.packets else packets  # A new way counts from 0.
+    return recent * 10**9 < LEAST_PACKETS_PER_S * (now_ns - last.since_ns)

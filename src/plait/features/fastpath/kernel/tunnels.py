@@ -5,6 +5,7 @@ Rule 2: if the kernel refuses anything, packets pass the host's IP stack, and `r
 """
 
 import socket
+import time
 from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
@@ -25,7 +26,10 @@ DIVERT, UNWRAP = (Direction.INGRESS, PRIORITY - 4), (Direction.INGRESS, PRIORITY
 WRAP = Direction.EGRESS, PRIORITY + 1
 """The places on a device, so that the cache's programs see bare frames. They are the same in all versions."""
 
-_NUMBER, _SETTINGS = Struct("=I"), Struct("=III")
+LEASE_NS = 10 * 10**9
+"""The shortcut stays open for so long after a call of `follow`."""
+
+_NUMBER, _SETTINGS = Struct("=I"), Struct("=QIII4x")
 _WIREGUARD, _VXLAN = _NUMBER.pack(0), _NUMBER.pack(1)
 
 
@@ -54,9 +58,13 @@ class TunnelShortcut:
             self._followed = None
 
     async def follow(self, vxlan: tuple[str, int] | None) -> None:
-        """Open the shortcut for this VXLAN device and its UDP port, unless that is done."""
+        """Open the shortcut for this VXLAN device and its UDP port, or renew its lease."""
         mesh = self._mesh
-        if mesh is None or vxlan is None or self._followed == (mesh.device, vxlan[0]):
+        if mesh is None or vxlan is None:
+            return
+        if self._followed == (mesh.device, vxlan[0]):
+            if self._object is not None:
+                _renew(self._object, mesh, vxlan[1])
             return
         self.use_mesh(mesh)
         self._followed = devices = mesh.device, vxlan[0]
@@ -90,9 +98,13 @@ class TunnelShortcut:
         return loaded
 
 
-def _open(loaded: BpfObject, mesh: MeshEntry, vxlan: str, port: int) -> None:
-    settings = int(IPv4Address(mesh.address)), int(mesh.network.netmask), port
+def _renew(loaded: BpfObject, mesh: MeshEntry, port: int) -> None:
+    settings = time.monotonic_ns() + LEASE_NS, int(IPv4Address(mesh.address)), int(mesh.network.netmask), port
     loaded.map("settings").put(bytes(4), _SETTINGS.pack(*settings))
+
+
+def _open(loaded: BpfObject, mesh: MeshEntry, vxlan: str, port: int) -> None:
+    _renew(loaded, mesh, port)
     for key, device in ((_VXLAN, vxlan), (_WIREGUARD, mesh.device)):
         loaded.map("devices").put(key, _NUMBER.pack(socket.if_nametoindex(device)))
 
