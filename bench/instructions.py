@@ -8,7 +8,7 @@ daemons, the wire, the client and the server. The rest has its own row. A ratio 
 by each of Plait's runs, so above 1 Plait is cheaper.
 
 A run lasts 2 s, after a warm-up. A small program sends requests of 64 bytes on one connection (1,000 a
-second), opens connections with one request each (200), or downloads (125 MB). Through WireGuard it sends
+second), opens connections with one request each (200), or downloads (50 MB). Through WireGuard it sends
 fewer. Each daemon is counted with its cheapest run, at rest as under load. So work that recurs at least every
 2 s is included, and rarer work, which would swamp a count, is not.
 
@@ -49,7 +49,7 @@ BRIDGE, WIREGUARD, OVERLAY = "Docker's bridge", "plain WireGuard", "Docker's ove
 
 REQUEST = Exchanges("a request", 1000)
 CONNECTION = Exchanges("a connection", 200, connections=0)
-DOWNLOAD = Exchanges("a MB of a download", 125, answer_bytes=1_000_000)
+DOWNLOAD = Exchanges("a MB of a download", 50, answer_bytes=1_000_000)
 PLAIN = REQUEST, CONNECTION, DOWNLOAD
 ENCRYPTED = REQUEST._replace(per_s=600), CONNECTION._replace(per_s=100), DOWNLOAD._replace(per_s=5)
 SLOW_POOL = Exchanges("a request of a slow pool", 100, connections=100, seconds=10)

@@ -229,6 +229,10 @@ async def test_packets_with_ecn_arrive_by_the_stack(hosts: Hosts, version: int) 
     assert chat_in_stack(hosts.connect(version)) == (False, True)
 
 
+async def test_a_large_packet_arrives_by_the_stack(hosts: Hosts) -> None:
+    assert chat_in_stack(hosts.connect(), 1200) == (False, True)
+
+
 @in_both_versions
 async def test_a_stream_arrives_whole_from_one_source_port(hosts: Hosts, version: int) -> None:
     pair, sent = hosts.connect(version), os.urandom(10**6)

@@ -5,8 +5,8 @@
 //
 // A redirect to a device's ingress drops the tunnel's key, so the header comes off only at the VXLAN device.
 //
-// Rule 1: only TCP packets without SYN take the shortcut, and only single ones without ECN arrive by it. No program can
-//         remove the tunnel from the kernel's description of a merged packet.
+// Rule 1: only TCP packets without SYN take the shortcut, and only small ones without ECN arrive by it. No program can
+//         unwrap a merged packet, and a stream's full segments are merged less often if they are diverted.
 // Rule 2: a packet goes only to a device in the map `devices`, from which the kernel removes a device that it deletes.
 //         So no other device can inherit WireGuard's index, and get a plain packet.
 // Rule 3: both paths keep one order, and end in the same queue. The IP stack gets its packets only after `divert` has seen
@@ -33,6 +33,7 @@
 #define HAS_VNI bpf_htonl(1 << 27)
 #define LONGEST_WAIT_NS 20000000 /* two ticks of the slowest clock */
 #define DYNAMIC_PORTS 0xc000
+#define SMALL_BYTES 1200
 #define LONG_AGO 1
 #define WRAPPING (BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP \
     | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN) | BPF_F_ADJ_ROOM_ENCAP_L2_ETH)
@@ -114,7 +115,7 @@ SEC("tc") int wrap(struct __sk_buff *skb) {
 
 /* WireGuard has authenticated the packet and its source, and has checked its length. */
 static __always_inline int may_divert(struct __sk_buff *skb, struct outer *o, struct settings *s) {
-    return !skb->gso_size && plain_tcp_headers(skb, &o->inner) && skb->protocol == bpf_htons(ETH_P_IP)
+    return !skb->gso_size && skb->len < SMALL_BYTES && plain_tcp_headers(skb, &o->inner) && skb->protocol == bpf_htons(ETH_P_IP)
         && o->ip.ihl == 5 && o->ip.protocol == IPPROTO_UDP && !(o->ip.tos & ECN) && !(o->ip.frag_off & FRAGMENT)
         && o->ip.daddr == bpf_htonl(s->address) && o->udp.dest == bpf_htons(s->port)
         && bpf_ntohs(o->udp.len) + sizeof o->ip == skb->len && o->flags == HAS_VNI && !(o->vni & bpf_htonl(0xff));
