@@ -1,4 +1,4 @@
-"""The README's table of figures and its chart, both from bench/figures.md. `make docs` runs this."""
+"""The README's table of figures and the benchmarks' chart, both from bench/figures.md. `make docs` runs this."""
 
 import re
 from pathlib import Path
@@ -18,28 +18,26 @@ class Row(NamedTuple):
     is_time: bool = False
 
 
-_BRIDGE, _WORK = "Docker's bridge", "work per instruction against the bridge: "
+_BRIDGE, _COUNTED = "Docker's bridge", "instructions"
 ROWS = (
-    Row("DNS lookup of a service", _BRIDGE, "bridge-dns", "DNS, a service, ratio", is_time=True),
-    Row(
-        "Swarm traffic, by instructions",
-        "Docker's overlay",
-        "instructions-docker",
-        ".*against Docker's overlay",
-    ),
-    Row("PostgreSQL connections", "a Linux bridge", "sustained-counts", _WORK + "pgbench.*"),
-    Row("Swarm traffic, by CPU time", "Docker's overlay", "swarm-kernel", "requests by .*ratio"),
-    Row("Downloads and uploads", _BRIDGE, "host-uplink", "one stream.*to Docker's bridge"),
-    Row("Starting one container", _BRIDGE, "bridge-run-compose", "docker run, ratio", is_time=True),
-    Row("Encrypted traffic between hosts", "plain WireGuard", "instructions", ".*against plain WireGuard"),
-    Row("HTTPS requests through the proxy", "Caddy on a Linux bridge", "sustained-counts", _WORK + "HTTPS.*"),
-    Row(
-        "Short connections, filtered or balanced",
-        "a Linux bridge",
-        "sustained-counts",
-        _WORK + "(?:short connections|bare connections within a host,).*",
-    ),
+    Row("A visitor's whole request", "bridges over WireGuard", _COUNTED, "visitor: the shop.*, against .*"),
     Row("Starting 20 Compose services", _BRIDGE, "bridge-run-compose", "compose up, ratio", is_time=True),
+    Row("Starting one container", _BRIDGE, "bridge-run-compose", "docker run, ratio", is_time=True),
+    Row("DNS lookup of a service", _BRIDGE, "bridge-dns", "DNS, a service, ratio", is_time=True),
+    Row("Published ports and egress", _BRIDGE, _COUNTED, "(?:published port|egress): .*, against .*"),
+    Row("Traffic within a host", _BRIDGE, _COUNTED, "within a host: .*, against .*"),
+    Row("The same, filtered and balanced", _BRIDGE, _COUNTED, f"within a host with .*, against {_BRIDGE}"),
+    Row(
+        "Encrypted traffic between hosts",
+        "plain WireGuard",
+        _COUNTED,
+        "encrypted between hosts: .*, against .*",
+    ),
+    Row(
+        "Bare HTTPS requests, POST and GET", "Caddy on Docker's bridge", _COUNTED, "visitor: a .*, against .*"
+    ),
+    Row("Unencrypted traffic to a swarm's service", "Docker's overlay", _COUNTED, "swarm: .*, against .*"),
+    Row("The same, by CPU time", "Docker's overlay", "swarm-kernel", "requests by .*ratio"),
 )
 
 _HEAD = "| task | compared with | Plait's speed | measured with |\n|---|---|---|---|\n"
