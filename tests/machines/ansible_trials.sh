@@ -12,6 +12,7 @@ all_trials() {
     the_shop_is_deployed
     a_new_version_loses_no_request
     a_running_project_keeps_its_data
+    a_crash_stops_a_deployment_without_a_script
     a_third_host_joins_after_a_failure
     three_hosts_become_managers
     the_upgrade_stops_at_a_broken_host
@@ -87,6 +88,8 @@ a_refused_installation_changes_nothing() {
     has_changed 'h1 h2'
     keeps "$hosts" play install 2 '-e plait_package=nowhere'
     has_said 'nowhere, which is or has no plait_*_'
+    play install 2 '-e plait_manger=true'
+    has_said 'did you mean plait_manager?'
     keeps "$hosts" play install 2 '-e plait_manager=true'
     has_said 'the cluster would have 2 managers'
     keeps "$hosts" while_unreachable h2 play install 4
@@ -201,20 +204,63 @@ a_running_project_keeps_its_data() {
     printf '%s\r\n' '# a comment' 'KEY="Secret with \"quotes\""' >"$laptop/production.env"
     printf '%s\n' 'plait_project: my notes' 'plait_env_file: production.env' 'plait_placement: {app: h1, viewer: h2}' >"$laptop/notes.yml"
     on h1 <<<'cd "/home/admin/my notes"; docker compose up -d'
-    keeps "$hosts" play deploy 2 '-e @notes.yml'
-    has_said 'mynotes runs from /home/admin/my notes, not from /srv/mynotes'
+    keeps "$hosts" play deploy 2 '-e @notes.yml -e plait_project_path=/opt/other'
+    has_said 'mynotes runs from /home/admin/my notes, not from /opt/other'
     printf '%s\n' 'plait_project_path: /home/admin/my notes' 'plait_exclude: [/the data]' >>"$laptop/notes.yml"
+    echo KEY=only-here >"$there/.env"
+    keeps "$hosts" play deploy 2 '-e @notes.yml'
+    has_said 'my notes/.env differs from yours'
+    rm "$there/.env"
     play deploy 0 '-e @notes.yml'
     changes_nothing deploy '-e @notes.yml'
     on h1 <<<"docker exec mynotes-app-1 sh -c 'echo \$KEY' | grep -x 'S.cret with \"quotes\"'; cat '/home/admin/my notes/old pages/a page'"
     eventually h2 'docker exec mynotes-viewer-1 busybox timeout 3 wget -qO- http://app/data/note | grep real'
     rm -r "$notes/old pages"
-    keeps h2 play deploy 0 "-e @notes.yml -e '{plait_exclude: []}' --limit h1"
+    keeps h2 while_unreachable h2 play deploy 0 "-e @notes.yml -e '{plait_exclude: []}' --limit '!h2'"
     [ ! -e "$there/old pages" ] || fail "a removed folder has stayed"
     [ "$(cd "$there/the data" && grep -r .)" = note:real ] || fail "the data has changed"
     printf '%s\n' 'KEY="Secret without its end' >"$laptop/production.env"
     keeps "$hosts" play deploy 2 '-e @notes.yml'
     has_said 'Compose refuses the project'
+}
+
+a_crash_stops_a_deployment_without_a_script() {
+    say "a project has a job, a link, an encrypted env file, and a server that crashes"
+    local blog=$laptop/blog arguments='-e @blog.yml --vault-password-file password'
+    mkdir "$blog"
+    echo 'services:
+  job: {image: nginx, entrypoint: [sh, -c, "exit 0"]}
+  app:
+    image: nginx
+    stop_signal: SIGKILL
+    restart: unless-stopped
+    entrypoint: [sh, /start]
+    environment: {KEY: $KEY}
+    volumes: ["./start:/start:ro"]' >"$blog/compose.yaml"
+    echo 'echo "it ends with $KEY"; exit 3' >"$laptop/start"
+    ln -s ../start "$blog/start"
+    echo KEY=Secret-of-blog | tee "$blog/live" >"$blog/staging.env"
+    echo trial >"$laptop/password"
+    on_laptop 'ansible-vault encrypt --vault-password-file password blog/live && chmod 644 blog/live'
+    printf '%s\n' 'plait_project: blog' 'plait_env_file: blog/live' 'plait_placement: {job: h1, app: [h1, h2]}' >"$laptop/blog.yml"
+    play deploy 2 '-e @blog.yml'
+    has_said 'add --ask-vault-pass'
+    keeps "$hosts" play deploy 2 "$arguments"
+    has_said "would lack its target '/srv/start'"
+    mv "$laptop/start" "$blog/start"
+    keeps h2 play deploy 2 "$arguments"
+    has_said 'it ends with ********'
+    has_said 'container blog-app-1 keeps restarting'
+    sed -i /restart:/d "$blog/compose.yaml"
+    play deploy 2 "$arguments"
+    keeps h2 play deploy 2 "$arguments"
+    has_said 'container blog-app-1 has exited with status 3'
+    echo 'while sleep 60; do :; done' >"$blog/start"
+    sed -i 's/^    stop_signal.*/&\n    restart: unless-stopped/' "$blog/compose.yaml"
+    play deploy 0 "$arguments"
+    on_each 'h1 h2' 'cd /srv/blog; docker exec blog-app-1 sh -c "echo \$KEY" | grep -qx "S.cret-of-blog"
+        [ "$(stat -c %a .env live staging.env | xargs)" = "600 600 600" ]'
+    changes_nothing deploy "$arguments"
 }
 
 publish_release() ( # $1: a package
@@ -281,6 +327,10 @@ the_upgrade_loses_no_request() {
     on_each "$hosts" 'dpkg-query -W plait | grep "\.1$"'
     [ "$(on_each 'h1 h2' "$running" | sort)" = "$before" ] || fail "a container was restarted"
     changes_nothing upgrade
+    mkdir "$laptop/older"
+    cp dist/plait_*.deb "$laptop/older"
+    keeps "$hosts" play upgrade 2 '-e plait_package=older'
+    has_said 'but this host has the newer'
 }
 
 no_secret_was_shown_or_left() {

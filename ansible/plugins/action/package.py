@@ -23,6 +23,7 @@ class ActionModule(ActionBase):
                 # A host that is no member yet may still lack Docker.
                 if version == state["version"] and state["is_member"]:
                     return {"changed": False}
+                arguments["version"] = version
                 if not self._task.check_mode:
                     folder = self._make_tmp_path()
                     sent = [

@@ -1,10 +1,12 @@
 """Sends a project to the module `project`: first its settings for a check, then all files but its data."""
 
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from ansible.errors import AnsibleError
 from ansible.plugins.action import ActionBase
 
 from ..plugin_utils import laptop
@@ -20,17 +22,36 @@ class ActionModule(ActionBase):
             ]
         try:
             if checked := self._task.args.get("checked"):
-                files = laptop.project_files(project, checked["left_out"])
-                return self._send(files, project, task_vars, deploy=True, force=self._task.args["force"])
+                with self._decrypted(laptop.project_files(project, checked["left_out"])) as files:
+                    return self._send(files, project, task_vars, deploy=True, force=self._task.args["force"])
             files = laptop.project_files(project)
-            result = self._send(laptop.settings_among(files), project, task_vars, deploy=False)
+            with self._decrypted(files) as readable:
+                result = self._send(laptop.settings_among(readable), project, task_vars, deploy=False)
             if not result.get("failed"):
+                laptop.check_links(files, result["lacking_targets"])
                 result["left_out"] = laptop.data_to_leave_out(files, result["data"], project["seed"])
             return result
         except ValueError as error:
             return {"failed": True, "msg": str(error)}
         finally:
             self._remove_tmp_path(self._connection._shell.tmpdir)
+
+    @contextmanager
+    def _decrypted(self, files: Mapping[str, Path]) -> Iterator[Mapping[str, Path]]:
+        """Yield the files with a `.env` that Ansible Vault has decrypted. Raises ValueError."""
+        if ".env" not in files:
+            yield files
+            return
+        try:
+            plain = self._loader.get_real_file(str(files[".env"]))
+        except AnsibleError as error:
+            raise ValueError(
+                f"{files['.env']} can't be read ({error.message}): if it is encrypted, add --ask-vault-pass"
+            ) from None
+        try:
+            yield {**files, ".env": Path(plain)}
+        finally:
+            self._loader.cleanup_tmp_file(plain)
 
     def _send(
         self, files: Mapping[str, Path], project: Mapping[str, Any], task_vars: Any, **arguments: object
@@ -44,4 +65,5 @@ class ActionModule(ActionBase):
         arguments |= {key: plan[key] for key in ("name", "named", "placed")}
         arguments |= {"archive": sent, "path": project["path"], "command": project["command"]}
         arguments |= {"services": plan["services"][host], "is_stopped": host in plan["stopped"]}
+        arguments |= {"env_file": laptop.env_files_name(project)}
         return self._execute_module("plait.cluster.project", arguments, task_vars=task_vars)

@@ -112,12 +112,18 @@ def _founder(hosts: Sequence[Host], members: Sequence[Host]) -> Host:
     for host in members:
         if host["state"]["unfinished"] == "init":
             return host
+    silent = [host for host in hosts if not host["state"]]
     if members:
+        remedy = "add one to the group plait"
+        if silent:
+            remedy = f"run this again when {_listed(silent)} can be reached"
+        elif managers := [host for host in members if host["state"]["is_manager"]]:
+            remedy = f"start the store on {_listed(managers)}"
         raise Refusal(
-            f"no manager of the cluster of {_listed(members)} answers: add one to the group plait, or see "
-            "'plait status' there"
+            f"no manager of the cluster of {_listed(members)} answers, so no host was changed: {remedy}, or "
+            "see 'plait status' there"
         )
-    if silent := [host for host in hosts if not host["state"]]:
+    if silent:
         raise Refusal(
             f"{_listed(silent)} did not answer, and may have a cluster already: a new cluster needs all "
             "hosts of the inventory"

@@ -5,6 +5,7 @@ data when no service mounts it any more.
 Rule 2: data is created only where the host has nothing. It is never replaced or removed.
 Rule 3: a single file is no data while it is as the last deployment has left it.
 Rule 4: a file is removed only if a deployment has copied it, and nothing has changed it. `.env` never is.
+Rule 5: `.env` is replaced only while it is as the last deployment has left it.
 """
 
 import hashlib
@@ -22,6 +23,9 @@ from . import env_files
 
 FOLDER = "folder"
 """The digest of a folder."""
+_ENV_FILE = re.compile(r".*\.env|\.env\.(?!example|sample).*")
+_MOST_LINKS = 40
+"""As many as Linux follows in a path."""
 _SEPARATOR = re.compile(r"[,\n]|\s+(?=\.?/)")
 
 
@@ -60,6 +64,71 @@ def mounts_in(config: Mapping[str, Any], folder: str) -> Iterator[Mount]:
                 yield Mount(source.replace("$$", "$"), not mount.get("read_only"), bool(names & declared))
 
 
+def paths_of(config: Mapping[str, Any], services: Collection[str], folder: str) -> set[str]:
+    """Return the paths that these services mount, also as a secret or a config."""
+    chosen = {name: service for name, service in config["services"].items() if name in services}
+    paths = {mount.source for mount in mounts_in({**config, "services": chosen}, folder)}
+    for kind in ("secrets", "configs"):
+        used = (entry["source"] for service in chosen.values() for entry in service.get(kind, ()))
+        paths |= {config[kind][name].get("file", "") for name in used}
+    return {os.path.normpath(path) for path in paths if path}
+
+
+def lacking_targets(folder: Path, new: Mapping[str, str], mounted: Iterable[str]) -> dict[str, str]:
+    """Return the links of `new` that lead a mount to a path that the host lacks, and that path.
+
+    A path in the folder is relative, because the laptop may still send it.
+    """
+    links = {name: new[name].removeprefix("link ") for name in new if new[name].startswith("link ")}
+    lacking = {}
+    for source in mounted:
+        path, first = source, ""
+        for _ in range(_MOST_LINKS):
+            link = next((name for name in links if is_within(path, str(folder / name))), None)
+            if link is None:
+                break
+            first, rest = first or link, os.path.relpath(path, folder / link)
+            path = os.path.normpath((folder / link).parent / links[link] / rest)
+        if first and not os.path.exists(path):
+            lacking[first] = os.path.relpath(path, folder) if is_within(path, str(folder)) else path
+    return lacking
+
+
+def check_env(stage: Path, folder: Path, old: Mapping[str, str]) -> None:
+    """Apply rule 5. Raises ValueError."""
+    if not (stage / ".env").exists() or not (folder / ".env").is_file():
+        return
+    text = env_files.users_text((folder / ".env").read_text(errors="surrogateescape"))
+    if text.strip() and _env_digest(folder / ".env") not in (digest(stage / ".env"), old.get(".env")):
+        raise ValueError(
+            f"{folder / '.env'} differs from yours, and no deployment has left it so: copy its values into "
+            "yours, and rename it on the host; or keep it by /.env in plait_exclude, without plait_env_file"
+        )
+
+
+def protect_env_files(
+    stage: Path, folder: Path, source: str, mounted: Collection[str], contexts: Collection[str]
+) -> list[str]:
+    """Let only their owner read the env files, and return those that stay readable by all.
+
+    A container's user may need one that is mounted or in a build's context. `source`: that of `.env`.
+    """
+    readable = []
+    for path in sorted(stage.rglob("*")):
+        name = str(path.relative_to(stage))
+        if path.is_symlink() or not path.is_file() or not (name == source or _ENV_FILE.fullmatch(path.name)):
+            continue
+        if name in (".env", source):
+            is_needed = str(folder / name) in mounted
+        else:
+            is_needed = any(is_within(str(folder / name), outer) for outer in (*mounted, *contexts))
+        if not is_needed:
+            path.chmod(path.stat().st_mode & 0o700)
+        elif path.stat().st_mode & stat.S_IROTH:
+            readable.append(name)
+    return readable
+
+
 def is_within(path: str, folder: str) -> bool:
     return Path(path).is_relative_to(folder)
 
@@ -92,10 +161,14 @@ def digest(path: Path) -> str | None:
     if not path.is_file():
         return FOLDER if path.is_dir() else "special" if path.exists() else None
     if path.name == ".env":
-        text = env_files.users_text(path.read_text(errors="surrogateescape"))
-        return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()
+        return _env_digest(path)
     with path.open("rb") as file:
         return f"{hashlib.file_digest(file, 'sha256').hexdigest()} {stat.S_IMODE(path.stat().st_mode):o}"
+
+
+def _env_digest(path: Path) -> str:
+    text = env_files.users_text(path.read_text(errors="surrogateescape"))
+    return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()
 
 
 def digests(stage: Path) -> dict[str, str]:

@@ -15,11 +15,14 @@ def download(module: AnsibleModule, name: str) -> bytes:
     return response.read()
 
 
+def is_older(module: AnsibleModule, version: str, other: str) -> bool:
+    return module.run_command(["dpkg", "--compare-versions", version, "lt", other])[0] == 0
+
+
 def has_newer(module: AnsibleModule, installed: str) -> bool:
     """Whether the release has a newer version. The index only saves a run: apt verifies what it installs."""
     versions = re.findall(r"^Version: (\S+)", download(module, "Packages").decode(errors="replace"), re.M)
-    compare = ["dpkg", "--compare-versions", installed, "lt"]
-    return any(module.run_command([*compare, version])[0] == 0 for version in versions)
+    return any(is_older(module, installed, version) for version in versions)
 
 
 def main() -> None:
@@ -27,12 +30,18 @@ def main() -> None:
         {
             "url": {},
             "installer": {},
+            "version": {},
             "is_member": {"type": "bool", "required": True},
             "docker": {"type": "bool", "required": True},
         }
     )
     url, installer = module.params["url"], module.params["installer"]
     before = host.installed_version(module)
+    if (version := module.params["version"]) and is_older(module, version, before):
+        module.fail_json(
+            msg=f"plait_package has version {version}, but this host has the newer {before}: name a newer "
+            "package, or downgrade by hand (docs/how-to/upgrade.md#downgrade)"
+        )
     if url and not has_newer(module, before) and module.params["is_member"]:
         module.exit_json()
     if module.check_mode:

@@ -11,19 +11,21 @@ import re
 import shutil
 import tarfile
 import tempfile
+import time
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils import env_files, host, project_folder
+from ..module_utils import env_files, host, project_folder, release
 from ..module_utils.project_folder import Mount
 
 _RECORD = ".plait-ansible.json"
 """The digests of the copied `files`, the paths of `data`, and the fingerprint of what is `deployed`."""
 _WITHOUT_SCRIPT = "plait docker move --no-start && docker compose build && plait docker move"
 _LAST_LINES = 120
+_CONTAINERS_LINES = 50
 
 
 class ProgramError(Exception):
@@ -44,7 +46,7 @@ def unpack(archive: str, stage: Path) -> None:
             else:
                 with path.open("wb") as file:
                     shutil.copyfileobj(packed.extractfile(member), file)
-            path.chmod(0o600 if member.name == ".env" else member.mode & 0o777)
+            path.chmod(member.mode & 0o777)
 
 
 def link_hosts_files(stage: Path, folder: Path, skipped: Collection[Path]) -> None:
@@ -84,8 +86,9 @@ def check_services(config: Mapping[str, Any], params: Mapping[str, Any]) -> None
     services = config["services"]
     if config["name"] != params["name"]:
         raise ValueError(
-            f"in {params['path']}, Compose calls the project {config['name']!r}, not {params['name']!r}: set "
-            "plait_application to that name"
+            f"in {params['path']}, Compose calls the project {config['name']!r}, not {params['name']!r}: "
+            f"write 'name: {params['name']}' in its Compose file, or correct plait_project_path; change "
+            "plait_application only if the project has no data yet"
         )
     for name in set(params["named"]) - services.keys():
         raise ValueError(f"plait_placement has no valid service {name!r}: choose from {', '.join(services)}")
@@ -119,6 +122,43 @@ def present_mounts(present: Collection[Mapping[str, Any]]) -> Iterator[Mount]:
         )
 
 
+def looks(module: AnsibleModule, folder: Path) -> Iterator[tuple[float, list[release.Container]]]:
+    """Yield the seconds that have passed and the deployment's containers, once in a second."""
+    # After 'plait docker move', Compose knows only this host's services in the active profiles.
+    listing = ["docker", "compose", "config", "--services"]
+    status, output, _ = module.run_command(listing, cwd=str(folder), environ_update={"PWD": str(folder)})
+    services, start = module.params["services"] if status else output.split(), time.monotonic()
+    while True:
+        yield time.monotonic() - start, release.deployed(containers(module), module.params["name"], services)
+        time.sleep(1)
+
+
+def last_lines(module: AnsibleModule, faults: Mapping[str, str]) -> Iterator[str]:
+    for name, fault in faults.items():
+        logs = ["sh", "-c", f'docker logs --tail {_CONTAINERS_LINES} "$0" 2>&1', name]
+        yield module.run_command(logs, expand_user_and_vars=False, errors="replace")[1]
+        yield f"container {name} {fault}: its last lines are above\n"
+
+
+def deploy(module: AnsibleModule, folder: Path, command: str) -> str:
+    """Run the deployment, and return its output. A user's command waits by itself. Raises ProgramError."""
+    status, output, _ = module.run_command(
+        ["sh", "-c", f"exec 2>&1 </dev/null; {command}"],
+        cwd=str(folder),
+        environ_update={"PWD": str(folder)},
+        expand_user_and_vars=False,
+        errors="replace",
+    )
+    faults = {}
+    if command == _WITHOUT_SCRIPT:
+        watch = looks(module, folder)
+        faults = release.faults(next(watch)[1]) if status else release.await_steady(watch)
+    if status or faults:
+        output += "".join(last_lines(module, faults))
+        raise ProgramError(f"The deployment has failed in {folder}:", output)
+    return output
+
+
 def env_texts(*folders: Path, names: Collection[str]) -> list[str]:
     chosen = {
         ".env",
@@ -135,26 +175,40 @@ def save(folder: Path, record: Mapping[str, Any]) -> None:
     fresh.replace(folder / _RECORD)
 
 
-def run(module: AnsibleModule, folder: Path, root: Path, new: Mapping[str, str]) -> dict[str, Any]:
+def run(module: AnsibleModule, folder: Path, root: Path) -> dict[str, Any]:
     """Return the module's result. Raises ValueError, ProgramError, OSError."""
     params, stage = module.params, Path(f"{root}{folder}")
     record = json.loads(host.text_of(folder / _RECORD) or '{"files": {}, "data": [], "deployed": ""}')
+    present = containers(module)
+    check_folder(present, params["name"], folder)
     shutil.copytree(stage, Path(f"{root}-read{folder}"), symlinks=True, copy_function=os.link)
     config = read_config(module, Path(f"{root}-read"), folder, record["files"])
     check_services(config, params)
-    present = containers(module)
-    check_folder(present, params["name"], folder)
     mounts, in_use = [*project_folder.mounts_in(config, str(folder))], [*present_mounts(present)]
     former = [mount.source for mount in in_use if mount.is_writable]
     former += [str(folder / name) for name in record["data"] if os.path.lexists(folder / name)]
     data = project_folder.data_paths(str(folder), mounts, former)
+    if ".env" not in data:
+        project_folder.check_env(stage, folder, record["files"])
+    mounted = project_folder.paths_of(config, params["services"], str(folder))
     if not params["deploy"]:
-        return {"data": {name: os.path.lexists(folder / name) for name in data}}
+        has = {name: os.path.lexists(folder / name) for name in data}
+        sent = {name: digest for name, digest in project_folder.digests(stage).items() if not has.get(name)}
+        return {"data": has, "lacking_targets": project_folder.lacking_targets(folder, sent, mounted)}
 
+    contexts = [service["build"]["context"] for service in config["services"].values() if "build" in service]
+    readable = project_folder.protect_env_files(stage, folder, params["env_file"], mounted, contexts)
+    new = project_folder.digests(stage)
     changes = project_folder.changes(folder, new, record["files"], data)
     for name in changes.kept:
         module.warn(
-            f"{folder / name} is data, and differs from yours, so it stays: to replace it, mount it :ro"
+            f"{folder / name} is data, and differs from yours, so it stays: add /{name} to plait_exclude to "
+            "keep it without this warning, or delete it on the host to get yours"
+        )
+    for name in sorted({*readable} & {*changes.copied}):
+        module.warn(
+            f"all users can read {folder / name}, because a container or a build may need it: otherwise "
+            "add it to plait_exclude, or run 'chmod 600' on yours"
         )
     has_script = "deploy.sh" in new or (
         "deploy.sh" not in changes.removed and (folder / "deploy.sh").exists()
@@ -179,15 +233,7 @@ def run(module: AnsibleModule, folder: Path, root: Path, new: Mapping[str, str])
     project_folder.apply(stage, folder, changes, {mount.source for mount in in_use})
     record = {"files": {name: new[name] for name in new if name not in changes.kept}, "data": data}
     save(folder, record | {"deployed": ""})
-    status, output, _ = module.run_command(
-        ["sh", "-c", f"exec 2>&1 </dev/null; {command}"],
-        cwd=str(folder),
-        environ_update={"PWD": str(folder)},
-        expand_user_and_vars=False,
-        errors="replace",
-    )
-    if status:
-        raise ProgramError(f"The deployment has failed in {folder}:", output)
+    output = deploy(module, folder, command)
     save(folder, record | {"deployed": fingerprint})
     return result | {"notes": re.findall(r"^warning: (.*)", output, re.MULTILINE)}
 
@@ -197,7 +243,7 @@ def main() -> None:
     flag = {"type": "bool", "default": False}
     module = host.start(
         {
-            **{key: {"required": True} for key in ("archive", "path", "name", "command")},
+            **{key: {"required": True} for key in ("archive", "path", "name", "command", "env_file")},
             **dict.fromkeys(("named", "placed", "services"), names),
             **dict.fromkeys(("deploy", "force", "is_stopped"), flag),
         }
@@ -213,9 +259,9 @@ def main() -> None:
         stage = Path(f"{root}{folder}")
         try:
             unpack(module.params["archive"], stage)
-            new = project_folder.digests(stage)
+            new = [str(path.relative_to(stage)) for path in stage.rglob("*")]
             secrets = env_texts(stage, folder, names=[*new, *(os.listdir(folder) if folder.is_dir() else ())])
-            result = run(module, folder, root, new)
+            result = run(module, folder, root)
         except (ValueError, OSError) as error:
             module.fail_json(msg=str(error))
         except ProgramError as error:

@@ -73,6 +73,22 @@ def project_files(project: Mapping, data: Collection[str] | None = None) -> dict
     return files
 
 
+def env_files_name(project: Mapping) -> str:
+    """Return the name that the source of `.env` has in the project's folder, which it may be outside of."""
+    folder = Path(project["folder"]).expanduser().resolve()
+    return os.path.relpath(Path(project["env_file"] or folder / ".env").expanduser().resolve(), folder)
+
+
+def check_links(files: Collection[str], lacking_targets: Mapping[str, str]) -> None:
+    """Refuse a mounted link whose target is neither on the host nor among the `files`."""
+    for link, target in lacking_targets.items():
+        if target not in files:
+            raise ValueError(
+                f"a service mounts the link {link!r}, but this host would lack its target {target!r}: "
+                "replace the link by a copy, or create the target on the host"
+            )
+
+
 def settings_among(files: Mapping[str, Path]) -> dict[str, Path]:
     """Return what Compose may read: YAML files, env files, and the files that they name."""
     small = {

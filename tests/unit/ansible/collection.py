@@ -11,6 +11,8 @@ _package = sys.modules["plait_collection"] = ModuleType("plait_collection")
 _package.__path__ = [str(ROOT / "ansible/plugins")]
 
 plans = importlib.import_module("plait_collection.filter.plans")
+variables = importlib.import_module("plait_collection.filter.variables")
+release = importlib.import_module("plait_collection.module_utils.release")
 env_files = importlib.import_module("plait_collection.module_utils.env_files")
 options_file = importlib.import_module("plait_collection.module_utils.options_file")
 project_folder = importlib.import_module("plait_collection.module_utils.project_folder")

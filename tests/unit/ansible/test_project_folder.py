@@ -188,3 +188,53 @@ def test_a_host_gets_the_one_package_of_its_architecture(tmp_path: Path) -> None
         laptop.find_package(str(tmp_path), "amd64")
     with pytest.raises(ValueError, match=r"is or has no plait_\*_arm64.deb"):
         laptop.find_package(str(tmp_path / "plait_1_amd64.deb"), "arm64")
+
+
+def test_an_env_file_that_no_deployment_has_left_is_not_replaced(host: Host) -> None:
+    def check(text: str) -> None:
+        project_folder.check_env(write(host.root / "stage", {".env": text}), host.folder, host.record)
+
+    write(host.folder, {".env": "\n COMPOSE_FILE=compose.yaml:compose.plait.yaml\n"})
+    check("A=trial")
+    write(host.folder, {".env": "A=real\n"})
+    check("A=real")
+    with pytest.raises(ValueError, match="differs from yours"):
+        check("A=trial")
+    host.deploy({".env": "A=real"})
+    check("A=next")
+    write(host.folder, {".env": "A=edited"})
+    with pytest.raises(ValueError, match="differs from yours"):
+        check("A=next")
+
+
+@pytest.mark.parametrize("mounted", ["outside", "chain", "up/common.conf"])
+def test_a_mounted_link_needs_its_target_on_the_host(host: Host, mounted: str) -> None:
+    links = {
+        "outside": "->../common.conf",
+        "chain": "->outside",
+        "up": "->..",
+        "inside": "->a",
+        "idle": "->b",
+    }
+    new = project_folder.digests(write(host.root / "laptop/shop", links))
+    paths = [str(host.folder / name) for name in (mounted, "inside")]
+    with pytest.raises(ValueError, match=r"would lack its target '/.*/common\.conf'"):
+        laptop.check_links(["a"], project_folder.lacking_targets(host.folder, new, paths))
+    write(host.root, {"common.conf": ""})
+    laptop.check_links(["a"], project_folder.lacking_targets(host.folder, new, paths))
+
+
+def test_only_the_owner_reads_the_env_files_that_no_container_needs(tmp_path: Path) -> None:
+    private, needed = [".env", ".env.production", "live", "staging.env"], ["app/.env.local", "a.env", "b.env"]
+    names = [*private, *needed, ".env.example", "env.py"]
+    for name in names:
+        (write(tmp_path, {name: ""}) / name).chmod(0o644)
+    service = {"volumes": [bind("/srv/shop/a.env", read_only=True)], "secrets": [{"source": "b"}]}
+    config = {"services": {"app": service}, "secrets": {"b": {"file": "/srv/shop/b.env"}}}
+    mounted = project_folder.paths_of(config, ["app"], "/srv/shop")
+    source = laptop.env_files_name(project(tmp_path, env_file=str(tmp_path / "live")))
+    readable = project_folder.protect_env_files(
+        tmp_path, Path("/srv/shop"), source, mounted, ["/srv/shop/app"]
+    )
+    assert sorted(readable) == sorted(needed)
+    assert [name for name in names if (tmp_path / name).stat().st_mode & 0o777 == 0o600] == private

@@ -12,6 +12,7 @@
   changed_when: true
   failed_when: false
   ignore_unreachable: true
+  ignore_errors: true # Otherwise run_once ends the play at an unreachable host.
   register: plait_token
   when: not ansible_check_mode
 
