@@ -1,4 +1,4 @@
-"""The README's table of figures and the benchmarks' chart, both from bench/figures.md. `make docs` runs this."""
+"""The README's table and the benchmarks' chart, both from bench/figures.md. `make docs` runs this."""
 
 import re
 from pathlib import Path

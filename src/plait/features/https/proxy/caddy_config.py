@@ -222,7 +222,7 @@ class Configuration:
             ],
         }
         tls = {"certificates": certificates, "automation": {"policies": [{"issuers": [_ca(self.settings)]}]}}
-        whole = idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
+        whole: Json = idle(self.settings) | {"apps": {"http": {"servers": servers}, "tls": tls}}
         if STREAMS_OUTLIVE_RELOAD not in self.fields:  # Only newer releases name a request in their warnings.
             whole["logging"]["logs"]["default"]["encoder"] = _WITHOUT_REQUEST
         return whole
