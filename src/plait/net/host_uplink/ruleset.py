@@ -126,7 +126,7 @@ class Ruleset:
             *self._before_kube_proxy(),
             chain("unrelated", self.guard.rules()),
             # A namespace inside an endpoint may not know the MTU, and a server may never get the ICMP error.
-            chain("mss", (f"{way} tcp option maxseg size set rt mtu" for way in (_IN, _OUT))),
+            chain("mss", (f"{link} tcp option maxseg size set rt mtu" for link in (_IN, _OUT))),
             # A neighbour can send packets to 127.0.0.1, and must not reach ports that are published there.
             chain(
                 "dnat_arriving", ("ip daddr 127.0.0.0/8 return", *dnat), hook=_hook("nat", "prerouting", -95)

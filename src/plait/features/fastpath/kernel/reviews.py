@@ -16,7 +16,7 @@ from plait.features.fastpath.kernel.programs import KernelPrograms
 
 ADMISSIONS_PER_TICK = 256
 LEAST_PACKETS_PER_S = 20
-"""Of both directions together. The programs note a connection from three times that; see kernel.bpf.c."""
+"""The sum of both directions. The programs note a connection from three times that; see kernel.bpf.c."""
 
 
 class _Review(NamedTuple):
