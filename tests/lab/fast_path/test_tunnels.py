@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -17,7 +18,9 @@ from tests.lab.mesh.rotating import rotate
 from tests.net.kernel_fast_path.router import Pair
 from tests.support.traffic.capture import Capture
 
+from plait.features.fastpath.kernel.tunnels import LEASE_NS
 from plait.lab import netns
+from plait.lab.host import AS_INSTALLED
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.waiting import wait_until
 from plait.model.codec import encode
@@ -42,7 +45,7 @@ def lab() -> Iterator[Lab]:
             host.run("ip", "route", "add", "default", "via", lab.settings.underlay_address(0))
             host.run("nft", _COUNTERS)
         capture = Capture.start(lab)
-        lab.start_agents()
+        lab.start_agents(**AS_INSTALLED)
         lab.network("blue", "10.0.0.0/24", "fd00:10::/64")
         wait_known(*(lab.endpoint(f"on-{name}", network="blue", host=name) for name in lab.hosts))
         yield lab
@@ -168,7 +171,7 @@ def test_it_stands_aside_beside_a_confined_host(lab: Lab, pair: Pair) -> None:
 def test_it_is_turned_off_and_on_without_a_lost_packet(lab: Lab, pair: Pair, end: signal.Signals) -> None:
     def restart(fast_path: str) -> None:
         lab.host("h1").kill_agent(end)
-        lab.start_agents(fast_path=fast_path)
+        lab.start_agents(fast_path=fast_path, **AS_INSTALLED)
 
     before = retransmissions(pair)
     try:
@@ -176,6 +179,18 @@ def test_it_is_turned_off_and_on_without_a_lost_packet(lab: Lab, pair: Pair, end
         assert [packets >= 40 for packets in seen_by_firewalls(lab, pair)] == [True, False]
     finally:
         chat_during(pair, partial(restart, "on"))
+    wait_skipping(lab, pair)
+    assert retransmissions(pair) == before
+
+
+def test_it_closes_without_a_lost_packet_while_the_agent_stays_away(lab: Lab, pair: Pair) -> None:
+    before = retransmissions(pair)
+    lab.host("h1").kill_agent()
+    try:
+        chat_during(pair, partial(time.sleep, LEASE_NS / 1e9 + 1))
+        assert [packets >= 40 for packets in seen_by_firewalls(lab, pair)] == [True, False]
+    finally:
+        chat_during(pair, partial(lab.start_agents, **AS_INSTALLED))
     wait_skipping(lab, pair)
     assert retransmissions(pair) == before
 
@@ -197,7 +212,7 @@ def test_nothing_leaves_unencrypted_when_wireguard_breaks_without_an_agent(
         host.run(*change.format(device, host.run("wg", "show", device, "peers").strip()).split())
         assert not pair.delivers(pair.client)
     finally:
-        lab.start_agents()
+        lab.start_agents(**AS_INSTALLED)
     pair.server.settimeout(90)
     assert pair.server.recv(20) == bytes(20)
     wait_skipping(lab, pair)
