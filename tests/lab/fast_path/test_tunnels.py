@@ -195,6 +195,13 @@ def test_it_closes_without_a_lost_packet_while_the_agent_stays_away(lab: Lab, pa
     assert retransmissions(pair) == before
 
 
+@pytest.mark.parametrize("device", ["vxlan_sys_7948", "{}"], ids=["VXLAN", "WireGuard"])
+def test_it_returns_after_another_program_has_removed_it(lab: Lab, pair: Pair, device: str) -> None:
+    host = lab.host("h1")
+    host.run("tc", "qdisc", "del", "dev", device.format(way_of(lab, host).device), "clsact")
+    wait_skipping(lab, pair)
+
+
 def test_it_returns_after_a_restart_of_the_switch(lab: Lab, pair: Pair) -> None:
     lab.host("h1").restart_vswitchd()
     wait_skipping(lab, pair)

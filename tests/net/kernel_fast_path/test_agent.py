@@ -5,6 +5,7 @@ import errno
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from tests.lab.fast_path.histories.busy import assume_busy
@@ -115,11 +116,21 @@ async def test_a_port_that_needs_the_switch_learns_nothing(host: Host, pair: Pai
     assert await stays_slow(pair)
 
 
-async def test_a_device_with_a_foreign_qdisc_is_left_alone(host: Host, pair: Pair) -> None:
-    sh("tc qdisc del dev server clsact; tc qdisc add dev server ingress; ip link set server mtu 1400")
+async def test_a_device_with_a_foreign_qdisc_is_left_alone(host: Host, pair: Pair, monkeypatch) -> None:
+    sh("tc qdisc del dev server clsact; tc qdisc add dev server ingress")
     await until(lambda: host.part.state != "on")
     assert host.part.state == "on, but not at device server: another program has given it the qdisc ingress"
     assert await stays_slow(pair)
+    monkeypatch.setattr(host.part.programs, "attach", attach := Mock())
+    assert await stays_slow(pair)
+    attach.assert_not_called()
+
+
+@pytest.mark.parametrize("removal", ["qdisc del dev server clsact", "filter del dev server ingress"])
+async def test_programs_that_another_program_removes_return(host: Host, pair: Pair, removal: str) -> None:
+    sh(f"tc {removal}")
+    assert not pair.is_fast()
+    await until(pair.is_fast)
 
 
 @pytest.mark.parametrize("is_killed", [False, True])

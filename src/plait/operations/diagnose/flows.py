@@ -169,7 +169,7 @@ async def _ways(context: Context, host: str | None, port: str | None, network: s
     if answer["state"].startswith("off"):
         raise CommandError(
             f"the fast path of host {answer['host']!r} is {answer['state']}",
-            "set the agent's option fast_path = 'on'"
+            "set the agent's option fast_path = 'on', and restart the agent"
             if answer["state"] in ("off", KERNEL_FORWARDS)
             else "see the agent's option fast_path",
         )

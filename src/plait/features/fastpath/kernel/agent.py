@@ -22,6 +22,7 @@ from plait.agent.driver import Driver
 from plait.agent.part import CachePart, ConnectionPart, DevicePart, MeshEntry, Turn
 from plait.features.fastpath.bpf import veth
 from plait.features.fastpath.bpf.entries import WIRE, Flow
+from plait.features.fastpath.kernel import removals
 from plait.features.fastpath.kernel.connections import Connection
 from plait.features.fastpath.kernel.programs import KernelPrograms, remove_all
 from plait.features.fastpath.kernel.reviews import Reviews
@@ -143,9 +144,12 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         if self.programs is not None:
             self.programs.forget(learns=False)
 
-    def _read_notices(self, notices: socket.socket) -> None:
+    def _read_notices(self, of_links: socket.socket, of_filters: socket.socket) -> None:
         try:
-            changed = links.changed_names(notices)
+            changed = links.changed_names(of_links)
+            stripped = removals.affected_devices(of_filters)
+            # The agent itself removes filters from a device that refuses them, which must not start a retry.
+            changed |= {device for device in stripped if not self._has_refused(device)}
         except OSError:  # The kernel has dropped notices.
             changed = set(self._current)
             self._shortcut.devices_changed(None)
@@ -153,6 +157,9 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         for device in changed & self._current.keys():
             del self._current[device]
             self._forget()
+
+    def _has_refused(self, device: str) -> bool:
+        return bool(self._current.get(device, self._shortcut.refusal))
 
     # -- learning
 
@@ -162,11 +169,11 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
         if self.programs is None:
             return
         reviews = Reviews(self.programs, self._zones)
-        with links.subscribe() as notices:
+        with links.subscribe() as of_links, removals.subscribe() as of_filters:
             while (programs := self.programs) is not None:
                 state = self.state
                 try:
-                    self._read_notices(notices)
+                    self._read_notices(of_links, of_filters)
                     if self._is_behind and self._is_in_step():
                         await self._learn_again(programs)
                     await self._shortcut.follow(self._own_vxlan())
