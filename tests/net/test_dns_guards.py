@@ -162,3 +162,13 @@ async def test_the_status_names_a_container_that_could_pass_its_guard(
     await guards.catch_up()
     shown = str(engine.faults.reported)
     assert reason in shown and "'app' has restricted DNS" in shown if reason else not engine.faults.reported
+
+
+def test_the_set_of_diverted_questions_is_bounded_but_reserves_no_memory(sandbox: Path) -> None:
+    with patch.object(dns_redirect, "_request", wraps=dns_redirect._request) as request:
+        made = namespaces.inside(sandbox, dns_redirect.redirect)
+    listed = namespaces.output("nsenter", f"--net={sandbox}", "nft", "list sets")
+    made.close()
+    assert "size 65535" in listed
+    (fields,) = (call.args[1] for call in request.call_args_list if call.args[0] == dns_redirect._NEW_SET)
+    assert 9 not in fields  # NFTA_SET_DESC, which has the size

@@ -53,7 +53,7 @@ _DIRECTION, _ZONE, _DNAT = 1, 17, 1
 _DIVERTED, _DIVERTED_MS = b"diverted\0", 2000
 """The set of the questions that the container's own NAT has taken from a relay."""
 _TIMED_AND_DYNAMIC, _UPDATE, _INTEGER = 0x30, 1, 4
-_KEY_BYTES, _MOST_DIVERTED = 8, 65535
+_KEY_BYTES = 8
 _DROP, _ACCEPT = 0, 1
 _VERDICT, _REGISTER = 0, 1
 _IP, _TRANSPORT = 1, 2
@@ -203,7 +203,9 @@ def _redirect_table(ports: Ports) -> Iterator[Request]:
             in_zone = _load(struct.pack("=H", port)) + _expression(b"ct", {2: _ZONE, 4: _REGISTER})
             zones += [*exempt, query + in_zone, answer + in_zone]
     yield _request(_NEW_TABLE, {1: _REDIRECT, 2: _OWNER})
-    keys: _Fields = {4: _INTEGER, 5: _KEY_BYTES, 9: {1: _MOST_DIVERTED}, 11: _DIVERTED_MS.to_bytes(8)}
+    # Without a size, the set starts small, and holds up to 65,535 keys. With that size, the kernel would
+    # allocate 1 MB, and scan it every second. Source: Linux, `nft_rhash_init` and `nft_dynset_init`.
+    keys: _Fields = {4: _INTEGER, 5: _KEY_BYTES, 11: _DIVERTED_MS.to_bytes(8)}
     yield _request(_NEW_SET, {1: _REDIRECT, 2: _DIVERTED, 3: _TIMED_AND_DYNAMIC, 10: 1, **keys})
     yield from _chain(_REDIRECT, b"zones\0", _BEFORE_TRACKER, zones)
     yield from _chain(_REDIRECT, b"queries\0", _BEFORE_DOCKERS_NAT, translations)
