@@ -119,6 +119,9 @@ def in_batches(lab: Lab) -> Iterator[None]:
             host.run("sh", "-c", f"echo {value} >/sys/class/net/{way_of(lab, host).device}/threaded")
 
     set_threaded(1)
+    for end in lab.endpoints().values():  # TCP also sends from timers, and where WireGuard frees a packet.
+        steering = f"/sys/class/net/{end.at_switch}/queues/rx-*/rps_cpus"
+        end.host.run("sh", "-c", f"for each in {steering}; do [ ! -e $each ] || echo 1 >$each; done")
     processors = os.sched_getaffinity(0)
     os.sched_setaffinity(0, [0])
     threads = [f"napi/{way_of(lab, host).device}"[:15] for host in lab.hosts.values()]
