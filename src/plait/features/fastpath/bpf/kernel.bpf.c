@@ -77,8 +77,11 @@ static __always_inline __u64 *origin_of(struct way *way) {
     return (void *)way->headers;
 }
 
+/* `has_headers` asks for the length of IPv6's, and would copy each IPv4 packet whose data is in pages, as TCP's is. */
 static __always_inline int parse_tcp(struct __sk_buff *skb, __u32 at, struct packet *p) {
-    return has_headers(skb, 0) && parse(skb, 0, at, p) && p->flow.protocol == IPPROTO_TCP;
+    void *v4_end = (void *)(long)skb->data + ETH_HLEN + sizeof(struct iphdr) + 20;
+    int is_readable = skb->protocol == bpf_htons(ETH_P_IP) && v4_end <= (void *)(long)skb->data_end;
+    return (is_readable || has_headers(skb, 0)) && parse(skb, 0, at, p) && p->flow.protocol == IPPROTO_TCP;
 }
 
 static __always_inline __u32 tcp_offset(struct packet *p) {
