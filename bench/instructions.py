@@ -1,14 +1,14 @@
 """The instructions that traffic costs on Debian's kernel, with the agents, beside Docker's own networks.
 
-    bench/run instructions [--rows PATTERN] [--contenders peer default on] [--runs 3] [--suite bookworm]
+    bench/run instructions [--rows PATTERN] [--contenders peer default on] [--runs 5] [--suite bookworm]
 
 Real agents and Debian's newest Docker run in QEMU, whose clock counts instructions, so this machine may be
 busy. Nothing is stopped. A figure has what a load adds to the same lab at rest: in both hosts with their
 daemons, the wire, the client and the server. The rest has its own row. A ratio is the peer's median divided
 by each of Plait's runs, so above 1 Plait is cheaper.
 
-A run lasts 2 s, after a warm-up. A small program sends requests of 64 bytes on one connection (1,000 a
-second), opens connections with one request each (200), or downloads (50 MB). Through WireGuard it sends
+A run lasts 2 s, after a warm-up. A small program sends requests of 64 bytes on one connection (2,000 a
+second), opens connections with one request each (400), or downloads (125 MB). Through WireGuard it sends
 fewer. Each daemon is counted with its cheapest run, at rest as under load. So work that recurs at least every
 2 s is included, and rarer work, which would swamp a count, is not.
 
@@ -47,11 +47,11 @@ from plait.lab.errors import require
 CONTENDERS = {PEER: "", DEFAULT: "Plait", FAST: "Plait with the fast path"}
 BRIDGE, WIREGUARD, OVERLAY = "Docker's bridge", "plain WireGuard", "Docker's overlay"
 
-REQUEST = Exchanges("a request", 1000)
-CONNECTION = Exchanges("a connection", 200, connections=0)
-DOWNLOAD = Exchanges("a MB of a download", 50, answer_bytes=1_000_000)
+REQUEST = Exchanges("a request", 2000)
+CONNECTION = Exchanges("a connection", 400, connections=0)
+DOWNLOAD = Exchanges("a MB of a download", 125, answer_bytes=1_000_000)
 PLAIN = REQUEST, CONNECTION, DOWNLOAD
-ENCRYPTED = REQUEST._replace(per_s=600), CONNECTION._replace(per_s=100), DOWNLOAD._replace(per_s=5)
+ENCRYPTED = REQUEST._replace(per_s=1200), CONNECTION._replace(per_s=200), DOWNLOAD._replace(per_s=5)
 SLOW_POOL = Exchanges("a request of a slow pool", 100, connections=100, seconds=10)
 # Caddy collects its garbage every few hundred requests.
 SHOP = Visits("the shop by HTTPS", "https://shop.example.com/", 500)
@@ -137,7 +137,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rows", default="", help="a regular expression, such as '^egress|the shop'")
     parser.add_argument("--contenders", nargs="+", choices=CONTENDERS, default=list(CONTENDERS))
-    parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--suite", default="bookworm", help="a release of Debian")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
