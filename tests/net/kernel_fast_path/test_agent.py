@@ -121,9 +121,11 @@ async def test_a_device_with_a_foreign_qdisc_is_left_alone(host: Host, pair: Pai
     await until(lambda: host.part.state != "on")
     assert host.part.state == "on, but not at device server: another program has given it the qdisc ingress"
     assert await stays_slow(pair)
-    monkeypatch.setattr(host.part.programs, "attach", attach := Mock())
+    monkeypatch.setattr(host.part.programs, "attach", attach := Mock(wraps=host.part.programs.attach))
     assert await stays_slow(pair)
     attach.assert_not_called()
+    sh("tc qdisc del dev server ingress")
+    await until(lambda: host.part.state == "on" and pair.is_fast())
 
 
 @pytest.mark.parametrize("removal", ["qdisc del dev server clsact", "filter del dev server ingress"])

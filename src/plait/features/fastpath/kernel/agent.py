@@ -146,10 +146,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
 
     def _read_notices(self, of_links: socket.socket, of_filters: socket.socket) -> None:
         try:
-            changed = links.changed_names(of_links)
-            stripped = removals.affected_devices(of_filters)
-            # The agent itself removes filters from a device that refuses them, which must not start a retry.
-            changed |= {device for device in stripped if not self._has_refused(device)}
+            changed = links.changed_names(of_links) | removals.affected_devices(of_filters, self._has_refused)
         except OSError:  # The kernel has dropped notices.
             changed = set(self._current)
             self._shortcut.devices_changed(None)

@@ -1,6 +1,7 @@
 """The kernel's notices of removed tc filters and qdiscs, which take the programs with them."""
 
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from struct import Struct
 
@@ -16,15 +17,21 @@ def subscribe() -> socket.socket:
     return join(socket.NETLINK_ROUTE, _RTNLGRP_TC)
 
 
-def affected_devices(notices: socket.socket) -> set[str]:
+def affected_devices(notices: socket.socket, has_refused: Callable[[str], bool]) -> set[str]:
     """Return the devices that have lost a filter or a qdisc since the last call.
 
+    The agent itself removes filters from a device that has refused them, so only a qdisc counts there.
     Raises OSError (ENOBUFS) if there were too many notices.
     """
-    indexes: set[int] = set()
+    removed: set[tuple[int, int]] = set()
     with suppress(BlockingIOError):
         while True:
             for kind, body in messages(notices.recv(256 * 1024)):
                 if kind in (_RTM_DELQDISC, _RTM_DELTFILTER):
-                    indexes.update(_DEVICE.unpack_from(body))
-    return {name for index, name in socket.if_nameindex() if index in indexes} if indexes else set()
+                    removed.add((kind, _DEVICE.unpack_from(body)[0]))
+    return {
+        name
+        for index, name in (socket.if_nameindex() if removed else ())
+        if (_RTM_DELQDISC, index) in removed
+        or ((_RTM_DELTFILTER, index) in removed and not has_refused(name))
+    }
