@@ -156,6 +156,7 @@ class KernelFastPath(CachePart, ConnectionPart, DevicePart):
             self._forget()
 
     def _has_refused(self, device: str) -> bool:
+        """The cache doesn't know WireGuard's device, so the shortcut's refusal counts for that."""
         return bool(self._current.get(device, self._shortcut.refusal))
 
     # -- learning
