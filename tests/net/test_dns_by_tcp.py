@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, closing
+from pathlib import Path
 from time import monotonic
 
 import dns.message
@@ -87,4 +88,18 @@ def test_only_the_query_beyond_the_relay_s_limit_fails(monkeypatch) -> None:
             assert [await answer for answer in answers] == [NOERROR] * LIMIT
 
     monkeypatch.setattr(docker_relay, "MAX_BY_TCP", LIMIT)
+    in_own_thread(work())
+
+
+def test_the_relay_s_own_connection_never_shares_a_client_s_address_and_port() -> None:
+    """The tracker would change the port of the later one, and the relay would wait for it in vain."""
+
+    async def work() -> None:
+        (may_answer := asyncio.Event()).set()
+        async with sandbox(1, may_answer) as (_, (stream,)):
+            port = stream[1].get_extra_info("sockname")[1]
+            # Two ports, because `connect` prefers those with the parity of the first one.
+            Path("/proc/sys/net/ipv4/ip_local_port_range").write_text(f"{port} {port + 1}")
+            assert await ask(stream) == NOERROR
+
     in_own_thread(work())

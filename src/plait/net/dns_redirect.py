@@ -34,7 +34,8 @@ from plait.net.netlink_messages import ACKNOWLEDGE, CREATE, Request, ask, attrib
 
 DOCKER = "127.0.0.11", 53
 """The address of Docker's resolver in each container."""
-_RELAY = "127.0.0.10"
+RELAY = "127.0.0.10"
+"""The source address of the resolver's own sockets. Clients have 127.0.0.1."""
 _REDIRECT, _GUARD = b"plait-dns\0", b"plait-dns-guard\0"
 
 _BUFFER_BYTES = 1 << 20
@@ -104,7 +105,7 @@ def redirect(prepare: Callable[[Ports], None] = lambda ports: None) -> Redirect:
         owner = stack.enter_context(_netlink())
         made = Redirect(owner, *(stack.enter_context(socket.socket(type=kind)) for kind in kinds * 2))
         fcntl.ioctl(made.udp, _SIOCSIFFLAGS, _LOOPBACK_UP)  # Docker may not have done it yet.
-        for opened, address in ((made.udp, DOCKER[0]), (made.tcp, DOCKER[0]), (made.relay, _RELAY)):
+        for opened, address in ((made.udp, DOCKER[0]), (made.tcp, DOCKER[0]), (made.relay, RELAY)):
             opened.bind((address, 0))
         for opened in (made.udp, made.relay):
             with suppress(PermissionError):  # The host is a container itself.
@@ -184,13 +185,13 @@ def _has_guard() -> bool:
 def _redirect_table(ports: Ports) -> Iterator[Request]:
     docker, dns_port = socket.inet_aton(DOCKER[0]), DOCKER[1].to_bytes(2)
     # Relays by TCP have the servers' address, because the listener has made their sockets.
-    of_client = b"".join(_match(_SOURCE, relay, differs=True) for relay in (socket.inet_aton(_RELAY), docker))
+    of_client = b"".join(_match(_SOURCE, relay, differs=True) for relay in (socket.inet_aton(RELAY), docker))
     is_request = _expression(b"ct", {1: _REGISTER, 2: _DIRECTION})
     is_request += _expression(b"cmp", {1: _REGISTER, 2: 0, 3: {1: b"\0"}})
     remember = _expression(b"dynset", {1: _DIVERTED, 3: _UPDATE, 4: _REGISTER})
     is_remembered = _expression(b"lookup", {1: _DIVERTED, 2: _REGISTER})
     notes, zones, translations = list[bytes](), [], []
-    for protocol, port, relay in zip(_PROTOCOLS, ports, (socket.inet_aton(_RELAY), docker), strict=True):
+    for protocol, port, relay in zip(_PROTOCOLS, ports, (socket.inet_aton(RELAY), docker), strict=True):
         carried, ours = _match(_PROTOCOL, bytes([protocol])), port.to_bytes(2)
         query = _match(_DESTINATION, docker) + carried + _match(_DESTINATION_PORT, dns_port) + of_client
         diverted = _match(_SOURCE, relay) + _match(_DESTINATION, docker, differs=True) + carried + is_request

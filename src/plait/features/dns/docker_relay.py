@@ -12,11 +12,12 @@ from contextlib import suppress
 from itertools import count
 
 from plait.features.dns.resolver.first_answers import AskDocker
-from plait.net.dns_redirect import DOCKER, Redirect
+from plait.net.dns_redirect import DOCKER, RELAY, Redirect
 from plait.wire.dns import HEADER_BYTES, MAX_MESSAGE_BYTES
 
 MAX_WAITING, MAX_BY_TCP = 4096, 1024
 """Docker itself forwards 1,024 queries of a container at once."""
+_IP_BIND_ADDRESS_NO_PORT = 24
 _libc = ctypes.CDLL(None)
 
 
@@ -36,6 +37,11 @@ class DockerRelay:
         self._spare_is_used = asyncio.Lock()
         _disconnect(self._udp)
         _disconnect(self._spare)
+        # From a client's address it might get a client's port. The tracker would then translate that port,
+        # and `takes` would not recognize the connection.
+        with suppress(OSError):  # The container has removed its loopback address.
+            self._spare.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+            self._spare.bind((RELAY, 0))
         self._loop.add_reader(self._udp, self._receive)
 
     def close(self) -> None:
