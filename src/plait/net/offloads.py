@@ -60,11 +60,6 @@ def gathering_on(device: str) -> None:
     _ethtool(device, _SGRO, 1)
 
 
-def gathering_off(device: str) -> None:
-    """Switch GRO off, like `ethtool -K device gro off`. Raises OSError."""
-    _ethtool(device, _SGRO, 0)
-
-
 def set_gathering_timers(names: Iterable[str]) -> None:
     """The second half of `gather_segments`, of which the kernel sends no notice. Raises OSError."""
     devices = _devices()

@@ -199,7 +199,12 @@ async def test_the_shortcut_closes_unless_an_agent_renews_it(hosts: Hosts, monke
 async def test_a_mesh_that_is_withdrawn_while_the_devices_get_the_programs_stays_closed(
     hosts: Hosts, monkeypatch
 ) -> None:
-    monkeypatch.setattr(tunnels.offloads, "gathering_off", lambda device: hosts.shortcut.use_mesh(None))
+    def attach(*arguments) -> None:
+        really_attach(*arguments)
+        hosts.shortcut.use_mesh(None)
+
+    really_attach = tunnels.BpfObject.attach
+    monkeypatch.setattr(tunnels.BpfObject, "attach", attach)
     await hosts.open_shortcut()
     assert chat_in_stack(hosts.connect()) == (True, True)
 
@@ -304,11 +309,10 @@ async def test_the_key_of_an_ipv6_tunnel_is_not_replaced(hosts: Hosts) -> None:
         assert own.recv(200) == bytes(100)
 
 
-async def test_both_paths_end_in_one_queue_until_the_programs_are_removed(hosts: Hosts) -> None:
+async def test_the_vxlan_device_keeps_merging_segments_and_is_left_as_it_was(hosts: Hosts) -> None:
     pair = hosts.connect()
-    assert "generic-receive-offload: off" in sh("ethtool -k vxlan")
-    remove_shortcut()
     assert "generic-receive-offload: on" in sh("ethtool -k vxlan")
+    remove_shortcut()
     assert (
         sh("for each in ingress egress; do tc filter show dev wg $each; tc filter show dev vxlan $each; done")
         == ""

@@ -201,19 +201,30 @@ static __always_inline void follow(struct __sk_buff *skb, struct packet *p, stru
     }
 }
 
+/* Returns whether a packet's flow is busy, or may have a stream; `known` is its meter in the second case. Most packets
+   end here. It parses them for itself, so that the compiler leaves out all that only `enter` needs. */
+static __always_inline int may_pay(struct __sk_buff *skb, __u32 at, struct meter **known) {
+    struct packet p = {};
+    if (!parse_tcp(skb, at, &p)) return 0;
+    __u32 place = meter_of(hash_of(&p.flow)), *removals = bpf_map_lookup_elem(&removed, &place);
+    struct meter *meter = bpf_map_lookup_elem(&meters, &place);
+    if (!meter || !removals) return 0;
+    if (meter->created == *removals) return is_busy(meter, &p, bpf_ktime_get_coarse_ns());
+    *known = meter;
+    return 1;
+}
+
 /* `remote`: the source and the destination of the tunnel from which the packet comes, or 0. */
 static __always_inline int enter(struct __sk_buff *skb, struct passing *asked, __u32 at, __u64 remote) {
+    struct meter *meter = 0;
+    if (!may_pay(skb, at, &meter)) return TC_ACT_UNSPEC;
     struct packet p = {};
     struct settings *s = current_settings();
-    if (!s || !parse_tcp(skb, at, &p)) return TC_ACT_UNSPEC;
+    if (!s || !parse(skb, 0, at, &p)) return TC_ACT_UNSPEC;
     __u64 now = bpf_ktime_get_coarse_ns(), hash = hash_of(&p.flow);
-    __u32 place = meter_of(hash), *removals = bpf_map_lookup_elem(&removed, &place);
-    struct meter *meter = bpf_map_lookup_elem(&meters, &place);
-    if (!meter || !removals) return TC_ACT_UNSPEC;
-    int may_be_known = meter->created != *removals;
-    int verdict = may_be_known && is_plain(&p) ? repeat(skb, &p, s, hash, remote, now) : TC_ACT_UNSPEC;
+    int verdict = meter && is_plain(&p) ? repeat(skb, &p, s, hash, remote, now) : TC_ACT_UNSPEC;
     if (verdict != TC_ACT_UNSPEC) return verdict;
-    struct stream *stream = may_be_known ? bpf_map_lookup_elem(&streams, &p.flow) : 0;
+    struct stream *stream = meter ? bpf_map_lookup_elem(&streams, &p.flow) : 0;
     if (stream) {
         struct admission *admission = bpf_map_lookup_elem(&admissions, &p.flow);
         if (admission && now < admission->held_until_ns) { /* rule 5; nobody would repeat a RST */
@@ -223,7 +234,7 @@ static __always_inline int enter(struct __sk_buff *skb, struct passing *asked, _
         if (remote == stream->remote) note_last(skb, &p, stream, now); /* the switch may refuse another host */
         follow(skb, &p, stream, admission && admission->epoch == stream->epoch);
     }
-    if (stream ? !is_plain(&p) : !is_busy(meter, &p, now)) return TC_ACT_UNSPEC;
+    if (stream ? !is_plain(&p) : meter && !is_busy(meter, &p, now)) return TC_ACT_UNSPEC;
     note(&asked->q, &p, s->learns ? s->generation : 0, now, 0);
     asked->device = skb->ifindex;
     asked->remote = remote;

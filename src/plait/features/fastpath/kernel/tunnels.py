@@ -16,7 +16,7 @@ import structlog
 
 from plait.agent.part import MeshEntry
 from plait.features.fastpath.bpf.libbpf import OBJECT, PRIORITY, BpfObject, Direction, detach
-from plait.net import links, offloads
+from plait.net import links
 from plait.net.threads import to_its_end
 
 log = structlog.get_logger("plait.fastpath")
@@ -92,9 +92,6 @@ class TunnelShortcut:
         loaded.attach_egress(socket.if_nametoindex(vxlan), "wrap", WRAP[1])
         loaded.attach(socket.if_nametoindex(vxlan), "unwrap", *UNWRAP)
         loaded.attach(socket.if_nametoindex(wireguard), "divert", *DIVERT)
-        # With GRO, the device has its own queue, and diverted packets would overtake large ones there.
-        # WireGuard's device has merged their segments already. Source: Linux, `gro_cells_receive`.
-        offloads.gathering_off(vxlan)
         return loaded
 
 
@@ -113,7 +110,6 @@ def remove_shortcut() -> None:
     """Remove this agent's or an earlier one's programs from all devices, `unwrap` last."""
     devices = socket.if_nameindex()
     for place in (DIVERT, WRAP, UNWRAP):
-        for index, name in devices:
+        for index, _ in devices:
             with suppress(OSError):  # The device is gone.
-                if detach(index, *place) and place is UNWRAP:
-                    offloads.gathering_on(name)
+                detach(index, *place)
