@@ -12,6 +12,7 @@ from tests.lab.test_shares import dropped, warnings
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
+from plait.features.fastpath.bpf.guard import LEASE_S
 from plait.features.fastpath.bpf.libbpf import LIBRARY
 from plait.features.fastpath.bpf.programs import is_taken_by_kernel
 from plait.intent import PortSpec
@@ -98,6 +99,15 @@ def test_a_flood_ends_before_the_switch_but_answers_pass(lab: Lab) -> None:
             wire.send(crafted.udp((client.mac, own), (noisy.mac, address), b"?", sport=port, dport=UDP_PORT))
             wire.until(lambda frame: frame.endswith(b"noisy ?"))
     assert state_of(lab) == "on"
+
+
+def test_the_guard_returns_after_another_program_has_removed_it(lab: Lab) -> None:
+    (noisy,) = ends(lab, "stripped")
+    wait_until(lambda: "guard" in programs_at(noisy), "the device has the guard")
+    noisy.host.run("tc", "qdisc", "del", "dev", noisy.device, "clsact")
+    (peer,) = ends(lab, "later")  # A new port wakes the agent before the lease does.
+    wait_until(lambda: "guard" in programs_at(noisy), "the device has the guard again")
+    flood(noisy, peer)
 
 
 @pytest.mark.slow
@@ -200,6 +210,8 @@ def test_a_device_with_the_qdisc_ingress_works_without_budgets_and_is_named(own_
     assert policed.reaches(peer.v4)
     assert not programs_at(policed)
     flood(peer, policed)
+    policed.host.run("tc", "qdisc", "del", "dev", policed.device, "ingress")
+    wait_until(lambda: state_of(own_lab) == "on", "the device has the guard again", timeout_s=LEASE_S)
 
 
 @pytest.mark.slow

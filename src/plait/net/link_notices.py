@@ -74,11 +74,11 @@ def ignoring(kinds: Sequence[LinkNames], subscribe: Callable[[], socket.socket])
     return notices
 
 
-def keep_only_removals(notices: socket.socket) -> None:
-    """Filter a socket so that it gets only the removals of links, unless the kernel refuses that."""
+def keep_only_removals(notices: socket.socket, kinds: Sequence[int] = (_RTM_DELLINK,)) -> None:
+    """Filter a socket so that it gets only these types of notices, unless the kernel refuses that."""
+    steps = [(_IF_EQUAL, _half(kind), "deliver", "hide" if kind == kinds[-1] else "") for kind in kinds]
     with suppress(OSError):
-        steps = (_LOAD_HALF, _TYPE_AT, "", ""), (_IF_EQUAL, _half(_RTM_DELLINK), "deliver", "hide")
-        _attach(notices, chain(steps, _verdicts()))
+        _attach(notices, chain([(_LOAD_HALF, _TYPE_AT, "", "")], steps, _verdicts()))
 
 
 def _attach(notices: socket.socket, steps: Iterable[_Step | str]) -> None:

@@ -2,6 +2,7 @@
 
     the switch has a port's device --> the device gets the guard, and the port its limits
     the device is recreated        --> the same, because the kernel's datapath takes it without a notification
+    its filters are removed        --> the same, when the lease is next renewed
     the switch has it no more      --> both are removed
 
 Rule 1: no port waits for its guard, and one that can't have it works without; `state` has the reason.
@@ -27,7 +28,7 @@ from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import Addition, DevicePart, Turn, UnderlayPart
 from plait.agent.switch.datapath import SwitchSockets
-from plait.features.fastpath.bpf import guard, veth
+from plait.features.fastpath.bpf import guard, removals, veth
 from plait.features.fastpath.bpf.guard import LEASE_S, Guard, RateLimitMaps, Rates
 from plait.features.fastpath.links import FastPathLinks
 from plait.features.port_limits.drops import RecentDrops
@@ -162,8 +163,10 @@ class FrameGuards(DevicePart, UnderlayPart):
         self._state = ""
         self._changed: dict[str, str | None] = {}
         self._guarded: dict[str, _Guarded] = {}
-        self._problems: dict[str, str] = {}
+        self._problems: dict[str, tuple[str, str]] = {}
+        """By port: the device that has refused the guard, and the reason."""
         self._notices: socket.socket | None = None
+        self._removals: socket.socket | None = None
         self._woken = asyncio.Event()
 
     def use_datapath(self, underlay: Underlay, *, is_userspace: bool) -> None:
@@ -194,7 +197,10 @@ class FrameGuards(DevicePart, UnderlayPart):
     @property
     def state(self) -> str:
         """Whether frames are rate-limited, and the reason if they are not, or not everywhere."""
-        return f"on, but not at {min(self._problems.values())}" if self._problems else self._state
+        if not self._problems:
+            return self._state
+        device, reason = min(self._problems.values())
+        return f"on, but not at device {device}: {reason}"
 
     def describe(self, here: LiveHost) -> LiveHost:
         if self._sockets.problem and self._filters():
@@ -221,6 +227,7 @@ class FrameGuards(DevicePart, UnderlayPart):
                     self._guard.renew()
                     self._follow_projects(self._guard)
                     self.limits.report_drops(monotonic())
+                self._read_removals()
                 self._woken.clear()
                 await self._carry_out()
                 await wait_at_most(self._woken, LEASE_S / 3)
@@ -228,6 +235,8 @@ class FrameGuards(DevicePart, UnderlayPart):
             if self._notices is not None:
                 asyncio.get_running_loop().remove_reader(self._notices)
                 self._notices.close()
+            if self._removals is not None:
+                self._removals.close()
 
     def _follow_projects(self, loaded: Guard) -> None:
         """Keep rule 5."""
@@ -240,6 +249,7 @@ class FrameGuards(DevicePart, UnderlayPart):
     def _watch_links(self) -> None:
         """Follow the kernel's notices about devices, from the first guard on. Raises OSError."""
         if self._notices is None and self._guard is not None:
+            self._removals = self._removals or removals.subscribe()
             self._notices = links.subscribe()
             with suppress(OSError):  # A device that replaces a guarded one is noticed at its first carrier.
                 link_notices.hide(self._notices, self._driver.parts.link_names)
@@ -254,6 +264,18 @@ class FrameGuards(DevicePart, UnderlayPart):
             if made.get(device, ifindex) != ifindex:
                 self._changed.setdefault(port, device)
                 self._woken.set()
+
+    def _read_removals(self) -> None:
+        if self._removals is None:
+            return
+        refusing = {device: port for port, (device, _) in self._problems.items()}
+        try:
+            affected = removals.affected_devices(self._removals, refusing.__contains__)
+        except OSError:  # The kernel has dropped notices.
+            affected = {each.device for each in self._guarded.values()}
+        if affected:
+            ports = {each.device: port for port, each in self._guarded.items()} | refusing
+            self._changed = {ports[device]: device for device in affected & ports.keys()} | self._changed
 
     async def _carry_out(self) -> None:
         changed, self._changed, before = self._changed, {}, self.state
@@ -278,9 +300,10 @@ class FrameGuards(DevicePart, UnderlayPart):
             index = await to_its_end(partial(self._set_up, device))
         except OSError as error:
             if links.exists(device):
-                self._problems[port] = f"device {device}: {error.strerror or error}"
+                reason = error.strerror or str(error)
+                self._problems[port] = device, reason
                 log.warning(
-                    "a port's packet rate limits can't be applied", port=port, reason=self._problems[port]
+                    "a port's packet rate limits can't be applied", port=port, device=device, reason=reason
                 )
             return
         if index is not None:

@@ -11,6 +11,7 @@ ways            the maps of both, as the agent uses them
 programs        the programs of the userspace datapath, and their further maps
 entries         entries of their maps, and a connection's SYN, rebuilt from them for the switch
 guard           the maps with rate limits, and the programs for these alone, in either datapath
+removals        notices of filters that another program has removed
 veth            the pairs of devices between an endpoint's device and the switch, and the cutter
 
     container eth0 ==== device --from_endpoint--> fk... ==== fs... -- Open vSwitch

@@ -4,6 +4,5 @@ agent.py        the part that follows the switch's devices and flows
 programs.py     the programs on these devices, and those that an earlier agent has left
 connections.py  busy connections: their admission, and their return to the connection tracker
 reviews.py      the decision which connections pay for that
-removals.py     notices of filters that another program has removed
 tunnels.py      the shortcut between the VXLAN device and WireGuard
 """

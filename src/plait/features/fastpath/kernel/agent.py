@@ -20,9 +20,8 @@ import structlog
 
 from plait.agent.driver import Driver
 from plait.agent.part import CachePart, ConnectionPart, DevicePart, MeshEntry, Turn
-from plait.features.fastpath.bpf import veth
+from plait.features.fastpath.bpf import removals, veth
 from plait.features.fastpath.bpf.entries import WIRE, Flow
-from plait.features.fastpath.kernel import removals
 from plait.features.fastpath.kernel.connections import Connection
 from plait.features.fastpath.kernel.programs import KernelPrograms, remove_all
 from plait.features.fastpath.kernel.reviews import Reviews

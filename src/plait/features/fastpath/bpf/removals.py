@@ -5,6 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from struct import Struct
 
+from plait.net.link_notices import keep_only_removals
 from plait.net.netlink_messages import join, messages
 
 _RTNLGRP_TC = 4
@@ -14,7 +15,10 @@ _DEVICE = Struct("=4xi")  # the start of tcmsg
 
 def subscribe() -> socket.socket:
     """Return a socket for `affected_devices`; it does not block. Raises OSError."""
-    return join(socket.NETLINK_ROUTE, _RTNLGRP_TC)
+    notices = join(socket.NETLINK_ROUTE, _RTNLGRP_TC)
+    # The agent's own new filters could overflow the socket, and it would attach them all again.
+    keep_only_removals(notices, (_RTM_DELQDISC, _RTM_DELTFILTER))
+    return notices
 
 
 def affected_devices(notices: socket.socket, has_refused: Callable[[str], bool]) -> set[str]:
