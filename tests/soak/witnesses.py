@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 
 from plait.intent import Intent
 from plait.intent.services.service_spec import ServiceSpec
@@ -17,7 +18,7 @@ from plait.lab import netns
 from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import BRIDGE, UNDERLAY_BRIDGE, UNDERLAY_LINK
-from plait.lab.lab import Lab
+from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.pinger import Pinger
 from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
@@ -31,7 +32,7 @@ PATIENCE_S = 90.0
 LATE_S = 0.5
 """A later reply counts as none: a switch that was paused answers all in the end."""
 AT_A_CHANGE_S = 0.15
-"""How near to the change of a link a lost ping is blamed on it (docs/design/open-vswitch.md)."""
+"""How near to a link's change a lost ping is blamed on the userspace datapath; see its design page."""
 
 
 @dataclass(slots=True)
@@ -40,12 +41,15 @@ class Heard:
 
     silent_ms: int = 0
     at_changes: int = 0
+    late: int = 0
+    """Lost pings whose replies came after all. On paths without a fault, the machine was too busy."""
     stall_ms: int = 0
     failed: int = 0
     broken: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
         pings = f"silent for {self.silent_ms} ms, {self.at_changes} lost as links changed"
+        pings += f", {self.late} answered late" if self.late else ""
         return ", ".join((pings, f"stalled for {self.stall_ms} ms", f"{self.failed} failed", *self.broken))
 
 
@@ -91,7 +95,7 @@ class Witnesses:
 
         is_over = threading.Event()
         changes: dict[str, list[float]] = {host: [] for host in self._lab.hosts}
-        work = [lambda: self._note_changes(changes, is_over)]
+        work = [] if uses_kernel_datapath() else [lambda: self._note_changes(changes, is_over)]
         work += [lambda way=way: self._ask(*way, of(*way), is_over) for way in self._ways(3)]
         threads = [threading.Thread(target=each, daemon=True) for each in work]
         streams = {
@@ -141,7 +145,9 @@ class Witnesses:
 
 def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> None:
     """A row of lost pings is blamed on changed links only if all of it is near one of them."""
-    for row in pinger.silences(patience_s=LATE_S):
+    rows = pinger.silences(patience_s=LATE_S)
+    heard.late += sum(map(len, rows)) - sum(map(len, pinger.silences(patience_s=inf)))
+    for row in rows:
         if any(all(abs(at - change) < AT_A_CHANGE_S for at in row) for change in changes_s):
             heard.at_changes += len(row)
         else:
