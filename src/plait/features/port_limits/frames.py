@@ -272,7 +272,7 @@ class FrameGuards(DevicePart, UnderlayPart):
         try:
             affected = removals.affected_devices(self._removals, refusing.__contains__)
         except OSError:  # The kernel has dropped notices.
-            affected = {each.device for each in self._guarded.values()}
+            affected = {*refusing, *(each.device for each in self._guarded.values())}
         if affected:
             ports = {each.device: port for port, each in self._guarded.items()} | refusing
             self._changed = {ports[device]: device for device in affected & ports.keys()} | self._changed

@@ -1,7 +1,7 @@
 """The kernel's notices of removed tc filters and qdiscs, which take the programs with them."""
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from struct import Struct
 
@@ -28,14 +28,22 @@ def affected_devices(notices: socket.socket, has_refused: Callable[[str], bool])
     Raises OSError (ENOBUFS) if there were too many notices.
     """
     removed: set[tuple[int, int]] = set()
-    with suppress(BlockingIOError):
-        while True:
-            for kind, body in messages(notices.recv(256 * 1024)):
-                if kind in (_RTM_DELQDISC, _RTM_DELTFILTER):
-                    removed.add((kind, _DEVICE.unpack_from(body)[0]))
+    try:
+        for kind, body in _waiting(notices):
+            if kind in (_RTM_DELQDISC, _RTM_DELTFILTER):
+                removed.add((kind, _DEVICE.unpack_from(body)[0]))
+    except OSError:
+        list(_waiting(notices))  # Until the queue is empty, the kernel drops notices without another error.
+        raise
     return {
         name
         for index, name in (socket.if_nameindex() if removed else ())
         if (_RTM_DELQDISC, index) in removed
         or ((_RTM_DELTFILTER, index) in removed and not has_refused(name))
     }
+
+
+def _waiting(notices: socket.socket) -> Iterator[tuple[int, bytes]]:
+    with suppress(BlockingIOError):
+        while True:
+            yield from messages(notices.recv(256 * 1024))

@@ -9,7 +9,7 @@
 //         unwrap a merged packet, and a stream's full segments are merged less often if they are diverted.
 // Rule 2: a packet goes only to a device in the map `devices`, from which the kernel removes a device that it deletes.
 //         So no other device can inherit WireGuard's index, and get a plain packet.
-// Rule 3: both paths keep one order. The IP stack gets its packets only after `divert` has seen a whole batch, so the rest
+// Rule 3: a batch keeps its order. The IP stack gets its packets only after `divert` has seen a whole batch, so the rest
 //         of a batch follows the first of them.
 // Rule 4: `divert` stands aside if its packets no longer reach `unwrap`.
 // Rule 5: the shortcut closes unless the agent renews it, because an earlier version may follow a killed agent.
