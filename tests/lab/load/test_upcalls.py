@@ -16,6 +16,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.load.scene import certificate, on_plait
 from tests.lab.observe.conftest import do
 from tests.lab.outside.ways import lead_out
+from tests.lab.policy.conftest import obeyed, settled
 from tests.support.traffic.upcalls import PORT, Connections, assert_cached, needs_kernel, upcalls
 
 from plait.intent import Intent, egress
@@ -25,6 +26,7 @@ from plait.lab import netns
 from plait.lab.endpoint import Endpoint
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
+from plait.lab.waiting import wait_until
 from plait.model.policy import Protocol
 from plait.model.services import ServicePort
 
@@ -64,6 +66,15 @@ async def publish(intent: Intent) -> None:
     await intent.published.publish(PortNumber(OF_PORT, PORT), network="host", port="one", host="h1")
 
 
+def wait_applied(scene: Scene) -> None:
+    """Wait until each host obeys the last change, because a change drops what a switch has cached."""
+    lab, namespaces = scene.lab, [each.namespace for each in scene.servers]
+    for name, host in lab.hosts.items():
+        Connections(lab.provider.far, host.address, namespaces, OF_SERVICE).wait_ready()
+        wait_until(partial(settled, lab, name), f"{name} has all of its flows")
+        obeyed(lab, name)
+
+
 @pytest.fixture(scope="module")
 def scene() -> Iterator[Scene]:
     with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
@@ -85,6 +96,7 @@ def scene() -> Iterator[Scene]:
         scene.service("shop", "one", "two", "three")
         scene.service("single", "one")
         lab.frontend.run(publish)
+        wait_applied(scene)
         yield scene
 
 
