@@ -19,7 +19,7 @@ from plait.model.container_dns import ContainerDns, JoinedNetwork, Upstream
 from plait.model.entities import Network, Port
 from plait.model.policy import CLOSED, Group
 from plait.model.view.records import Change
-from plait.net import dns_redirect, host_dns, namespaces
+from plait.net import dns_redirect, dockerd, host_dns, namespaces
 from plait.net.dns_redirect import GuardRules
 
 pytestmark = privileged
@@ -31,8 +31,9 @@ GROUPS = (
 
 
 @pytest.fixture
-def sandbox(tmp_path: Path) -> Iterator[Path]:
-    """A namespace under the kind of name that Docker gives it."""
+def sandbox(tmp_path: Path, monkeypatch) -> Iterator[Path]:
+    """A namespace under the kind of name that Docker gives it. The machine's dockerd may not see it."""
+    monkeypatch.setattr(dockerd, "of_host", lambda: None)
     (path := tmp_path / "netns/0123456789ab").parent.mkdir()
     path.touch()
     subprocess.run(["unshare", f"--net={path}", "true"], check=True)

@@ -16,15 +16,16 @@ from plait.net import dockerd
 
 @pytest.fixture
 def start(tmp_path, monkeypatch):
-    """Starts a process with the name dockerd in new namespaces. The search sees only these processes."""
+    """Starts a stand-in for dockerd in new namespaces. It has another name, or other tests would find it."""
     skip_unless_privileged()
-    program, started = shutil.copy("/bin/cat", tmp_path / "dockerd"), []
+    program, started = shutil.copy("/bin/cat", tmp_path / "stand-in"), []
     monkeypatch.setattr(dockerd, "_processes", lambda: started)
+    monkeypatch.setattr(dockerd, "_COMM", b"stand-in\n")
 
     def start(namespace: str, script: str = "true") -> Path:
         command = "unshare", namespace, "sh", "-ec", f"{script}; exec {program}"
         process = Path(f"/proc/{stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE)).pid}")
-        wait_for(lambda: (process / "comm").read_text() == "dockerd\n", "the start")
+        wait_for(lambda: (process / "comm").read_text() == "stand-in\n", "the start")
         started.append(process)
         return process
 

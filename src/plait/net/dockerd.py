@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+_COMM = b"dockerd\n"
 _PID_FILE = Path("/run/docker.pid")
 _STARTED_FIELD = 19
 """In /proc/PID/stat, after the command's name: proc(5)."""
@@ -26,7 +27,7 @@ class Dockerd(NamedTuple):
     @property
     def is_alive(self) -> bool:
         with suppress(OSError):
-            return (self.process / "comm").read_bytes() == b"dockerd\n" and (self.process / "root").exists()
+            return (self.process / "comm").read_bytes() == _COMM and (self.process / "root").exists()
         return False
 
     def path_of(self, path: str) -> Path:
@@ -58,7 +59,7 @@ def running(shared: tuple[str, ...] = ("net", "pid")) -> Dockerd | None:
     for process in _processes():
         with suppress(OSError):
             is_here = ((process / "ns" / kind).samefile(f"/proc/self/ns/{kind}") for kind in shared)
-            if (process / "comm").read_bytes() == b"dockerd\n" and all(is_here):
+            if (process / "comm").read_bytes() == _COMM and all(is_here):
                 ticks = int((process / "stat").read_text().rpartition(")")[2].split()[_STARTED_FIELD])
                 age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (ticks + 1) / os.sysconf("SC_CLK_TCK")
                 arguments = (process / "cmdline").read_bytes().decode(errors="replace").split("\0")
