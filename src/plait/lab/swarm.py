@@ -96,7 +96,20 @@ class Swarm:
         self.manager.docker("stack", "deploy", "--resolve-image=never", "--compose-file", str(file), stack)
 
     def remove(self, stack: str) -> None:
-        """Remove a stack, and wait until all nodes have removed its networks."""
+        """Remove a stack, and wait until all nodes have removed its networks.
+
+        `docker stack rm` alone fails if the swarm has not yet told the tasks of its removed services to end.
+        Source: swarmkit, `removeNetwork` in manager/controlapi.
+        """
+        listed = self.manager.ask("GET", "/services")
+        services = {each["ID"] for each in listed if each["Spec"]["Name"].startswith(f"{stack}_")}
+        for service in services:
+            self.manager.docker("service", "rm", service)
+
+        def is_wanted(task: Any) -> bool:
+            return task.get("ServiceID") in services and task["DesiredState"] not in ("shutdown", "remove")
+
+        self.wait(lambda: not any(map(is_wanted, self.manager.ask("GET", "/tasks"))), "its tasks are ending")
         self.manager.docker("stack", "rm", stack)
 
         def has_network(engine: Engine) -> bool:
