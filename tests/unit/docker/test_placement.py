@@ -74,6 +74,18 @@ async def test_all_other_containers_start_beside_a_refused_one(server, labels):
     assert server.status() == "ok"
 
 
+@pytest.mark.parametrize("version", [28, 29])
+@on_server
+async def test_a_dockerd_that_boots_is_not_awaited_like_a_busy_one(server, version):
+    server.docker.version = version
+    await server.add_network("back", "10.1.0.0/27")
+    await place(server, "h2")
+    web = await server.run("web", "back", labels=of_service("web"))
+    server.docker.crash()
+    await server.settle(5)
+    assert web.state == "running"
+
+
 @pytest.mark.parametrize("network", ["back", "plain"])
 @on_server
 async def test_the_store_is_read_again_before_a_refusal(server, network):

@@ -42,7 +42,8 @@ from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
 
-_ANSWERS_WITHIN_S = 10.0
+_BOOTING_WITHIN_S, _BUSY_WITHIN_S = 1.0, 10.0
+"""A dockerd that boots answers nothing until its containers have started, each after this wait."""
 
 
 class _Refusal(NamedTuple):
@@ -101,20 +102,13 @@ class PlacementGuard:
         stored = filter(None, (self._application(moved) for moved in self._moved.values() if moved.services))
         return {application.name: application for application in stored if application.hosts - {self._host}}
 
-    async def check_start(
-        self,
-        docker: DockerNetwork,
-        *,
-        endpoint: str = "",
-        name: str = "",
-        timeout_s: float = _ANSWERS_WITHIN_S,
-    ) -> None:
+    async def check_start(self, docker: DockerNetwork, *, endpoint: str = "", name: str = "") -> None:
         """Raise Invalid if the container with this endpoint or name must not start, or StoreError."""
         await self._site.own.loaded()
         has_refusals = any(project == docker.project for project, _, _ in self._refusals)
         if not (has_refusals or self.data.lacks_any(docker.project)):
             return
-        if (starting := await self._refused_at(docker, endpoint, name=name, timeout_s=timeout_s)) is None:
+        if (starting := await self._refused_at(docker, endpoint, name=name)) is None:
             return
         await self.check_service(docker, (await self._identities.starting(starting)).container)
 
@@ -265,10 +259,9 @@ class PlacementGuard:
         refusals = (self._refusals.get((project, origin.project, origin.service)) for project in projects)
         return next(filter(None, refusals), None)
 
-    async def _refused_at(
-        self, docker: DockerNetwork, endpoint: str, *, name: str, timeout_s: float
-    ) -> ListedContainer | None:
+    async def _refused_at(self, docker: DockerNetwork, endpoint: str, *, name: str) -> ListedContainer | None:
         """Return the container with this endpoint or name, if it is starting and must not."""
+        timeout_s = _BUSY_WITHIN_S if self._identities.has_started() else _BOOTING_WITHIN_S
         with suppress(*UNAVAILABLE):
             async with asyncio.timeout(timeout_s):
                 refused = {

@@ -303,13 +303,11 @@ class DockerPlugin(Part):
         if self._starting.has_started:
             if any(entry.member.settings.of_image for entry in known):
                 await self._check_image_again(name)
-            await self._containers.guard.check_start(docker, name=name)
-            return
-        for returning in known:
-            self._check_image(returning.member.settings.of_image)
-            self._containers.guard.check_return(docker, returning.workload or "")
-        # A dockerd that boots answers nothing, and requests a network's addresses in turn.
-        await self._containers.guard.check_start(docker, name=name, timeout_s=1)
+        else:
+            for returning in known:
+                self._check_image(returning.member.settings.of_image)
+                self._containers.guard.check_return(docker, returning.workload or "")
+        await self._containers.guard.check_start(docker, name=name)
 
     async def _check_image_again(self, name: str) -> None:
         """Since the last inspection, a move may have read the labels, or another container has the name."""
