@@ -1,7 +1,7 @@
 """Reading the records that a question about two ends needs, and no others, however large their networks are.
 
 These are the two ports, the holders of their addresses and of next hops between them, the groups of all these
-ports, and the routers around them.
+ports, and the routers around them. For a service of Compose, the names of its project's groups are read, too.
 """
 
 from collections import defaultdict
@@ -20,6 +20,7 @@ from plait.intent.lookup.physical_networks import external_networks
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.model.entities import AddressPair, Endpoint, Entity, Health, Port, Subnet
+from plait.model.policy import Group
 from plait.model.services import Backend, Service
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
@@ -113,10 +114,18 @@ class QuestionRecords:
         self._ports |= {port.id: port for port in new}
         for port in new:
             await self.reading.endpoint(port)
+        await self._read_group_names(new)
         known = self._ports_passed()
         await self.reading.surroundings(new, flow_sources())
         if members := sorted(self._ports_passed() - known):
             await self.read_ports(await self.read(Port, members))
+
+    async def _read_group_names(self, ports: Iterable[Port]) -> None:
+        """A remedy may create a security group for a service of Compose, and needs a free name."""
+        for project in {port.project for port in ports if port.application}:
+            if not self.stored.below(prefix := keys.name.prefix(Group.kind, project)):
+                taken = (await self.store.snapshot(prefix)).items
+                self.stored.add({key: item.value for key, item in taken.items()})
 
     def _ports_passed(self) -> set[str]:
         return {key for feature in FEATURE_DIAGNOSIS for key in feature.ports_passed(self.stored)}

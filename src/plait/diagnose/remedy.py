@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from itertools import chain
+from itertools import chain, count
 
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
@@ -25,6 +25,7 @@ from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Grou
 from plait.model.topology import span
 from plait.model.verdict import Attempt, Judgement
 from plait.model.view.packet_path import PacketPath, no_router_on
+from plait.store import keys
 
 _WITHOUT_CODES = {
     NO_DEFAULT_ROUTE: "container {container!r} has no default route",
@@ -72,7 +73,7 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
             option = f"--group {group.name}"
             notes += [] if group.containers == (named.workload,) else [f", for all members of {group.name}"]
         else:
-            name = (named.workload or "").replace("/", "-")
+            name = _free_group_name(stored, named)
             commands.append(
                 f"plait group create {name} --isolated --ingress allow --container {named.workload}"
             )
@@ -98,6 +99,13 @@ def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
         and (group.id not in other.groups or port.workload == other.workload)
     )
     return next(chain(own, apart), None)
+
+
+def _free_group_name(stored: Stored, port: Port) -> str:
+    """An existing group of the service's name may have rules that would close the service."""
+    name = (port.workload or "").replace("/", "-")
+    taken = stored.below(keys.name.prefix(Group.kind, port.project))
+    return next(free for free in chain([name], (f"{name}-{n}" for n in count(2))) if free not in taken)
 
 
 def _deciding_group(stored: Stored, denial: Judgement) -> str:

@@ -52,6 +52,16 @@ def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, send
 
 
 @pytest.mark.ci
+def test_a_remedy_does_not_reuse_the_name_of_a_group_that_the_service_has_left(closed) -> None:
+    ask(closed, "group set shop-sql --no-containers")
+    commands = ask(closed, "why shop/api shop/sql:5432")["way_out"].split("'")[1].split(" && ")
+    for command in commands:
+        closed.ok(*shlex.split(command)[1:])
+    assert ask(closed, "why shop/api shop/sql:5432")["passes"]
+    assert not ask(closed, "group show shop-sql")["containers"]
+
+
+@pytest.mark.ci
 def test_a_service_that_does_not_run_is_judged_towards_the_outside(closed) -> None:
     assert ask(closed, "why shop/migrate pay.example.net:443")["passes"]
     ask(closed, "group create jobs --isolated --egress deny --container shop/migrate --container shop/cron")
