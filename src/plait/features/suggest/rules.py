@@ -178,7 +178,10 @@ def _chosen(recording: Recording, compose: Collection[str]) -> set[Node]:
 def _unseen(recording: Recording, compose: Collection[str]) -> Iterator[str]:
     for workload in sorted(what.removeprefix(UNSEEN) for what in recording.missed if what.startswith(UNSEEN)):
         if not compose or workload.partition("/")[0] in compose:
-            yield f"not seen: {workload} did not run, so these rules may block it: run it while you record"
+            yield (
+                f"not seen: {workload} did not run in Plait's networks: if it uses them, run it while you "
+                "record, or these rules may block it"
+            )
 
 
 def _around(recording: Recording, chosen: set[Node]) -> Recording:

@@ -371,9 +371,9 @@ class _PolicyState:
                     _TrafficFact(True, f"lets {each} send to the other") for each in thing.egress or ()
                 )
             case PortObject() if not thing.port_security:
-                yield _TrafficFact(True, "passes every packet, because its port security is off")
+                yield _TrafficFact(True, "passes every packet, as a port without port security does")
             case PortObject() if not thing.groups and self.groups:
-                yield _TrafficFact(True, "passes every packet, because it is in no group")
+                yield _TrafficFact(True, "passes every packet, as a port in no group does")
             case PortObject() if thing.groups:
                 yield _TrafficFact(False, "filters packets")
             case NetworkObject(internal=True):
