@@ -72,9 +72,7 @@ def test_the_shop_is_split_and_moved_back_with_one_command_on_each_host(servers,
         assert {SPREAD[name] for name in before} == {folder.engine.host.name}
     assert servers.plait("why", "shop/api", "shop/db", "--port=5432", host="h2").startswith("passes")
 
-    undone = h2.move("--undo")
-    assert "another host has the data of db" in undone
-    assert ["db", "h1"] in map(str.split, undone.splitlines())
+    assert "another host has the data of db" in h2.move("--undo")
     h1.move("--undo")
     assert (h1.files(), h1.drivers(), h2.files(), h2.running()) == (files, {"bridge"}, files, {})
     wait_until(lambda: together.request("/api/health").status == 200, "the API runs", timeout_s=60, every_s=1)

@@ -1,6 +1,6 @@
 """`plait docker move`: read the facts, plan, and take the steps."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -80,7 +80,8 @@ class Mover:
             cluster = self._read_cluster(cluster.host)
             if any(isinstance(step, steps.Place) for step in plan.steps):
                 plan = replace(plan, placed=cluster.stored)  # Other hosts may have moved meanwhile.
-        return self._outcome(plan, cluster.host, cluster)
+        alive = {name: cluster.live_hosts(name) for name in cluster.runs_on}
+        return self._outcome(plan, cluster.host, alive)
 
     def move_back(self, request: Request) -> Outcome:
         """Restore the bridges, and run the whole project here, unless another host has its data."""
@@ -94,10 +95,7 @@ class Mover:
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
         plan = undoing.plan_undo(project, host, stored, networks, request)
         self._carry_out(plan)
-        cluster = None
-        with suppress(Invalid, StoreError):
-            cluster = self._read_cluster(host) if host and stored else None
-        return self._outcome(plan, host, cluster)
+        return self._outcome(plan, host, {})
 
     def _announce_late_data(self, plan: Plan, request: Request) -> None:
         """Warn of the mounts that were empty until their services stopped."""
@@ -152,12 +150,12 @@ class Mover:
         if plan.failure is not None:
             raise plan.failure
 
-    def _outcome(self, plan: Plan, host: str, cluster: ClusterFacts | None) -> Outcome:
+    def _outcome(self, plan: Plan, host: str, runs_on: Mapping[str, set[str]]) -> Outcome:
         running_here = reading.read_running(self.project, self.clients)
         services = []
         for name in sorted(self.project.config.services):
             placed = plan.placed.service_named(name) if plan.placed else None
-            hosts = cluster.live_hosts(name) if cluster else set()
+            hosts = set(runs_on.get(name, ()))
             if name in running_here:
                 hosts.add(host)
             services.append(Whereabouts(name, list(placed.hosts) if placed else [], sorted(hosts)))
