@@ -8,6 +8,7 @@ from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
+from plait.model.docker import plait_name
 from plait.model.entities import Health, Port
 from plait.model.fault_kinds import (
     FIREWALL_DROPS_EGRESS,
@@ -102,10 +103,11 @@ def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
 
 
 def _free_group_name(stored: Stored, port: Port) -> str:
-    """An existing group of the service's name may have rules that would close the service."""
+    """An existing group of the service's name may close the service, and NAME-2 is a replica's name."""
     name = (port.workload or "").replace("/", "-")
     taken = stored.below(keys.name.prefix(Group.kind, port.project))
-    return next(free for free in chain([name], (f"{name}-{n}" for n in count(2))) if free not in taken)
+    names = chain([name], (f"{name}-group{number}" for number in count(2)))
+    return next(free for free in map(plait_name, names) if free not in taken)
 
 
 def _deciding_group(stored: Stored, denial: Judgement) -> str:
