@@ -65,6 +65,12 @@ def upgrade_relay(lab: Lab) -> None:
 def upgrade_controller(lab: Lab) -> None:
     lab.pool.kill("c1", signal.SIGTERM)
     lab.pool.start_controller("c1")
+    # Open vSwitch waits up to 8 s before it calls again, and the relay may be back earlier.
+    wait_until(
+        lambda: any("h1" in controller.callers for controller in lab.pool.records().controllers.values()),
+        "the switch has called by both protocols",
+        timeout_s=60,
+    )
 
 
 @pytest.fixture(scope="module")
