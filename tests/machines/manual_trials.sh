@@ -221,7 +221,9 @@ the_shop_is_deployed_ten_times() {
     refused h2 'docker exec shop-mailer-1 curl -sSm 3 http://web/' 'curl: (28)'
     walk docs/how-to/deploy.md '^## Verify it|^## Run a job|^## Undo it'
     on_each "$hosts" 'sed -i /mailer/d shop/compose.yaml; cd shop; plait docker move --no-start --remove-orphans'
-    on h2 <<<'! { docker ps -a; plait application show shop; } | grep mailer'
+    on h2 <<<'! docker ps -a | grep mailer'
+    # A host reports its containers a few seconds late.
+    eventually h2 'plait application show shop >shown && ! grep mailer shown'
 }
 
 a_ci_user_deploys_with_variables() {
