@@ -24,6 +24,7 @@ class Report:
         said = f"its host: {near}; others: {far}"
         spared = [far] if is_heard else [near, far]
         if near.broken or far.broken or any(each.silent_ms or each.failed for each in spared):
+            said = "\n  ".join((said, *(line for each in spared for line in each.evidence)))
             self.breaches.append(f"{kind}: {said}")
             return f"BREACH {said}"
         return said

@@ -9,6 +9,7 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import partial
 from math import inf
 
@@ -46,6 +47,8 @@ class Heard:
     stall_ms: int = 0
     failed: int = 0
     broken: list[str] = field(default_factory=list)
+    evidence: list[str] = field(default_factory=list)
+    """Where and when each silence began, and what the switches did then."""
 
     def __str__(self) -> str:
         pings = f"silent for {self.silent_ms} ms, {self.at_changes} lost as links changed"
@@ -109,13 +112,15 @@ class Witnesses:
         for each in (*threads, *streams.values(), *pingers.values()):
             each.start()
         yield near, far
-        for pinger in pingers.values():
-            pinger.stop(wait_s=1)
+        reports = {way: pinger.stop(wait_s=1) for way, pinger in pingers.items()}
         is_over.set()
         for thread in threads:
             thread.join()
         for way, pinger in pingers.items():
-            _add_pings(of(*way), pinger, [at for end in way for at in changes[end.host.name]])
+            heard, changes_s = of(*way), [at for end in way for at in changes[end.host.name]]
+            if silences := _add_pings(heard, pinger, changes_s):
+                heard.evidence += (f"{way[0].name} to {way[1].name}: {silence}" for silence in silences)
+                heard.evidence += reports[way].evidence
         for way, stream in streams.items():
             carried, heard = stream.stop(timeout_s=PATIENCE_S), of(*way)
             heard.stall_ms = max(heard.stall_ms, round(1000 * carried.worst_stall_s))
@@ -143,8 +148,9 @@ class Witnesses:
                             changes[hosts[each]].append(time.monotonic())
 
 
-def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> None:
-    """A row of lost pings is blamed on changed links only if all of it is near one of them."""
+def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> list[str]:
+    """Return the silences in words. A row is blamed on changed links only if all of it is near one change."""
+    silences = []
     rows = pinger.silences(patience_s=LATE_S)
     heard.late += sum(map(len, rows)) - sum(map(len, pinger.silences(patience_s=inf)))
     for row in rows:
@@ -152,3 +158,13 @@ def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> None:
             heard.at_changes += len(row)
         else:
             heard.silent_ms = max(heard.silent_ms, round(1000 * (row[-1] - row[0] + PING_EVERY_S)))
+            silences.append(_in_words(row, changes_s))
+    return silences
+
+
+def _in_words(row: list[float], changes_s: list[float]) -> str:
+    """The time is that of the agents' logs."""
+    began = datetime.fromtimestamp(time.time() - time.monotonic() + row[0], UTC)
+    after_s = min((row[0] - change for change in changes_s), key=abs, default=None)
+    change = "no link changed" if after_s is None else f"{after_s:+.3f} s from the nearest change of a link"
+    return f"{len(row)} lost at {began.time().isoformat('milliseconds')} UTC, {change}"
