@@ -78,6 +78,10 @@ class Identities:
         """The containers whose image Docker lacks, or an earlier relay does not show."""
         self._borrowed: dict[str, _Borrowed] = {}
 
+    def list_timeout_s(self) -> float:
+        """A dockerd that boots lists nothing until its containers have started, each after this wait."""
+        return _BUSY_WITHIN_S if self.has_started() else _BOOTING_WITHIN_S
+
     def keep(self, containers: Collection[ListedContainer]) -> None:
         """Forget all but these containers and their images. Docker or its relay may be another one now."""
         self._without_image.clear()
@@ -161,7 +165,7 @@ class Identities:
             return
         other = None
         if named := container.host_config.volumes_from:
-            async with asyncio.timeout(_BUSY_WITHIN_S if self.has_started() else _BOOTING_WITHIN_S):
+            async with asyncio.timeout(self.list_timeout_s()):
                 other = next((one for one in await self._engine.containers() if one.id == named[-1]), None)
         aliases = {alias for joined in container.networks.values() for alias in joined.aliases or ()}
         self._borrowed[container.id] = _Borrowed(aliases, other)

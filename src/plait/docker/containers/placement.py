@@ -42,9 +42,6 @@ from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
 
-_BOOTING_WITHIN_S, _BUSY_WITHIN_S = 1.0, 10.0
-"""A dockerd that boots answers nothing until its containers have started, each after this wait."""
-
 
 class _Refusal(NamedTuple):
     """The hosts of a service, and the time of day since which this host refuses it."""
@@ -261,9 +258,8 @@ class PlacementGuard:
 
     async def _refused_at(self, docker: DockerNetwork, endpoint: str, *, name: str) -> ListedContainer | None:
         """Return the container with this endpoint or name, if it is starting and must not."""
-        timeout_s = _BUSY_WITHIN_S if self._identities.has_started() else _BOOTING_WITHIN_S
         with suppress(*UNAVAILABLE):
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(self._identities.list_timeout_s()):
                 refused = {
                     listed.name: listed
                     for listed in await self._engine.stopped_containers()
