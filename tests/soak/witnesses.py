@@ -4,10 +4,11 @@ Each pings the next one, streams to the one after that, and asks the third throu
 """
 
 import select
+import socket
 import threading
 import time
 from collections.abc import Collection, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
@@ -42,6 +43,8 @@ class Heard:
 
     silent_ms: int = 0
     at_changes: int = 0
+    farthest_ms: int = 0
+    """The longest time between one of the pings `at_changes` and its change."""
     late: int = 0
     """Lost pings whose replies came after all. On paths without a fault, the machine was too busy."""
     stall_ms: int = 0
@@ -52,6 +55,7 @@ class Heard:
 
     def __str__(self) -> str:
         pings = f"silent for {self.silent_ms} ms, {self.at_changes} lost as links changed"
+        pings += f" (within {self.farthest_ms} ms)" if self.at_changes else ""
         pings += f", {self.late} answered late" if self.late else ""
         return ", ".join((pings, f"stalled for {self.stall_ms} ms", f"{self.failed} failed", *self.broken))
 
@@ -98,7 +102,9 @@ class Witnesses:
 
         is_over = threading.Event()
         changes: dict[str, list[float]] = {host: [] for host in self._lab.hosts}
-        work = [] if uses_kernel_datapath() else [lambda: self._note_changes(changes, is_over)]
+        watched = {} if uses_kernel_datapath() else self._lab.hosts
+        notices = {netns.inside(host.namespace, links.subscribe): name for name, host in watched.items()}
+        work = [lambda: self._note_changes(notices, changes, is_over)] if notices else []
         work += [lambda way=way: self._ask(*way, of(*way), is_over) for way in self._ways(3)]
         threads = [threading.Thread(target=each, daemon=True) for each in work]
         streams = {
@@ -120,7 +126,7 @@ class Witnesses:
             heard, changes_s = of(*way), [at for end in way for at in changes[end.host.name]]
             if silences := _add_pings(heard, pinger, changes_s):
                 heard.evidence += (f"{way[0].name} to {way[1].name}: {silence}" for silence in silences)
-                heard.evidence += reports[way].evidence
+                heard.evidence += (reports[way].summary, *reports[way].evidence)
         for way, stream in streams.items():
             carried, heard = stream.stop(timeout_s=PATIENCE_S), of(*way)
             heard.stall_ms = max(heard.stall_ms, round(1000 * carried.worst_stall_s))
@@ -134,18 +140,19 @@ class Witnesses:
             except OSError:
                 heard.failed += 1
 
-    def _note_changes(self, changes: dict[str, list[float]], is_over: threading.Event) -> None:
-        """Note when links come and go. Changes of those that the witnesses use are faults, and no excuse."""
-        with ExitStack() as opened:
-            hosts = {
-                opened.enter_context(netns.inside(host.namespace, links.subscribe)): name
-                for name, host in self._lab.hosts.items()
-            }
-            while not is_over.is_set():
-                for each in select.select(list(hosts), [], [], 0.1)[0]:
-                    with suppress(OSError):  # There were too many.
-                        if links.changed(each).keys() - self._own_links:
-                            changes[hosts[each]].append(time.monotonic())
+    def _note_changes(
+        self, notices: dict[socket.socket, str], changes: dict[str, list[float]], is_over: threading.Event
+    ) -> None:
+        """Note when links come and go. Changes of those that the witnesses use are faults, and no excuse.
+
+        An overflow of the notices ends this thread, which fails the soak.
+        """
+        while not is_over.is_set():
+            for ready in select.select(list(notices), [], [], 0.1)[0]:
+                if links.changed_names(ready) - self._own_links:
+                    changes[notices[ready]].append(time.monotonic())
+        for subscription in notices:
+            subscription.close()
 
 
 def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> list[str]:
@@ -154,8 +161,10 @@ def _add_pings(heard: Heard, pinger: Pinger, changes_s: list[float]) -> list[str
     rows = pinger.silences(patience_s=LATE_S)
     heard.late += sum(map(len, rows)) - sum(map(len, pinger.silences(patience_s=inf)))
     for row in rows:
-        if any(all(abs(at - change) < AT_A_CHANGE_S for at in row) for change in changes_s):
+        apart_s = min((max(abs(at - change) for at in row) for change in changes_s), default=inf)
+        if apart_s < AT_A_CHANGE_S:
             heard.at_changes += len(row)
+            heard.farthest_ms = max(heard.farthest_ms, round(1000 * apart_s))
         else:
             heard.silent_ms = max(heard.silent_ms, round(1000 * (row[-1] - row[0] + PING_EVERY_S)))
             silences.append(_in_words(row, changes_s))
