@@ -31,6 +31,7 @@ from tests.lab.docker.dns_server import OWN_NAMES, dns_server
 
 from frame.meters import cpu_s, cpu_with_children_s, pids
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.host import plait_command
@@ -209,23 +210,16 @@ def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
         yield lab, engine
 
 
-def use_docker_of(release: str) -> None:
-    packages = "docker.io", "docker-cli", "containerd"
-    root = subprocess.check_output(["scripts/unpack", release, *packages], text=True).strip()
-    os.environ["PATH"] = f"{root}/usr/sbin:{root}/usr/bin:{os.environ['PATH']}"
-
-
 def main() -> None:
     parts = {"run": run, "compose": compose, "dns": names, "crowd": crowd}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--turns", type=int, default=12)
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
-    parser.add_argument("--docker", default="sid")
+    parser.add_argument("--docker", default=NEWEST)
     parser.add_argument("--earlier")
     parser.add_argument("--brief", action="store_true", help="only `docker run`, `compose up` and `down`")
     options = parser.parse_args()
-    if options.docker != "installed":
-        use_docker_of(options.docker)
+    use_docker_of(options.docker)
     with two_hosts() as (lab, engines), ExitStack() as stack:
         labs = {PLAIT: lab}
         if options.earlier:

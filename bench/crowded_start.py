@@ -19,10 +19,11 @@ from unittest.mock import patch
 
 from tests.earlier import unpack
 
-from bridge import BRIDGE, PLAIT, elapsed_ms, use_docker_of
+from bridge import BRIDGE, PLAIT, elapsed_ms
 from density import SETTLES_S, CrowdedHost
 from frame.meters import cpu_with_children_s
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.lab.lab import Lab
 
 START, REMOVAL = "one more start", "its removal"
@@ -55,11 +56,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--size", type=int, default=1000)
     parser.add_argument("--turns", type=int, default=12)
-    parser.add_argument("--docker", default="sid")
+    parser.add_argument("--docker", default=NEWEST)
     parser.add_argument("--earlier")
     options = parser.parse_args()
-    if options.docker != "installed":
-        use_docker_of(options.docker)
+    use_docker_of(options.docker)
     commits = {PLAIT: None, BRIDGE: None}
     if options.earlier:
         commits[f"Plait at {options.earlier}"] = options.earlier

@@ -28,9 +28,10 @@ from statistics import median
 import dns.message
 from tests.lab.docker.conftest import create_network
 
-from bridge import BRIDGE, PLAIT, elapsed_ms, lookup_ms, use_docker_of
+from bridge import BRIDGE, PLAIT, elapsed_ms, lookup_ms
 from frame.meters import cpu_with_children_s, memory_mb, pids
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import netns
 from plait.lab.engine import AS_INSTALLED, Engine
 from plait.lab.image import IMAGE
@@ -282,11 +283,10 @@ def main() -> None:
     parser.add_argument("--sizes", type=int, nargs="+", default=[10, 100, 1000])
     parser.add_argument("--turns", type=int, default=9)
     parser.add_argument("--sides", nargs="+", choices=sides, default=list(sides))
-    parser.add_argument("--docker", default="sid")
+    parser.add_argument("--docker", default=NEWEST)
     parser.add_argument("--busy", action="store_true")
     options = parser.parse_args()
-    if options.docker != "installed":
-        use_docker_of(options.docker)
+    use_docker_of(options.docker)
     record = Record("density", part=options.sides[0] if len(options.sides) == 1 else "")
     for side in options.sides:
         with Lab.up(f"b{os.getpid()}-{side}", hosts=1, provider=True, cluster=True, fast_path=False) as lab:

@@ -19,6 +19,7 @@ from functools import partial
 from frame.meters import processor_s
 from frame.pair import PORT, Pair, converses, gbit_a_cpu_second, take_large_packets
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import fabric, netns
 from plait.lab.engine import AS_INSTALLED, Engine, start_engines
 from plait.lab.image import IMAGE
@@ -76,7 +77,9 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=7)
     parser.add_argument("--gigabytes", type=float, default=2, help="of one stream")
     parser.add_argument("--seconds", type=float, default=2, help="of one series of connections")
+    parser.add_argument("--docker", default=NEWEST, help="a Debian release, or `installed`")
     arguments, is_kernel = parser.parse_args(), uses_kernel_datapath()
+    use_docker_of(arguments.docker)
     record = Record("host-uplink", part="" if is_kernel else "userspace")
     measures: dict[str, Callable[[Pair], float]] = {
         STREAM: partial(gbit_a_cpu_second, gigabytes=arguments.gigabytes),

@@ -26,10 +26,8 @@ and encrypts only beside the overlay with IPsec.
 
 import argparse
 import json
-import os
 import platform
 import re
-import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -42,6 +40,7 @@ from frame import counting, database, emulator
 from frame.counted_labs import DEFAULT, FAST, PEER
 from frame.counting import Exchanges, Visits
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.lab.errors import require
 
 CONTENDERS = {PEER: "", DEFAULT: "Plait", FAST: "Plait with the fast path"}
@@ -127,12 +126,6 @@ def add_figures(record: Record, kernel: str, what: str, costs: dict[str, list[fl
             add(f"{what}, against {row.peer}", [median(theirs) / ours for ours in values], who=who, unit="×")
 
 
-def use_newest_docker() -> None:
-    unpack = "scripts/unpack", "sid", "docker.io", "docker-cli", "containerd"
-    root = subprocess.check_output(unpack, text=True).strip()
-    os.environ["PATH"] = f"{root}/usr/sbin:{root}/usr/bin:{os.environ['PATH']}"
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--rows", default="", help="a regular expression, such as '^egress|the shop'")
@@ -153,7 +146,7 @@ def main() -> None:
         measure(rows, options.contenders, options.runs)
         return
     require("qemu-system-x86_64", "gcc", "wrk", "caddy", "nginx", "pg_ctlcluster")
-    use_newest_docker()
+    use_docker_of(NEWEST)
     counting.compile_program()
     database.create()
     is_whole = len(rows) == len(ROWS) and set(options.contenders) == set(CONTENDERS)

@@ -1,6 +1,6 @@
 """A swarm's service on Plait and on Docker's overlay, in turns in one swarm of two nodes.
 
-    bench/run swarm [--turns 5]
+    bench/run swarm [--turns 5] [--docker sid]
 
 The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
 client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
@@ -21,6 +21,7 @@ from functools import partial
 
 from frame.meters import processor_s, wait_calm
 from frame.record import Record
+from peers.docker_release import NEWEST, use_docker_of
 from plait.docker.swarm.setup import PLUGIN
 from plait.lab import netns
 from plait.lab.image import IMAGE
@@ -111,9 +112,11 @@ def turn(lab: Lab, swarm: Swarm, order: list[str]) -> Iterator[tuple[str, str, s
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--turns", type=int, default=5)
-    turns = parser.parse_args().turns
+    parser.add_argument("--docker", default=NEWEST, help="a Debian release, or `installed`")
+    options = parser.parse_args()
     if not HAS_IPVS:
         parser.error("this kernel has no IPVS: use scripts/kernel")
+    use_docker_of(options.docker)
     figures: defaultdict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     with Lab.up(f"b{os.getpid()}", hosts=2, provider=True, store="etcd") as lab:
         lab.provider.remove_filter()
@@ -121,15 +124,16 @@ def main() -> None:
         swarm = Swarm(lab)
         swarm.form()
         swarm.prepare()
+        version = swarm.manager.docker("version", "--format", "{{.Server.Version}}").partition("+")[0]
         for stack, driver, ipam in STACKS.values():
             swarm.deploy(stack, STACK.format(image=IMAGE, driver=driver, ipam=ipam, options=""))
-        for number in range(turns):
+        for number in range(options.turns):
             for what, unit, who, value in turn(lab, swarm, sorted(STACKS, reverse=bool(number % 2))):
                 figures[what, unit][who].append(value)
     record = Record("swarm", part="kernel" if uses_kernel_datapath() else "")
     for (what, unit), values in figures.items():
         for who in STACKS:
-            record.add(what, values[who], who=who, unit=unit)
+            record.add(what, values[who], who=who, at=f"Docker {version}", unit=unit)
         ratios = [ours / theirs for ours, theirs in zip(values[PLAIT], values[OVERLAY], strict=True)]
         record.add(f"{what}, ratio", ratios, unit="x")
 

@@ -30,10 +30,12 @@ class Record:
     def __init__(self, name: str, *, part: str = "") -> None:
         self.name = f"{name}-{part}" if part else name
         self.figures: list[Figure] = []
+        is_user_mode = _first("/proc/cpuinfo", "model name") == "UML"
+        command = "scripts/kernel -- bench/run" if is_user_mode else "bench/run"
         self._facts: dict[str, Any] = {
             "version": __version__,
             "commit": _commit(),
-            "command": " ".join(["bench/run", name, *sys.argv[1:]]),
+            "command": " ".join([command, name, *sys.argv[1:]]),
             "machine": machine(),
             "load": os.getloadavg()[0],
         }
@@ -113,9 +115,10 @@ def _commit() -> str:
     """Return the commit that is measured, and say if the product differs from it."""
 
     def git(*arguments: str) -> str:
-        return subprocess.run(["git", *arguments], cwd=PAGE.parent, capture_output=True, text=True).stdout
+        # In `scripts/kernel`, bench/ is a file system of its own, and git searches no further.
+        return subprocess.run(["git", *arguments], cwd=PAGE.parents[1], capture_output=True, text=True).stdout
 
-    changes = " with changes" if git("status", "--porcelain", "--", "../src") else ""
+    changes = " with changes" if git("status", "--porcelain", "--", "src") else ""
     return (git("rev-parse", "HEAD")[:8] or "unknown") + changes
 
 
