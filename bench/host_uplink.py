@@ -6,7 +6,8 @@
 Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it;
 the other one has no agent. Each has a container with a published port, and a machine behind their gateway is
 the other end. The two take turns in alternating order, and a ratio is the median of the turns'
-ratios. A connection is opened, used once and closed, one after the other.
+ratios. Both ends of a stream are batch tasks, so that neither side pays for more switches between them.
+A connection is opened, used once and closed, one after the other.
 """
 
 import argparse

@@ -8,7 +8,7 @@ switch in the same kernel, and a bare veth pair, which does no forwarding at all
 
 The pairs of containers take turns: iperf3 sends the given number of gigabytes, and the CPU time is that of
 the whole machine. In one that `scripts/kernel` boots, most of it is copying, and eBPF is interpreted: take
-the ratios.
+the ratios. Both ends are batch tasks, so that no path pays for more switches between them than another.
 
 The security group allows port 5201 and nothing else, and so does the filter of the bridge with vxlan.
 """

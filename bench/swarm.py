@@ -1,6 +1,6 @@
 """A swarm's service on Plait and on Docker's overlay, in turns in one swarm of two nodes.
 
-    bench/run swarm [--turns 5] [--docker sid]
+    bench/run swarm [--turns 15] [--docker sid]
 
 The overlay needs IPVS; without it, use `scripts/kernel -- bench/run swarm`. Neither network is encrypted. The
 client is on one node, and the tasks are on the other. A turn scales the service from none to three tasks, and
@@ -111,7 +111,7 @@ def turn(lab: Lab, swarm: Swarm, order: list[str]) -> Iterator[tuple[str, str, s
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--turns", type=int, default=5)
+    parser.add_argument("--turns", type=int, default=15)
     parser.add_argument("--docker", default=NEWEST, help="a Debian release, or `installed`")
     options = parser.parse_args()
     if not HAS_IPVS:

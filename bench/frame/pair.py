@@ -23,6 +23,7 @@ from plait.net.offloads import checksum_offload_on
 PORT = 5201
 """The port that the containers' filters leave open."""
 CONVERSATION = Path(__file__).with_name("conversation.py")
+_AS_BATCH = "chrt", "--batch", "0"
 _PATIENCE_S = 60
 _MEGABYTE = 1_000_000
 
@@ -54,10 +55,10 @@ def take_large_packets(lab: Lab) -> None:
 
 
 @contextmanager
-def receiving(pair: Pair) -> Iterator[None]:
-    """Run iperf3 in the server's container, for one client."""
+def receiving(pair: Pair, *wrapper: str) -> Iterator[None]:
+    """Run iperf3 in the server's container, for one client. `wrapper` is a command that starts it."""
     listening = subprocess.Popen(
-        [*pair.at_server, "iperf3", "-s", "-1", "-p", str(PORT)], stdout=subprocess.DEVNULL
+        [*wrapper, *pair.at_server, "iperf3", "-s", "-1", "-p", str(PORT)], stdout=subprocess.DEVNULL
     )
     try:
         _wait_listening(pair)
@@ -89,13 +90,17 @@ def carries(
 
 
 def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: Sequence[Lab] = ()) -> float:
-    """Send this many gigabytes from client to server, once the agents of `labs` are idle."""
+    """Send this many gigabytes from client to server, once the agents of `labs` are idle.
+
+    Both ends are batch tasks, which don't preempt each other when they wake up (sched(7)). Otherwise some paths
+    switch tasks five times as often as others, and in User Mode Linux that costs more than forwarding.
+    """
     sending = [*pair.at_client, "iperf3", "-c", pair.v4, "-p", str(PORT), "-n", f"{gigabytes * 1e9:.0f}"]
-    with receiving(pair):
+    with receiving(pair, *_AS_BATCH):
         if labs:
             wait_calm(labs)
         before = processor_s()
-        subprocess.run(sending, capture_output=True, check=True, timeout=600)
+        subprocess.run([*_AS_BATCH, *sending], capture_output=True, check=True, timeout=600)
         return 8 * gigabytes / (processor_s() - before)
 
 
