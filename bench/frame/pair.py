@@ -92,8 +92,8 @@ def carries(
 def gbit_a_cpu_second(pair: Pair, gigabytes: float, labs: Sequence[Lab] = ()) -> float:
     """Send this many gigabytes from client to server, once the agents of `labs` are idle.
 
-    Both ends are batch tasks, which don't preempt each other when they wake up (sched(7)). Otherwise some paths
-    switch tasks five times as often as others, and in User Mode Linux that costs more than forwarding.
+    Both ends are batch tasks, which don't preempt each other when they wake up (sched(7)). Otherwise some
+    paths switch tasks five times as often as others, and in User Mode Linux that costs more than forwarding.
     """
     sending = [*pair.at_client, "iperf3", "-c", pair.v4, "-p", str(PORT), "-n", f"{gigabytes * 1e9:.0f}"]
     with receiving(pair, *_AS_BATCH):
