@@ -102,11 +102,6 @@ class Witnesses:
 
         is_over = threading.Event()
         changes: dict[str, list[float]] = {host: [] for host in self._lab.hosts}
-        watched = {} if uses_kernel_datapath() else self._lab.hosts
-        notices = {netns.inside(host.namespace, links.subscribe): name for name, host in watched.items()}
-        work = [lambda: self._note_changes(notices, changes, is_over)] if notices else []
-        work += [lambda way=way: self._ask(*way, of(*way), is_over) for way in self._ways(3)]
-        threads = [threading.Thread(target=each, daemon=True) for each in work]
         streams = {
             (one, two): TcpStream(one.namespace, two.namespace, two.v6, chunk_bytes=2000, interval_s=0.02)
             for one, two in self._ways(2)
@@ -115,6 +110,12 @@ class Witnesses:
             (one, two): Pinger(one.namespace, [two.v4, two.v6], interval_s=PING_EVERY_S)
             for one, two in self._ways(1)
         }
+        # Last, because a notice gets the time at which it is read.
+        watched = {} if uses_kernel_datapath() else self._lab.hosts
+        notices = {netns.inside(host.namespace, links.subscribe): name for name, host in watched.items()}
+        work = [lambda: self._note_changes(notices, changes, is_over)] if notices else []
+        work += [lambda way=way: self._ask(*way, of(*way), is_over) for way in self._ways(3)]
+        threads = [threading.Thread(target=each, daemon=True) for each in work]
         for each in (*threads, *streams.values(), *pingers.values()):
             each.start()
         yield near, far
