@@ -1,12 +1,12 @@
 """How much passes in and out by the host's own address, beside Docker's bridge.
 
-    scripts/kernel -- bench/run host-uplink --gigabytes 0.5 --seconds 0.2     the kernel's datapath
-    bench/run host-uplink [--runs 7] [--gigabytes 2] [--seconds 2]              this machine's
+    scripts/kernel -- bench/run host-uplink --gigabytes 0.5 --seconds 0.2             the kernel's datapath
+    bench/run host-uplink [--runs 7] [--gigabytes 2] [--seconds 2] [--docker sid]     this machine's
 
-Two hosts with one NIC each run Docker as it is installed. One has Plait as `plait cluster init` leaves it;
-the other one has no agent. Each has a container with a published port, and a machine behind their gateway is
-the other end. The two take turns in alternating order, and a ratio is the median of the turns'
-ratios. Both ends of a stream are batch tasks, so that neither side pays for more switches between them.
+Two hosts with one NIC each run Debian's newest Docker with its default settings. One has Plait as
+`plait cluster init` leaves it; the other one has no agent. Each has a container with a published port, and a
+machine behind their gateway is the other end. The two take turns in alternating order, and a ratio is the
+median of the turns' ratios. Both ends of a stream are batch tasks, so that task switches cost both the same.
 A connection is opened, used once and closed, one after the other.
 """
 
