@@ -100,7 +100,7 @@ class SwarmNode(Part):
         if not plugins and self._id not in self._catalog.managers:
             self._set_id("")
         elif not self._catalog.id or now - self._identified_at >= _ASKS_EVERY_S:
-            node = (await self._engine.info()).swarm
+            node = await self._engine.swarm_state(was_member=bool(self._id))
             self._identified_at, self._is_manager = now, node.control_available
             # A node that is starting or locked does not show its id.
             if node.id or node.local_node_state == "inactive":

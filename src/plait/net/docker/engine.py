@@ -14,7 +14,7 @@ from plait.model.docker import DRIVER, NetworkDefinition
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.networks import ListedNetwork, NetworkMembers, PresentNetwork, creation_request
-from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, Volume
+from plait.net.docker.objects import DockerEvent, EngineObject, Image, Installation, SwarmState, Volume
 from plait.net.docker.swarm import (
     AddressPools,
     ListedNode,
@@ -89,6 +89,14 @@ class DockerEngine:
 
     async def info(self) -> Installation:
         return await self._get("/info", Installation)
+
+    async def swarm_state(self, *, was_member: bool) -> SwarmState:
+        """Return the engine's state in its swarm. A member counts as inactive only after a second request.
+
+        A stopping dockerd ends its node while it still answers open requests, but it accepts no new one.
+        """
+        node = (await self.info()).swarm
+        return (await self.info()).swarm if was_member and node.local_node_state == "inactive" else node
 
     async def volume(self, name: str) -> Volume | None:
         with _ignoring(_NOT_FOUND):

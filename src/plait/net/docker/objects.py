@@ -18,7 +18,7 @@ class _Swarm(EngineObject, frozen=True, kw_only=True):
     data_path_port: int = 0
 
 
-class _SwarmNode(EngineObject, frozen=True, kw_only=True):
+class SwarmState(EngineObject, frozen=True, kw_only=True):
     id: str = msgspec.field(name="NodeID", default="")
     local_node_state: str = "inactive"
     control_available: bool = False
@@ -34,7 +34,7 @@ class Installation(EngineObject, frozen=True, kw_only=True):
     containers_paused: int = 0
     live_restore_enabled: bool = False
     default_address_pools: list[_AddressRange] | None = None
-    swarm: _SwarmNode = _SwarmNode()
+    swarm: SwarmState = SwarmState()
 
     @property
     def major_version(self) -> int:

@@ -67,6 +67,7 @@ class Node:
         self.plugin = DockerPlugin(self.site, self.attachments)
         self.queue = self.attachments.containers.queue
         self.has_plugin = True
+        self.stops_during_info = self._has_stopped = False
         self.faults: dict[str, Any] = {}
         monkeypatch.setattr(
             self.site.engine.faults, "replace", lambda by, found: self.faults.update({by: [*found]})
@@ -78,6 +79,10 @@ class Node:
 
     async def listen(self, method: str, target: str, body: bytes = b"") -> AsyncGenerator[bytes, None]:
         path, swarm = unquote(target.partition("?")[0]), self.swarm
+        if self._has_stopped:
+            raise FileNotFoundError
+        if self.stops_during_info and path == "/info":
+            self.id, self._has_stopped = "", True
         if method != "GET":
             self.orders.append(f"{method} {path}")
             return

@@ -71,6 +71,18 @@ async def test_a_node_holds_a_network_until_the_swarm_ends(leader: Node, worker:
     assert not (await swarm.store.snapshot(keys.SWARM_CATALOGS)).items
 
 
+async def test_a_swarm_outlasts_the_last_answer_of_its_stopping_manager(
+    leader: Node, worker: Node, swarm: Swarm
+) -> None:
+    await leader.follow()
+    leader.stops_during_info = True
+    with pytest.raises(FileNotFoundError):
+        await leader.follow(60)
+    await worker.follow(60)
+    assert (await swarm.store.snapshot(keys.SWARM_CATALOGS)).items
+    assert [network.name for network in await Intent(swarm.store).networks.list()] == ["back"]
+
+
 async def test_labels_need_no_store_and_are_unknown_for_a_new_service(
     leader: Node, worker: Node, swarm: Swarm
 ) -> None:

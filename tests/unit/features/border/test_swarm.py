@@ -36,6 +36,17 @@ async def test_the_last_known_port_holds_until_docker_says_otherwise(
     assert await swarm.data_port(DockerEngine(listen), known) == (port if node else known or None)
 
 
+async def test_the_port_holds_when_a_stopping_docker_reports_no_swarm_in_its_last_answer():
+    answers = [b'{"Swarm": {"LocalNodeState": "inactive"}}']
+
+    async def listen(method, target):
+        if not answers:
+            raise FileNotFoundError
+        yield answers.pop()
+
+    assert await swarm.data_port(DockerEngine(listen), 4789) == 4789
+
+
 @pytest.mark.parametrize(
     ("port", "takes", "keeps"),
     [(0, True, True), (7777, True, True), (4789, False, False), (None, False, True)],
