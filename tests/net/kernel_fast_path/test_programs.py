@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 import pytest
-from tests.lab.fast_path.histories.busy import PERIOD_BITS
+from tests.lab.fast_path.histories.busy import PERIOD_BITS, programs_clock_ns
 from tests.net.kernel_fast_path.router import ZONE, Router, passed, rule, sh
 
 from plait.features.fastpath.kernel.connections import ADMISSION, LONGEST_NS, STREAM, Connection
@@ -61,13 +61,13 @@ def test_a_connection_is_noted_only_if_it_is_busy_in_two_periods_in_a_row(
 ) -> None:
     def chats_within_one_period() -> bool:
         router.programs.connections.hand_back_all()
-        period, meters = time.monotonic_ns() - 10**7 >> PERIOD_BITS, router.map("meters")  # Their clock lags.
+        period, meters = programs_clock_ns() >> PERIOD_BITS, router.map("meters")
         (pair := router.open()).chat(before)
         for place, meter in meters.snapshot().items():
             if any(meter[4:8]):
                 meters.put(place, meter[:4] + (period - periods_ago).to_bytes(4, sys.byteorder) + meter[8:])
         pair.chat(now)
-        return period == time.monotonic_ns() >> PERIOD_BITS
+        return period == programs_clock_ns() >> PERIOD_BITS
 
     wait_until(chats_within_one_period, "no period ends meanwhile")
     assert router.map("streams").is_empty != is_noted

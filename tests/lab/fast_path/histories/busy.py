@@ -15,6 +15,12 @@ from plait.lab.waiting import wait_until
 
 _LEARNS, _METER = struct.Struct("=20xI"), struct.Struct("=IIII")
 BUSY_PACKETS, PERIOD_BITS = 64, 31
+_CLOCK_MONOTONIC_COARSE = 6
+
+
+def programs_clock_ns() -> int:
+    """Read the clock of `bpf_ktime_get_coarse_ns`, which is some milliseconds behind `time.monotonic_ns`."""
+    return time.clock_gettime_ns(_CLOCK_MONOTONIC_COARSE)
 
 
 def wait_learning(beside: Endpoint) -> None:
@@ -40,7 +46,7 @@ def assume_busy(meters: Map) -> None:
     for place, meter in meters.snapshot().items():
         created, period, *_ = _METER.unpack(meter)
         if period:
-            meters.put(place, _METER.pack(created, time.monotonic_ns() >> PERIOD_BITS, BUSY_PACKETS, True))
+            meters.put(place, _METER.pack(created, programs_clock_ns() >> PERIOD_BITS, BUSY_PACKETS, True))
 
 
 def assume_busy_beside(endpoint: Endpoint) -> None:
