@@ -23,7 +23,7 @@ async def data_port(docker: DockerEngine, known: int) -> int | None:
     `known`, the last port that this has returned, holds while Docker does not say.
     """
     try:
-        node = await docker.swarm_state(was_member=known != 0)
+        node = await docker.swarm_state(was_member=known != 0 or _STATE.exists())
     except TROUBLE:
         return known or (None if _STATE.exists() and shutil.which("dockerd") else 0)
     if node.local_node_state in ("", "inactive"):

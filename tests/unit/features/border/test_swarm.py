@@ -36,7 +36,12 @@ async def test_the_last_known_port_holds_until_docker_says_otherwise(
     assert await swarm.data_port(DockerEngine(listen), known) == (port if node else known or None)
 
 
-async def test_the_port_holds_when_a_stopping_docker_reports_no_swarm_in_its_last_answer():
+@pytest.mark.parametrize(("known", "has_state", "port"), [(4789, False, 4789), (0, True, None)])
+async def test_the_port_holds_when_a_stopping_docker_reports_no_swarm_in_its_last_answer(
+    monkeypatch, tmp_path, known, has_state, port
+):
+    monkeypatch.setattr(swarm, "_STATE", tmp_path if has_state else tmp_path / "missing")
+    monkeypatch.setattr(swarm.shutil, "which", lambda name: name)
     answers = [b'{"Swarm": {"LocalNodeState": "inactive"}}']
 
     async def listen(method, target):
@@ -44,7 +49,7 @@ async def test_the_port_holds_when_a_stopping_docker_reports_no_swarm_in_its_las
             raise FileNotFoundError
         yield answers.pop()
 
-    assert await swarm.data_port(DockerEngine(listen), 4789) == 4789
+    assert await swarm.data_port(DockerEngine(listen), known) == port
 
 
 @pytest.mark.parametrize(
