@@ -134,7 +134,11 @@ def passing(lab: Lab, engine: Engine, container: str) -> set[str]:
     """Return the kinds of packets that arrive outside, once the last one has: a plain datagram."""
     udp, gre = (socket.AF_INET, socket.SOCK_DGRAM), (socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_GRE)
     # The host can translate only one container's GRE to a server at a time.
-    netns.inside(lab.host("h1").namespace, lambda: conntrack.delete_of_host(lambda connection: True))
+    # Other entries stay, because a ping that is under way would lose its reply.
+    netns.inside(
+        lab.host("h1").namespace,
+        lambda: conntrack.delete_of_host(lambda connection: connection.protocol == socket.IPPROTO_GRE),
+    )
     packet, servers = b"\0\0\x08\0hello", {}
     with ExitStack() as stack:
         for name, kind, namespace, address in (
