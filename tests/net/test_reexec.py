@@ -67,8 +67,11 @@ def test_a_process_without_the_handler_ends_only_if_its_program_was_replaced(tmp
     as_default = partial(signal.signal, signal.SIGHUP, signal.SIG_DFL)  # nohup(1) would have it ignored.
     environment = own_modules.environment()
     with subprocess.Popen(
-        [program], stdin=subprocess.PIPE, env=environment, preexec_fn=as_default
+        [program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, preexec_fn=as_default
     ) as process:
+        # Popen can return while the child is in execve, and `renew` leaves such a process alone.
+        os.write(process.stdin.fileno(), b"\n")
+        assert process.stdout.readline() == b"\n"
         ProcessId.of_child(process.pid).write(tmp_path / "pid")
         reexec.renew(tmp_path / "pid")
         assert process.poll() is None
