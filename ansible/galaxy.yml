@@ -1,7 +1,7 @@
 ---
 namespace: plait
 name: cluster
-version: 0.5.0
+version: 0.6.0
 readme: README.md
 description: Installs and upgrades a cluster of Plait, and deploys Compose projects to it.
 authors: [Plait's developers]

@@ -2,7 +2,7 @@
 
 import sys
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 
 # An older Python has to be able to read this file: it would stop at another one's imports or syntax.
 if sys.version_info < (3, 11):  # noqa: UP036

@@ -52,7 +52,7 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
 from plait.model.border import HAS_BORDER, READS_WILDCARDS
-from plait.model.entities import CONFIRMS, DISABLES, Endpoint, LiveHost, Port
+from plait.model.entities import CONFIRMS, DISABLES, SAFE_DEFAULTS, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
 from plait.model.policy import GROUPS_CONTAINERS
@@ -84,6 +84,7 @@ _ABILITIES = (
     READS_WILDCARDS,
     RELAYS_FLOATING,
     FINDS_CONNECTIONS,
+    SAFE_DEFAULTS,
 )
 
 Extension = Callable[["Driver"], Iterable[Part]]

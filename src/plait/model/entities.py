@@ -32,6 +32,8 @@ MAX_UDP_PORT = 0xFFFF
 MIN_LEASE_S = 60
 MAX_LEASE_S = 0x7FFFFFFF
 
+SAFE_DEFAULTS = "safe-defaults"
+"""Among the abilities of a host with 0.6.0 or newer. Its new problems are reported once all hosts have it."""
 DISABLES = "disables"
 """The ability of an agent to drop the packets of objects that are not `enabled`."""
 CONFIRMS = "confirms"
