@@ -48,7 +48,7 @@ def allow_first(stored: Stored, judgements: Iterable[Judgement], attempt: Attemp
 def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     """Return the command that allows an attempt from or to this peer alone.
 
-    A service of Compose gets another address at each deployment, so its rules name a security group.
+    A container's address passes to a later container, so its rules name a security group.
     """
     if other_remedy := _instead_of_rule(stored, denial):
         return other_remedy
@@ -56,7 +56,7 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     holders = check.holders(
         (id, attempt.other(denial.direction)) for id in sorted(check.joined(port.network))
     )
-    peer = next((holder for holder in holders if holder.application and holder.project == port.project), None)
+    peer = next((holder for holder in holders if holder.workload and holder.project == port.project), None)
     if peer is None or attempt.domain:
         option = _peer_option(stored, attempt, denial.direction)
         return f"'{_add_rule(stored, denial, attempt, option)}' allows it"
@@ -68,7 +68,7 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
             denials.append((inward, port))
     commands = []
     for judgement, named in denials:
-        if not named.application:
+        if not named.workload:
             option = _peer_option(stored, attempt, judgement.direction)
         elif group := _group_of_service(stored, named, judgement.port):
             option = f"--group {group.name}"
@@ -90,7 +90,7 @@ def allow_everybody(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
 
 
 def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
-    """Return a group that names only the service of a port, or else one that sets it apart from `other`."""
+    """Return a group that names only the workload of a port, or else one that sets it apart from `other`."""
     groups = [stored.groups[id] for id in port.groups if id in stored.groups]
     own = (group for group in groups if group.containers == (port.workload,))
     apart = (
