@@ -1,12 +1,16 @@
 """Rules follow an application's versions: services that don't run, remedies by group, and recent drops."""
 
+import dataclasses
+import re
 import shlex
 import time
 
 import pytest
 from msgspec.structs import replace
+from tests.unit.docker.compose.world import config_of, hosts
 
 from plait.diagnose.status import overview
+from plait.docker.compose.reading import read_cluster
 from plait.features.suggest.edges import Kind, Member, Node
 from plait.features.suggest.recorder import record
 from plait.features.suggest.recording import Endpoint, merged
@@ -16,11 +20,13 @@ from plait.features.suggest.states import CONNECTION_DROPPED
 from plait.intent import Intent
 from plait.model.accepted_problems import object_of
 from plait.model.applications import Mode
+from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.store import keys
 from plait.store.api import Put
 
-from .test_containers import ask, on_store, shop, world
+from .living import say_up
+from .test_containers import ask, on_store, shop, start, world
 
 __all__ = ["shop", "world"]
 
@@ -49,6 +55,38 @@ def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, send
         closed.ok(*shlex.split(command)[1:])
     assert ask(closed, f"{question}:5432")["passes"]
     assert not ask(closed, f"{question}:22")["passes"]
+
+
+def test_a_remedy_names_a_container_outside_compose_and_not_its_address(closed) -> None:
+    start(closed, "visitor", "visitor", "inner")
+    for command in ask(closed, "why visitor shop/sql:5432")["way_out"].split("'")[1].split(" && "):
+        closed.ok(*shlex.split(command)[1:])
+    assert ask(closed, "why visitor shop/sql:5432")["passes"]
+    (address,) = ask(closed, "port show visitor")["addresses"]
+    ask(closed, "port delete visitor")
+    ask(closed, f"port create heir --network inner --address {address} --host h1")
+    say_up(closed, "heir")
+    assert "'shop-sql' denies" in ask(closed, "why heir shop/sql:5432")["reason"]
+
+
+@pytest.mark.parametrize(("choice", "group"), [(0, "shop-sql"), (1, "shop-postgres")])
+def test_each_command_of_a_refused_rename_lets_the_move_pass(closed, choice, group) -> None:
+    h1, _ = hosts({}, api={}, sql={})
+    h1.world.config = config_of(api={}, postgres={})
+
+    def move():
+        read = on_store(closed, lambda store: read_cluster(h1.project(), "h1", Intent(store)))
+        cluster = dataclasses.replace(read, stored=h1.world.stored, runs_on={})
+        h1.move("api", "postgres", cluster=cluster, removes_orphans=True)
+
+    with pytest.raises(Invalid, match="'sql' leaves the files") as refusal:
+        move()
+    for command in re.findall("run '(.*?)'", str(refusal.value))[choice].split(" && "):
+        assert closed(*shlex.split(command)[1:]).code == 0
+    move()
+    assert h1.running() == ["api", "postgres"]
+    assert "shop/postgres" in ask(closed, f"group show {group}")["containers"]
+    assert "shop/sql" in ask(closed, "group show shop-sql")["containers"]
 
 
 @pytest.mark.ci

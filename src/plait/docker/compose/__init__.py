@@ -7,12 +7,13 @@ reading    asks Compose, Docker, the agent and the store
 contents   measures a volume or a folder
 facts      their answers
 request    the user's arguments
-decision   the services of this host, with all refusals and warnings; it uses the next seven
+decision   the services of this host, with all refusals and warnings; it uses the next eight
 placing    the application that a move stores
 declarations  the label plait.no-data, and the facts about volumes in that application
 handover   the check of the data that it takes over from another machine
 departure  the data that it leaves behind
 orphans    the containers of services that the files lack
+restrictions  the check that no service loses its security groups, as by a rename
 obstacles  the checks of files, labels and containers
 grants     the needs of a service on a confined host
 planner    the steps of a move

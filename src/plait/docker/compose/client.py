@@ -156,6 +156,7 @@ class Compose:
     environment: Mapping[str, str] | None = None
     warn: Callable[[str], None] | None = None
     """Receives Compose's warnings."""
+    version: tuple[int, ...] = ()
 
     def with_options(self, *options: str) -> "Compose":
         return replace(self, command=(*self.command, *options))
@@ -204,8 +205,9 @@ def find_compose(folder: Path) -> Compose:
         with suppress(Invalid):
             version = _run((*command, "version", "--short")).strip()
             # Some distributions' builds have the version "dev".
-            if (tuple(map(int, re.findall(r"\d+", version))) or OLDEST) >= OLDEST:
-                return Compose(command, folder)
+            numbers = tuple(map(int, re.findall(r"\d+", version)))[:3]
+            if (numbers or OLDEST) >= OLDEST:
+                return Compose(command, folder, version=numbers)
             found = f"Compose {version}"
     raise Invalid(f"this host has {found}", f"install Compose {'.'.join(map(str, OLDEST))} or newer")
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import declarations, grants, handover, obstacles, orphans
+from plait.docker.compose import declarations, grants, handover, obstacles, orphans, restrictions
 from plait.docker.compose.departure import Departure, announcement, departures
 from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
 from plait.docker.compose.folder import FolderState, Texts
@@ -101,6 +101,8 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     if request.choice is Choice.AS_BEFORE and host not in stored.hosts:
         _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
     obstacles.check_split(config, here)
+    restrictions.check_options(project, placement.networks, here)
+    restrictions.check_renames(project, cluster, placed)
     if strays := sorted(request.accepted_services - here):
         raise Invalid(
             f"--accept-data names {strays[0]!r}, which does not belong to {host}", "place it here first"

@@ -14,6 +14,7 @@ from plait.model.applications import Application, DataContents, DataMount, Machi
 from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.membership import Admission
+from plait.model.policy import Group
 from plait.model.service_data import is_data, source_name
 from plait.model.volumes import volume_name
 from plait.net.docker.containers import Container
@@ -60,6 +61,8 @@ class Project:
     """Whether all files in a folder are older than a time, in seconds since 1970."""
     no_data: Collection[str] = ()
     """The names of the volumes that are declared as no data. `data_mounts` and `mounts_in` skip them."""
+    compose_version: tuple[int, ...] = ()
+    """Empty if it is unknown."""
 
     @cached_property
     def own(self) -> list[Container]:
@@ -204,6 +207,8 @@ class ClusterFacts:
     """This host's record, if it is confined."""
     missing_groups: Mapping[str, str] = field(default_factory=dict)
     """The error for each security group that only a label has."""
+    groups: Sequence[Group] = ()
+    """The security groups that name one of its services."""
     has_former_gateway: bool = False
     """A controller before version 0.5 drives this host."""
 

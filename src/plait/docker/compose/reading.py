@@ -23,6 +23,7 @@ from plait.docker.compose.request import Request
 from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.applications import container_ports, down_hosts
+from plait.intent.policy.workloads import groups_of_application
 from plait.model.applications import Application, hosts_of, running_ports
 from plait.model.checks import Invalid
 from plait.model.docker import (
@@ -119,6 +120,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         hashes=hashes,
         agent=agent,
         is_older=is_older,
+        compose_version=compose.version,
     )
     return with_contents(project, clients), replace(clients, texts=texts)
 
@@ -201,6 +203,7 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
         down=await down_hosts(intent.store, also=stored.hosts_with_data),
         confined=await grants.confined_member(intent.store, host),
         missing_groups=await _missing_groups(project.config, intent.within(stored.project)),
+        groups=await groups_of_application(intent.store, stored.project, project.config.name),
         has_former_gateway=any(ABILITY not in live.abilities for live in hosts),
     )
 

@@ -175,3 +175,8 @@ async def test_a_handover_takes_the_path_by_which_a_confined_host_may_write(read
     handover = Handover("db", Machine("h1", "a"), "h2", (), False, (), True)
     await asyncio.to_thread(Executor(project, clients).take, steps.TakeData(handover))
     assert (await through_manager.applications.get("shop")).hosts_with_data == {"h1"}
+
+
+async def test_the_facts_have_the_version_of_compose(read):
+    project, _ = await read()
+    assert project.compose_version == (2, 40, 0)
