@@ -131,7 +131,7 @@ a_cluster_of_one_comes_and_goes() {
 three_managers() {
     say "three managers; one join is killed at each of its steps, and repeated"
     local managing
-    managing=$(token --manager)
+    managing=$(token --manager --uses 2)
     on h2 <<<"plait cluster promote $managing"
     interrupted h4 "plait cluster join $managing" \
         'configure the agent' 'start the agent' "fetch the CA's key" 'start etcd' 'become a voting'

@@ -52,21 +52,19 @@ class Duration(click.ParamType[float]):
     "--manager",
     "for_managers",
     is_flag=True,
-    help="Let the token also admit managers. Keep it secret, like a password.",
+    help="Let the token also admit managers, which get the CA's key. Keep it secret, like a password.",
 )
 @click.option(
     "--lasts",
     "lasts_s",
     type=Duration(),
-    default="1d",
-    show_default=True,
-    help="How long the token is valid.",
+    help="How long the token is valid [default: 1d; with --manager 1h].",
 )
 @click.option(
     "--uses",
     type=click.IntRange(1),
     metavar="N",
-    help="How many hosts the token admits [default: any number].",
+    help="How many hosts the token admits [default: any number; with --manager 1].",
 )
 @click.option("--withdraw", is_flag=True, help="Revoke all existing join tokens instead.")
 @click.option(
@@ -80,7 +78,7 @@ class Duration(click.ParamType[float]):
 def token(
     session: Session,
     for_managers: bool,
-    lasts_s: float,
+    lasts_s: float | None,
     uses: int | None,
     withdraw: bool,
     confined: str | None,
@@ -115,7 +113,9 @@ def token(
             f"Hosts must also reach the store at {', '.join(own)}, until you run "
             f"'plait cluster set-address {unknown[0]}'."
         )
+    lasts_s = lasts_s or DURATIONS["h" if for_managers else "d"]
     if confined is None:
+        uses = uses or (1 if for_managers else None)
         invite(session, address or own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)
         return
 
