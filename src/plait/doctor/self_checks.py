@@ -47,15 +47,15 @@ _SOURCE = "self-checks"
 class SelfChecks(Part):
     """`load` reads the options anew, as the next start of the agent would.
 
-    `overruled` returns the faults of options without effect. Both raise ConfigError.
+    `check_files` returns the faults of the configuration files. Both raise ConfigError.
     """
 
     only_observes = True
 
     def __init__(
-        self, engine: Engine, load: Callable[[], Config], overruled: Callable[[], list[Fault]] = list
+        self, engine: Engine, load: Callable[[], Config], check_files: Callable[[], list[Fault]] = list
     ) -> None:
-        self._overruled = overruled
+        self._check_files = check_files
         self._engine = engine
         self._load = load
         self._listings: Listings = {}
@@ -84,7 +84,7 @@ class SelfChecks(Part):
     async def _examine(self) -> list[tuple[str, Fault]]:
         try:
             facts = await gather_local(self._load(), self._engine.view.all(LiveHost), self._database)
-            of_options = [("options", fault) for fault in self._overruled()]
+            of_options = [("options", fault) for fault in self._check_files()]
         except ConfigError as refusal:
             at_start = LAST_VALID_OPTIONS(refusal=refusal).text
             if any(problem.text == at_start for problem in self._engine.faults.reported):

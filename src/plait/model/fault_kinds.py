@@ -627,6 +627,12 @@ OVERRULED_OPTION = _warning(
     "remove it from the first file{details}",
     subject="{option}",
 )
+READABLE_SECRET = _notice(
+    "options-readable",
+    "all users can read a secret in {file}, and the agent can't change that file's mode ({reason})",
+    "run 'chmod 600 {file}'",
+    subject="{file}",
+)
 EVPN_ENCRYPTED = _warning(
     "evpn-encrypted",
     "it encrypts, so it can't reach racks and routers by the reach plane evpn",

@@ -190,7 +190,7 @@ def load(
         Config,
         flags=flags or {},
         environment=environment,
-        files=_config_files(file, environment),
+        files=config_files(file, environment),
         facts={"hostname": socket.gethostname().partition(".")[0]},
         others=OF_THE_COMMAND_LINE,
         read=read,
@@ -203,7 +203,7 @@ def sources(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
         Config,
         flags={},
         environment=environment,
-        files=_config_files(None, environment),
+        files=config_files(None, environment),
         others=OF_THE_COMMAND_LINE,
     )
     return {name: where.partition(" ")[2] for name, (_, where) in given.items()}
@@ -212,13 +212,14 @@ def sources(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
 def overruled(file: Path | None = None, environment: Mapping[str, str] = os.environ) -> list[Fault]:
     """Return a fault for each option that has no effect, because another file sets it. Raises ConfigError."""
     faults = []
-    for name, first, later in overruled_options(Config, _config_files(file, environment)):
+    for name, first, later in overruled_options(Config, config_files(file, environment)):
         hint = "; 'plait bgp add' turns EVPN on" if name == "reach" else ""
         faults.append(OVERRULED_OPTION(option=name, file=first, other_file=later, details=hint))
     return faults
 
 
-def _config_files(file: Path | None, environment: Mapping[str, str]) -> list[Path]:
+def config_files(file: Path | None, environment: Mapping[str, str]) -> list[Path]:
+    """Return the files from which `load` reads, of which later ones take precedence."""
     if file is None and (named := environment.get(FILE_VARIABLE)):
         file = Path(named)
     return [path for path in (DEFAULT_FILE, CLUSTER_FILE) if path.exists()] if file is None else [file]

@@ -173,6 +173,9 @@ def read_toml(file: Path) -> dict[str, Any]:
     try:
         text = read_text(file)
         return tomllib.loads(text)
+    except PermissionError as error:
+        problem = f"configuration file {file} can't be read ({error.strerror})"
+        raise ConfigError(problem, "run this with sudo, or name another file in $PLAIT_CONFIG") from None
     except OSError as error:
         raise ConfigError(f"configuration file {file} can't be read: {error.strerror}") from None
     except UnicodeDecodeError as error:

@@ -15,6 +15,7 @@ import click
 
 from plait.agent.options.config import Config, load, overruled
 from plait.agent.options.last_valid import load_or_last_valid
+from plait.agent.options.secret_files import close_secret_files
 from plait.agent.options.option import ConfigError, declared
 from plait.cli import interrupts
 from plait.cli.output import printable
@@ -25,6 +26,7 @@ from plait.own_modules import run_again
 
 if TYPE_CHECKING:
     from plait.agent.driver import Driver, Extension
+    from plait.model.faults import Fault
 
 OPTIONS = declared(Config)
 ADDRESS_WITHIN_S = 60.0
@@ -40,6 +42,7 @@ def _run(session: Session, /, config_file: Path | None, check: bool, **flags: st
     if not check:
         # The agent handles SIGTERM itself, so that systemd can tell a stop from a failure.
         interrupts.leave()
+        close_secret_files(config_file)  # The self-checks repeat it, and report a failure.
     if flags["store"] is None:
         flags["store"] = session.store_option
     try:
@@ -98,7 +101,10 @@ def _extensions(
     if config.self_checks:
         from plait.doctor.self_checks import SelfChecks
 
-        extensions.append(lambda driver: [SelfChecks(driver.engine, load_again, partial(overruled, file))])
+        def check_files() -> "list[Fault]":
+            return [*close_secret_files(file), *overruled(file)]
+
+        extensions.append(lambda driver: [SelfChecks(driver.engine, load_again, check_files)])
     return extensions
 
 
