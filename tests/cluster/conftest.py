@@ -22,7 +22,7 @@ from plait.cluster.files import Files
 from plait.cluster.pki import certificates
 from plait.lab.recipes import ServerTls
 from plait.model.codec import decode, encode
-from plait.model.membership import Admission, ClusterSettings
+from plait.model.membership import Admission, ClusterSettings, host_of_user
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.etcd.admin import EtcdAdmin, Range
@@ -76,9 +76,14 @@ class Cluster:
         options.change(files, {"host": host, "store": options.store_url(files, admitted.managers)})
         return files
 
+    async def roles_of(self, host: str) -> set[str]:
+        """Return the roles of all users that etcd has for a host."""
+        users = [user for user in await self.admin.users() if host_of_user(user) == host]
+        return {role for user in users for role in await self.admin.roles_of(user) or ()}
+
     async def until_roles(self, host: str, *roles: str) -> None:
         async def has_them() -> bool:
-            return await self.admin.roles_of(f"host:{host}") == (set(roles) or None)
+            return await self.roles_of(host) == set(roles)
 
         await until(has_them)
 
@@ -95,7 +100,7 @@ class Cluster:
             for key, item in (await store.snapshot(keys.ADMITTED)).items.items():
                 member = replace(decode(Admission, item.value), is_limited=False)
                 await store.commit([], [Put(key, encode(member))])
-                await admin.set_user(f"host:{member.host}", {"host"})
+                await admin.set_user(member.user, {"host"})
                 await admin.delete_role(f"host:{member.host}")
             for role in ("member", "manager"):
                 await admin.delete_role(role)
@@ -114,7 +119,7 @@ class Cluster:
         self.port = free_port()
         own = self.files.administrator
         admin = EtcdAdmin([self.server.endpoint], Tls(self.files.authorities, own.certificate, own.key))
-        await admit_first(admin, "m1")
+        await admit_first(admin, "host:m1")
         await admin.close()
         await self.start()
         settings = ClusterSettings(encryption="off", authorities=(self.authority,))

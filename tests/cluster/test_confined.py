@@ -278,7 +278,7 @@ async def test_no_token_and_no_request_widens_its_rights(cluster, shop, tmp_path
     await joining.join(Files(tmp_path / "h3"), token, "h3")
     await joining.ask_to_join(await cluster.token(), "h2", shop.files.host.key_or_new())
     for host in ("h2", "h3"):
-        assert await cluster.admin.roles_of(f"host:{host}") == {f"host:{host}"}
+        assert await cluster.roles_of(host) == {f"host:{host}"}
     promotion = AskForAuthority((await cluster.token(for_managers=True)).secret)
     for question, answer in ((AskToDelete("h3"), Deleted), (promotion, Authority)):
         with pytest.raises(NotAdmitted, match="'h2' is confined"):

@@ -40,6 +40,6 @@ async def test_a_removed_host_is_told_how_to_join_again(cluster: Cluster) -> Non
     member = await cluster.member("h2")
     await cluster.stop()
     async with etcd.administration(cluster.files) as admin:
-        await admin.delete_user("host:h2")
+        await admin.delete_user(member.user("h2"))
     (finding,) = (await examined(member))["findings"]
     assert finding["problem"] == "this host was removed from the cluster"

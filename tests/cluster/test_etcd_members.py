@@ -41,7 +41,7 @@ async def token(cluster, recovered):
 async def traces_of_h1(cluster):
     """Return whether an etcd has h1's record, and whether it has its user."""
     records = (await cluster.store.snapshot(keys.ADMITTED)).items
-    return keys.admitted("h1") in records, "host:h1" in await cluster.admin.users()
+    return keys.admitted("h1") in records, bool(await cluster.roles_of("h1"))
 
 
 async def test_a_join_stays_in_the_managers_own_etcd(cluster, recovered, token, tmp_path, monkeypatch):

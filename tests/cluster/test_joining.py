@@ -41,11 +41,11 @@ async def test_a_host_that_is_deleted_loses_its_user(cluster, tmp_path):
     files = Files(tmp_path / "h1")
     await joining.join(files, await cluster.token(), "h1")
     await Hosts(cluster.store).create("h1")
-    assert "host:h1" in await cluster.admin.users()
+    assert files.user("h1") in await cluster.admin.users()
     await Hosts(cluster.store).delete("h1")
 
     async def is_out() -> bool:
-        return "host:h1" not in await cluster.admin.users()
+        return files.user("h1") not in await cluster.admin.users()
 
     await until(is_out)
     store = cluster.store_of(files)

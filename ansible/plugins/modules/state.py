@@ -12,8 +12,8 @@ from ansible.module_utils.basic import AnsibleModule
 from ..module_utils import host, options_file
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
-_COMMON_NAME = re.compile(rb"\x06\x03\x55\x04\x03\x0c(.)(?=(host:.*))", re.DOTALL)
-"""A host's name in DER: the attribute 2.5.4.3, and a UTF8String with its length (RFC 5280, 4.1.2.4)."""
+_COMMON_NAME = re.compile(rb"\x06\x03\x55\x04\x03\x0c(.)(?=(.*))", re.DOTALL)
+"""A common name in DER: the attribute 2.5.4.3, and a UTF8String with its length (RFC 5280, 4.1.2.4)."""
 
 
 def certificates(name: str) -> list[bytes]:
@@ -22,8 +22,10 @@ def certificates(name: str) -> list[bytes]:
 
 
 def certified_name() -> str:
-    name = _COMMON_NAME.search(b"".join(certificates("host.crt")))
-    return name[2][: ord(name[1])].decode().removeprefix("host:") if name else ""
+    """Return the host of the subject `NAME@KEY` or `host:NAME`, which follows the issuer."""
+    names = _COMMON_NAME.findall(b"".join(certificates("host.crt")))
+    subject = names[1][1][: ord(names[1][0])].decode() if names[1:] else ""
+    return subject.removeprefix("host:").partition("@")[0]
 
 
 def options_in(module: AnsibleModule, name: str) -> dict[str, object]:

@@ -18,7 +18,7 @@ from plait.cluster.steps import Step
 from plait.intent.egress import enable_host_uplink
 from plait.intent.external.reserved_ports import OF_NEW_CLUSTERS
 from plait.model.codec import encode
-from plait.model.membership import Admission, ClusterSettings
+from plait.model.membership import Admission, ClusterSettings, host_of_user
 from plait.model.mesh import endpoint_text
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, KeyAt, Put, Store
@@ -77,7 +77,7 @@ class Founder:
         certificate = self.files.host.certificate
         is_own = (
             certificate.exists()
-            and certificates.common_name(certificate.read_bytes()) == certificates.HOST + self.host
+            and host_of_user(certificates.common_name(certificate.read_bytes())) == self.host
         )
         return is_own and starting.has_keys(self.files, self.own)
 
@@ -86,7 +86,7 @@ class Founder:
         if not authority.key.exists() or not authority.certificate.exists():
             authority.write(certificates.new_authority(time.time()))
         starting.issue_for_manager(self.files, self.host, self.own)
-        name = certificates.HOST + self.host
+        name = self.files.user(self.host)
         self.files.host.write(certificates.issue(authority.read(), name, now=time.time()))
 
     async def _start_etcd(self) -> None:
@@ -114,7 +114,7 @@ class Founder:
         async with etcd.administration(self.files) as admin:
             # Its first start bound it to loopback, or to the address of an earlier attempt.
             await etcd.announce(self.files, admin, self.own)
-            await admit_first(admin, self.host)
+            await admit_first(admin, self.files.user(self.host))
         admitted = own_admission(self.files, self.host, self.own.first)
         settings = ClusterSettings(
             encryption=self.encryption,
@@ -134,7 +134,7 @@ class Founder:
 
 
 def own_admission(files: Files, host: str, address: str) -> Admission:
-    """Return the record of a manager that no token has admitted."""
+    """Return the record of a manager that no token has admitted, by its certificate."""
     return Admission(
         host=host,
         public_key=certificates.key_of(certificates.request(files.host.key.read_bytes())),
@@ -144,6 +144,7 @@ def own_admission(files: Files, host: str, address: str) -> Admission:
         signed_by=certificates.fingerprint(files.authorities.read_bytes()),
         is_manager=True,
         is_limited=True,
+        key_tag=files.user(host).partition("@")[2],
     )
 
 
@@ -155,11 +156,11 @@ async def keep_hosts_alive(store: Store) -> None:
         await store.commit([], records[first : first + MAX_COMMIT_OPS])
 
 
-async def admit_first(admin: EtcdAdmin, host: str) -> None:
+async def admit_first(admin: EtcdAdmin, user: str) -> None:
     """Create etcd's users and their permissions, and then enable authentication."""
     await admin.set_user(ROOT, {ROOT})
     await set_shared_roles(admin)
-    await admin.set_user(certificates.HOST + host, {roles.MANAGER})
+    await admin.set_user(user, {roles.MANAGER})
     await admin.close_to_strangers()
 
 

@@ -26,11 +26,19 @@ from pathlib import Path
 from urllib.parse import parse_qsl
 
 from plait.cluster import membership
-from plait.cluster.pki.certificates import Identity, is_key_of, new_key, request, split_bundle
+from plait.cluster.pki.certificates import (
+    HOST,
+    Identity,
+    common_name,
+    is_key_of,
+    new_key,
+    request,
+    split_bundle,
+)
 from plait.input_file import read_key_pair
 from plait.model import formats
 from plait.model.checks import Invalid
-from plait.model.membership import Recovery
+from plait.model.membership import Recovery, host_of_user
 from plait.net.files import replace_file
 from plait.store.open import split_url
 
@@ -191,6 +199,13 @@ class Files:
     def note_recovery(self, recovery: Recovery) -> None:
         if recovery != self.recovery():
             write(self.pki / "recovery", formats.encode(recovery))
+
+    def user(self, host: str) -> str:
+        """Return the common name of this host's certificate, or `host:NAME` if it has none for `host`."""
+        with suppress(ValueError, FileNotFoundError):
+            if host_of_user(user := common_name(self.host.certificate.read_bytes())) == host:
+                return user
+        return HOST + host
 
     def signer(self) -> Identity:
         """Return the CA whose key this manager has, which during a rotation may not be the first."""

@@ -9,6 +9,9 @@ from plait.model import checks
 from plait.model.entities import Entity
 from plait.model.grants import Grant
 
+KEY_TAG_DIGITS = 7
+_USER = re.compile(rf"host:(.+)|([^@:]+)@[0-9a-f]{{{KEY_TAG_DIGITS}}}")
+
 
 class StoredJoinToken(Entity, frozen=True, kw_only=True, gc=False):
     """A join token as the store knows it: until when it admits hosts (seconds since 1970), and how many more.
@@ -35,7 +38,8 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
     `mesh_pin`: the address and the public key that are this host's in the mesh. `grants`: it is confined to
     these, and to the services that are placed on it; None: it is not confined. `is_read_only`: it is
-    confined, and has exceeded its quota.
+    confined, and has exceeded its quota. `key_tag`: the start of the `public_key` with which it was admitted;
+    "" for the first manager, and if a manager had an earlier version then.
     """
 
     kind: ClassVar[str] = "admission"
@@ -53,6 +57,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     mesh_pin: tuple[str, ...] = ()
     grants: tuple[Grant, ...] | None = None
     is_read_only: bool = False
+    key_tag: str = ""
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -62,6 +67,17 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     @property
     def is_confined(self) -> bool:
         return self.grants is not None
+
+    @property
+    def user(self) -> str:
+        """The common name of its certificate, which is its user in etcd."""
+        return f"{self.host}@{self.key_tag}" if self.key_tag else f"host:{self.host}"
+
+
+def host_of_user(user: str) -> str:
+    """Return the host of an `Admission.user`; "" for any other user."""
+    parts = _USER.fullmatch(user)
+    return parts[1] or parts[2] if parts else ""
 
 
 class ClusterSettings(Entity, frozen=True, kw_only=True, gc=False):

@@ -15,8 +15,8 @@ import click
 
 from plait.agent.options.config import Config, load, overruled
 from plait.agent.options.last_valid import load_or_last_valid
-from plait.agent.options.secret_files import close_secret_files
 from plait.agent.options.option import ConfigError, declared
+from plait.agent.options.secret_files import close_secret_files
 from plait.cli import interrupts
 from plait.cli.output import printable
 from plait.cli.session import Session, output_options

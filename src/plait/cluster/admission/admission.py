@@ -4,6 +4,7 @@ Rule 1: a name belongs to the first host that joins with it, until `plait host d
 Rule 2: a host whose join was interrupted may repeat it, with the same token and from the same address.
 Rule 3: a member may join again with its key, or after a reinstallation from the address of its dead host.
 Rule 4: no token releases a confined member, or changes its grants.
+Rule 5: a host that joins with a new key gets a new user, so no former certificate of its name is valid again.
 """
 
 import secrets
@@ -12,6 +13,7 @@ from collections.abc import Mapping
 import msgspec
 
 from plait.cluster.admission import tokens
+from plait.cluster.admission.credentials import Credential, NotPermitted, another_key
 from plait.cluster.admission.join_protocol import AskToJoin, AskToRenew, AskToRevive
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import admission_writes
@@ -19,23 +21,21 @@ from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out
-from plait.intent.errors import IntentError, InUse, NotFound, Taken
+from plait.intent.errors import InUse, NotFound, Taken
 from plait.intent.label_objects import end_all_unused
+from plait.intent.lookup.known_hosts import older_agents
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
+from plait.model.entities import SAFE_DEFAULTS
 from plait.model.grants import Grant
-from plait.model.membership import Admission, ClusterSettings, StoredJoinToken
+from plait.model.membership import KEY_TAG_DIGITS, Admission, ClusterSettings, StoredJoinToken
 from plait.store import keys
-from plait.store.api import ABSENT, Delete, Item, KeyAt, Put, Store, Write
-from plait.store.reads import readable
+from plait.store.api import Delete, Item, KeyAt, Put, Store, Write
+from plait.store.reads import as_read, read_all, readable
 
 LONGEST_NAME = 64 - len(certificates.MANAGER)
 """A certificate's common name has 64 characters at most (RFC 5280, appendix A.1)."""
-
-
-class NotPermitted(IntentError):
-    """The host is not authorized to make this request."""
 
 
 def check_name(host: str) -> None:
@@ -87,17 +87,20 @@ async def withdraw(store: Store) -> int:
 
 async def admit(
     store: Store, asked: AskToJoin, address: str, *, signed_by: str, now: float
-) -> StoredJoinToken:
-    """Admit a host to the cluster, and return its token's record. Raises NotPermitted, Taken, Invalid."""
+) -> tuple[Admission, StoredJoinToken]:
+    """Admit a host, and return its record and its token's. Raises NotPermitted, Taken, Invalid."""
     check_name(asked.host)
     if not asked.is_limited or (not asked.takes_mesh and (await settings(store)).mesh_network):
         raise NotPermitted(
             f"host {asked.host!r} runs an older version of Plait than this manager", "upgrade it first"
         )
     digest = tokens.digest(asked.secret)
+    key = certificates.key_of(asked.request.encode())
+    # An older manager would neither create such a user, nor renew its certificate.
+    key_tag = "" if await older_managers(store) else key[:KEY_TAG_DIGITS]
     admission = Admission(
         host=asked.host,
-        public_key=certificates.key_of(asked.request.encode()),
+        public_key=key,
         permit=digest,
         address=address,
         expires_at=now + certificates.LASTS_S,
@@ -106,7 +109,7 @@ async def admit(
     )
     token_key, admission_key, health = keys.permit(digest), keys.admitted(asked.host), keys.health(asked.host)
 
-    async def make(failed: Failed) -> Plan[StoredJoinToken]:
+    async def make(failed: Failed) -> Plan[tuple[Admission, StoredJoinToken]]:
         items = (await store.get([token_key, admission_key, health, keys.inventory(asked.host)])).items
         known = decode(Admission, items[admission_key].value) if admission_key in items else None
         came_before = known is not None and (known.permit, known.address) == (digest, address)
@@ -128,16 +131,15 @@ async def admit(
             mesh_pin=known.mesh_pin if known else (),
             grants=known.grants if known and known.is_confined else permit.grants,
             is_read_only=known is not None and known.is_read_only,
+            key_tag=known.key_tag if known and key in (known.public_key, known.proven_key) else key_tag,
         )
         _check_confinement(member, permit, asked)
         writes = [
             *await admission_writes(reading := Reading(store), member),
             *(() if is_repeated else _count_use(token_key, permit)),
         ]
-        compares = [
-            KeyAt(key, items[key].revision if key in items else ABSENT) for key in (token_key, admission_key)
-        ]
-        return Plan(permit, (*compares, *reading.compares.values()), tuple(writes))
+        compares = (as_read(items, token_key), as_read(items, admission_key))
+        return Plan((member, permit), (*compares, *reading.compares.values()), tuple(writes))
 
     return await carry_out(store, make, f"host {asked.host!r}")
 
@@ -184,21 +186,28 @@ async def promote(store: Store, host: str, secret: str, now: float) -> None:
     await carry_out(store, make, f"host {host!r}")
 
 
+async def authenticated(store: Store, client: Credential) -> Admission:
+    """Return the member whose certificate a client has. Raises NotPermitted."""
+    member = _admission_of((await store.get([keys.admitted(client.host)])).items, client.host)
+    client.check(member)
+    return member
+
+
 async def returned(
-    store: Store, host: str, asked: AskToRenew, address: str, *, proven_key: str, signed_by: str, now: float
-) -> None:
+    store: Store, client: Credential, asked: AskToRenew, address: str, *, signed_by: str, now: float
+) -> Admission:
     """Record a member's address and trusted CAs, and its new key if it requests a certificate.
 
-    Raises NotPermitted if the host is not a member.
+    Raises NotPermitted if the client is not a member.
     """
-    key = keys.admitted(host)
+    key = keys.admitted(client.host)
 
-    async def make(failed: Failed) -> Plan[None]:
+    async def make(failed: Failed) -> Plan[Admission]:
         items = (await store.get([key])).items
-        before = _admission_of(items, host)
+        client.check(before := _admission_of(items, client.host))
         after = msgspec.structs.replace(
             before,
-            proven_key=proven_key,
+            proven_key=client.key,
             address=address,
             trusts=asked.trusts,
             is_limited=before.is_limited or asked.is_limited,
@@ -211,9 +220,9 @@ async def returned(
                 signed_by=signed_by,
             )
         writes = () if after == before else (Put(key, encode(after)),)
-        return Plan(None, (KeyAt(key, items[key].revision),), writes)
+        return Plan(after, (KeyAt(key, items[key].revision),), writes)
 
-    await carry_out(store, make, f"host {host!r}")
+    return await carry_out(store, make, f"host {client.host!r}")
 
 
 async def check_token(store: Store, secret: str, now: float) -> None:
@@ -223,15 +232,13 @@ async def check_token(store: Store, secret: str, now: float) -> None:
         raise _invalid_token()
 
 
-async def check_key(store: Store, asked: AskToRevive) -> None:
-    """Raise NotPermitted unless the request is signed by a member's recorded key. Raises Invalid."""
+async def check_key(store: Store, asked: AskToRevive) -> Admission:
+    """Return the member whose recorded key has signed the request. Raises NotPermitted, Invalid."""
     check_name(asked.host)
     member = _admission_of((await store.get([keys.admitted(asked.host)])).items, asked.host)
     if certificates.key_of(asked.request.encode()) not in (member.public_key, member.proven_key):
-        raise NotPermitted(
-            f"the cluster knows another key of host {asked.host!r}",
-            "join again with 'plait cluster join TOKEN'",
-        )
+        raise another_key(asked.host)
+    return member
 
 
 async def resigned(store: Store, host: str) -> None:
@@ -261,6 +268,13 @@ async def managers(store: Store) -> list[Admission]:
     return [member for member in members if member.is_manager]
 
 
+async def older_managers(store: Store) -> list[str]:
+    """Return the managers whose agents have a version before 0.6.0."""
+    older = await older_agents(store, SAFE_DEFAULTS)
+    members = readable(Admission, await read_all(store, map(keys.admitted, older)))
+    return [member.host for member in members if member.is_manager]
+
+
 async def confined_hosts(store: Store) -> list[str]:
     members = readable(Admission, (await store.snapshot(keys.ADMITTED)).items)
     return [member.host for member in members if member.is_confined]
@@ -274,17 +288,16 @@ async def joined_as_manager(store: Store, host: str, secret: str) -> bool:
     return is_same and token_key in items and decode(StoredJoinToken, items[token_key].value).for_managers
 
 
-async def delete(store: Store, host: str, *, asked_by: str) -> None:
+async def delete(store: Store, host: str, *, asking: Admission) -> None:
     """Delete a host on behalf of a member, like `Hosts.delete`.
 
     Raises NotPermitted, NotFound, InUse, Invalid.
     """
     check_name(host)
-    asking = _admission_of((await store.get([keys.admitted(asked_by)])).items, asked_by)
-    if host == asked_by:
+    if host == asking.host:
         await forget(store, host)
     elif asking.is_confined:
-        raise NotPermitted(f"host {asked_by!r} is confined", "run this on a manager")
+        raise NotPermitted(f"host {asking.host!r} is confined", "run this on a manager")
     elif await is_manager(store, host):
         raise NotPermitted(f"host {host!r} is a manager", f"run 'plait cluster demote {host}' on a manager")
     else:

@@ -19,6 +19,7 @@ import msgspec
 import structlog
 
 from plait.cluster.admission import admission, join_protocol, pins, token_expiry
+from plait.cluster.admission.credentials import Credential, NotPermitted
 from plait.cluster.admission.join_protocol import (
     Admitted,
     AskAuthorities,
@@ -54,6 +55,7 @@ from plait.intent.cluster import acceptance
 from plait.intent.errors import IntentError, NotGranted
 from plait.model.checks import Invalid
 from plait.model.domains import is_public
+from plait.model.membership import Admission, host_of_user
 from plait.model.mesh import endpoint
 from plait.net import tls_server
 from plait.net.notify import Notifier
@@ -160,31 +162,34 @@ class Manager:
             case AskToRenew():
                 return await self._renew(member, writer, question, address)
             case AskToRevive(host=host, request=request):
-                await admission.check_key(member.store, question)
+                known = await admission.check_key(member.store, question)
                 log.info("replaced a certificate that is not valid now", host=host, at=address)
-                return await self._admission_response(member, host, request, signer=self._files.signer())
+                return await self._admission_response(member, known, request, signer=self._files.signer())
             case AskForAuthority(secret=secret):
-                host = _authenticated_host(writer)
+                host = (await admission.authenticated(member.store, _credential(writer))).host
                 await admission.promote(member.store, host, secret, time.time())
                 log.info("sent the CA's key to a manager", host=host, at=address)
                 return Authority(self._files.authority.key.read_text())
             case AskToDelete(host=host):
-                await admission.delete(member.store, host, asked_by=_authenticated_host(writer))
-                log.info("deleted a host for a member", host=host, member=_authenticated_host(writer))
+                asking = await admission.authenticated(member.store, _credential(writer))
+                await admission.delete(member.store, host, asking=asking)
+                log.info("deleted a host for a member", host=host, member=asking.host)
                 return Deleted(host)
             case AskForHistory(secret=secret):
                 await admission.check_token(member.store, secret, time.time())
                 snapshot = await member.store.snapshot(keys.ROOT)
                 return await asyncio.to_thread(lambda: history_of(standby.copy_of(snapshot)))
             case AskToCommit():
-                return await self._commit(member, _authenticated_host(writer), question)
+                return await self._commit(member, _credential(writer), question)
             case never:
                 assert_never(never)
 
-    async def _commit(self, member: EtcdMember, host: str, asked: AskToCommit) -> CommitOutcome:
+    async def _commit(self, member: EtcdMember, client: Credential, asked: AskToCommit) -> CommitOutcome:
         compares = asked.compares
         try:
-            outcome = await self._committer.commit(member.store, host, compares, asked.changes)
+            outcome = await self._committer.commit(
+                member.store, client.host, compares, asked.changes, authenticate=client.check
+            )
         except NotGranted as error:
             return CommitOutcome(refusal=(error.problem, error.way_out))
         if isinstance(outcome, Conflict):
@@ -194,41 +199,40 @@ class Manager:
     async def _join(self, member: EtcdMember, asked: AskToJoin, address: str) -> Admitted:
         signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
-        permit = await admission.admit(member.store, asked, address, signed_by=name, now=time.time())
+        new, permit = await admission.admit(member.store, asked, address, signed_by=name, now=time.time())
         # `Users.run` would also create the user, but the host uses the store immediately.
         await self._users_of(member.store, member.admin).update(asked.host)
         if asked.returns:
             await acceptance.accept(member.store, [asked.host])
         log.info("admitted a host", host=asked.host, at=address)
         return await self._admission_response(
-            member, asked.host, asked.request, signer=signer, may_manage=permit.for_managers
+            member, new, asked.request, signer=signer, may_manage=permit.for_managers
         )
 
     async def _renew(
         self, member: EtcdMember, writer: asyncio.StreamWriter, asked: AskToRenew, address: str
     ) -> Admitted:
-        host = _authenticated_host(writer)
-        key = certificates.key_in(writer.get_extra_info("ssl_object").getpeercert(binary_form=True))
         signer = self._files.signer()
         name = certificates.fingerprint(signer.certificate)
-        await admission.returned(
-            member.store, host, asked, address, proven_key=key, signed_by=name, now=time.time()
+        known = await admission.returned(
+            member.store, _credential(writer), asked, address, signed_by=name, now=time.time()
         )
+        host = known.host
         if asked.returns and host != self._host:
             await managing.forget_voter(member.store, member.admin, host)
         # A recovery accepts no host in advance that could reach its store by chance (`recovering.py`).
         marks = await member.store.get([keys.RECOVERY, keys.written(host), keys.accepted(host)])
         if asked.returns or marks.items.keys() == {keys.RECOVERY}:
             await acceptance.accept(member.store, [host])
-        return await self._admission_response(member, host, asked.request, signer=signer)
+        return await self._admission_response(member, known, asked.request, signer=signer)
 
     async def _admission_response(
-        self, member: EtcdMember, host: str, request: str, *, signer: Identity, may_manage: bool = False
+        self, member: EtcdMember, host: Admission, request: str, *, signer: Identity, may_manage: bool = False
     ) -> Admitted:
         settings = await admission.settings(member.store)
         signed = b""
         if request:
-            signed = certificates.sign(signer, request.encode(), certificates.HOST + host, now=time.time())
+            signed = certificates.sign(signer, request.encode(), host.user, now=time.time())
         voters, own_copies = await by_voter(member.admin), self._files.authorities.read_text()
         return Admitted(
             certificate=signed.decode(),
@@ -241,6 +245,7 @@ class Manager:
             mesh_port=settings.mesh_port,
             mesh_network=settings.mesh_network,
             recovery=self._files.recovery(),
+            user=host.user,
         )
 
 
@@ -276,10 +281,11 @@ def _client_name(writer: asyncio.StreamWriter) -> str:
     return str(names[0]) if len(names) == 1 else ""
 
 
-def _authenticated_host(writer: asyncio.StreamWriter) -> str:
-    """Return the host that the client's certificate authenticates. Raises NotPermitted."""
-    if not _client_name(writer).startswith(certificates.HOST):
-        raise admission.NotPermitted(
+def _credential(writer: asyncio.StreamWriter) -> Credential:
+    """Return the client's certificate, even a revoked one. Raises NotPermitted unless it is a host's."""
+    if not host_of_user(user := _client_name(writer)):
+        raise NotPermitted(
             "only members of the cluster may make this request", "join with 'plait cluster join TOKEN'"
         )
-    return _client_name(writer).removeprefix(certificates.HOST)
+    pem = ssl.DER_cert_to_PEM_cert(writer.get_extra_info("ssl_object").getpeercert(binary_form=True)).encode()
+    return Credential(user, certificates.key_in(pem), certificates.expires_at(pem))

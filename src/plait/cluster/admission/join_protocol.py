@@ -168,7 +168,7 @@ class Admitted(msgspec.Struct, frozen=True):
     """The settings that a member needs. `managers` are etcd's endpoints, as `address:port`.
 
     `may_manage` is true if the host's token is a manager token. For the mesh's options, see
-    `ClusterSettings`.
+    `ClusterSettings`. `user`: see `Admission`; "" from an earlier version.
     """
 
     certificate: str
@@ -181,6 +181,7 @@ class Admitted(msgspec.Struct, frozen=True):
     recovery: Recovery = Recovery()
     path_mtu_bytes: int | None = None
     endpoints: list[list[str]] = []
+    user: str = ""
 
     @property
     def by_manager(self) -> list[list[str]]:

@@ -7,7 +7,7 @@ Rule 2: an outdated commit gets a conflict and no refusal, because an honest hos
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Callable, Mapping, Sequence, Sized
 
 import structlog
 
@@ -55,9 +55,18 @@ class Committer:
         self._next_report: dict[str, float] = {}
 
     async def commit(
-        self, store: Store, host: str, compares: Sequence[Compare], changes: Mapping[str, bytes | None]
+        self,
+        store: Store,
+        host: str,
+        compares: Sequence[Compare],
+        changes: Mapping[str, bytes | None],
+        *,
+        authenticate: Callable[[Admission], None] = lambda member: None,
     ) -> Committed | Conflict | None:
-        """Return None unless the host is a confined member. Raises NotGranted, Invalid, StoreError."""
+        """Return None unless the host is a confined member. Raises NotGranted, Invalid, StoreError.
+
+        `authenticate` raises if the client is not that member.
+        """
         _check_size(compares, changes)
         async with self._turns[host]:
             for _ in range(_ATTEMPTS):
@@ -66,6 +75,7 @@ class Committer:
                 member = await before.find(Admission, keys.admitted(host))
                 if member is None or not member.is_confined:
                     return None
+                authenticate(member)
                 try:
                     writes = await _checked_writes(before, member, changes)
                 except NotGranted as refusal:

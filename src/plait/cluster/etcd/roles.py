@@ -30,7 +30,7 @@ def shared() -> dict[str, set[Range]]:
 
 
 def own(member: Admission) -> set[Range]:
-    """Return the permissions of a host's own role, which has the name of the host's user."""
+    """Return the permissions of a host's own role."""
     reading = {Range(keys.ROOT, _after(keys.ROOT), is_writable=False)} if member.is_confined else set()
     if member.is_read_only:
         return reading

@@ -22,7 +22,7 @@ from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import ProblemReport
-from plait.model.membership import Admission
+from plait.model.membership import Admission, host_of_user
 from plait.net import programs
 from plait.net.threads import to_its_end
 from plait.store import keys
@@ -110,7 +110,7 @@ class Users:
         self._store = store
         self._admin = admin
         self._removed = RemovedHosts(store, etcd_port=etcd_port, unit=unit)
-        self._addresses: dict[str, str] = {}
+        self._members: dict[str, Admission] = {}
         self._has_begun = False
         self._turn = turn or asyncio.Lock()
 
@@ -135,8 +135,7 @@ class Users:
         if not self._has_begun:
             await set_shared_roles(self._admin)
             # Hosts may have been deleted while no manager ran.
-            users = (user for user in await self._admin.users() if user.startswith(certificates.HOST))
-            hosts.update(user.removeprefix(certificates.HOST) for user in users)
+            hosts.update(filter(None, map(host_of_user, await self._admin.users())))
         for host in sorted(hosts):
             await self.update(host)
         self._has_begun = True
@@ -152,18 +151,26 @@ class Users:
                 "admission record is unreadable, keeping the host's permissions", host=host, reason=str(error)
             )
             return
-        self._addresses[host] = member.address
-        user, wanted = certificates.HOST + host, roles.of(member)
-        if user in wanted:
-            await self._admin.set_role(user, roles.own(member))
-        await self._admin.set_user(user, wanted)
+        await self._delete_users(host, but=member.user)
+        former, self._members[host] = self._members.get(host, member), member
+        if former.user != member.user and former.address != member.address:
+            await self._removed.disconnect(host, former.address)
+        role, wanted = certificates.HOST + host, roles.of(member)
+        if role in wanted:
+            await self._admin.set_role(role, roles.own(member))
+        await self._admin.set_user(member.user, wanted)
 
     async def _remove_user(self, host: str) -> None:
         # Remove the role first, because after an interruption the host is found by its user.
         await self._admin.delete_role(certificates.HOST + host)
-        await self._admin.delete_user(certificates.HOST + host)
-        if (address := self._addresses.pop(host, None)) is not None:
-            await self._removed.disconnect(host, address)
+        await self._delete_users(host)
+        if (former := self._members.pop(host, None)) is not None:
+            await self._removed.disconnect(host, former.address)
+
+    async def _delete_users(self, host: str, *, but: str = "") -> None:
+        for user in await self._admin.users() - {but}:
+            if host_of_user(user) == host:
+                await self._admin.delete_user(user)
 
 
 async def set_shared_roles(admin: EtcdAdmin) -> None:

@@ -1,7 +1,8 @@
 """The certificates of a cluster: one CA signs them all, so trusting the CA authenticates every member.
 
     common name    identifies                                                            is on
-    host:NAME      to etcd and to managers: the host NAME                            host NAME
+    NAME@KEY       to etcd and to managers: the host NAME that joined with that key  host NAME
+    host:NAME      the same for the first manager, and for earlier versions' hosts   host NAME
     manager:NAME   to hosts: a manager's etcd and join service; a member             manager NAME
                    of etcd to the others
     root           to etcd: its administrator                                        managers
@@ -245,9 +246,9 @@ def key_of(request: bytes) -> str:
     return hashlib.sha256(_requested_key(request).public_bytes(_PEM, _SUBJECT)).hexdigest()
 
 
-def key_in(der: bytes) -> str:
-    """Return the same hash as `key_of`, for the certificate of a TLS peer."""
-    public = x509.load_der_x509_certificate(der).public_key()
+def key_in(certificate: bytes) -> str:
+    """Return the same hash as `key_of`, for a certificate."""
+    public = _load_certificate(certificate).public_key()
     return hashlib.sha256(public.public_bytes(_PEM, _SUBJECT)).hexdigest()
 
 

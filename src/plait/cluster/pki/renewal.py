@@ -59,8 +59,10 @@ async def renew(files: Files, now: float) -> None:
     # A promotion that was interrupted has left the key, but no etcd.
     if files.is_manager and files.etcd_authorities.exists():
         await _renew_manager(files, signing, now, is_new=is_new)
-    is_due = was_invalid or certificates.needs_renewal(files.host.certificate.read_bytes(), signing, now)
-    if is_due:
+    own = files.host.certificate.read_bytes()
+    # A manager that has replaced a damaged certificate did not know its user.
+    is_misnamed = response.user not in ("", certificates.common_name(own))
+    if was_invalid or is_misnamed or certificates.needs_renewal(own, signing, now):
         key = certificates.new_key()
         question = AskToRenew(certificates.request(key).decode(), trusts=joining.trusted_by(files))
         admitted = await joining.ask_any(files, question, Admitted)
@@ -78,7 +80,8 @@ def sign_own(files: Files, now: float) -> None:
     Raises MachineError.
     """
     _renew_authority(files, now)
-    names = inventory.signed_by_manager(files, files.read().host)
+    host = files.read().host
+    names = inventory.signed_by_manager(files, host) | {files.host: files.user(host)}
     for pair in [pair for pair in names if not _is_usable(files, pair, now)]:
         signer = usable_signer(files, now)
         own_addresses = addresses.of_etcd(files) or Addresses.only(starting.LOOPBACK)

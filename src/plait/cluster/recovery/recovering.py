@@ -94,7 +94,8 @@ class Recoverer:
         files.next_authority.unlink(missing_ok=True)
         starting.issue_for_manager(files, plan.host, plan.own)
         # The former store knows this host by its key, should it have to return there.
-        name, key = certificates.HOST + plan.host, files.host.key_or_new()
+        users = (member.user for member in members(plan.copy) if member.host == plan.host)
+        name, key = next(users, certificates.HOST + plan.host), files.host.key_or_new()
         files.host.write(certificates.issue(files.signer(), name, now=time.time(), key=key))
         files.note_recovery(plan.recovery)
         machine.forget(files.folder)
@@ -112,7 +113,7 @@ class Recoverer:
         )
         async with etcd.store(files, local) as store, etcd.administration(files, local) as admin:
             await fill(store, self.plan, bootstrap.own_admission(files, self.plan.host, self.plan.address))
-            await bootstrap.admit_first(admin, self.plan.host)
+            await bootstrap.admit_first(admin, files.user(self.plan.host))
             users = Users(store, admin, etcd_port=etcd.port(files))
             for member in members(self.plan.copy):
                 await users.update(member.host)

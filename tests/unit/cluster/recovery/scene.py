@@ -130,6 +130,9 @@ class EtcdClient:
         voters = (self._manager.host, *self._manager.other_voters)
         return [Member(hash(host), host, (), (f"https://{server(host)}",), False) for host in voters]
 
+    async def users(self) -> set[str]:
+        return set(self._manager.users)
+
     async def set_user(self, user: str, roles: set[str]) -> None:
         self._manager.users.add(user)
 
