@@ -3,4 +3,4 @@
 
 . tests/machines/controllers.sh
 hosts="h1 h2 h4"
-released=65159631
+released=1aa4a6bc

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# dpkg upgrades commit $released under traffic: the servers, and then the controller, as the upgrade steps say.
+# dpkg upgrades commit $released under traffic: the servers, and then the controller.
 
 servers="h2 h4"
 
 all_trials() {
     the_released_guide_is_followed
     the_pool_is_upgraded
-    a_restart_gives_the_host_uplink
+    a_restart_and_a_reboot_change_nothing
 }
 
 the_released_guide_is_followed() {
@@ -19,7 +19,7 @@ the_released_guide_is_followed() {
     follow "$tree/docs/how-to/controllers.md" '^## (Start|Add)'
     for host in $servers; do copy_script "$host"; done
     follow "$tree/docs/how-to/controllers.md" '^(### Run|## Create)'
-    on h1 <<<'plait group create closed'
+    on h1 <<<'plait group create closed --egress deny'
     on h4 <<<'docker run -d --restart always --name red-web-4 --network red -p 8080:80 nginx'
     for host in $servers; do
         on "$host" <<<"docker run -d --restart always --name closed-$host --network red --label plait.groups=closed nginx"
@@ -98,20 +98,11 @@ only_link_changes_have_lost_pings() {
         }'
 }
 
-a_restart_gives_the_host_uplink() {
-    local host
-    # shellcheck disable=SC2016
-    on h1 <<<'for host in h2 h4; do plait problem accept container-no-egress $host:closed-$host; done
-        plait status --wait 60 >said; cat said; grep "^notice.*red-web.*docker_gwbridge" said'
+a_restart_and_a_reboot_change_nothing() {
+    on h1 <<<'plait status --wait 60'
     on h2 <<<'docker restart -t 0 red-web blue-web closed-h2'
     reboot_host h4
     eventually h4 'docker exec closed-h4 ping -c 1 127.0.0.1'
     nothing_has_changed
-    on h2 <<<'docker rm -f closed-h2; docker run -d --name closed-h2 --network red --label plait.groups=closed nginx'
-    eventually h2 'docker exec closed-h2 ping -c 1 -W 2 198.51.100.10'
     on h1 <<<'plait status --wait 60'
-    eventually h1 '! plait status | grep container.*docker_gwbridge'
-    for host in $servers; do
-        eventually "$host" '! { docker network inspect docker_gwbridge; nft list tables; } | grep -E "EndpointID|plait-relay"'
-    done
 }

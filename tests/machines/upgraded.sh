@@ -2,4 +2,4 @@
 # The manual's two servers, which begin with the last release.
 
 . tests/machines/moved.sh
-released=65159631
+released=1aa4a6bc

@@ -21,7 +21,7 @@ from typing import Any
 import msgspec
 from tests.releases import readings
 from tests.releases.inputs import write_files
-from tests.releases.readings import Adoption, MovedProject, find_folder
+from tests.releases.replay import LAST_RELEASE
 
 from plait.agent import state_cache
 from plait.agent import state_cache_journal as journal
@@ -33,13 +33,15 @@ from plait.cluster.files import Files
 from plait.cluster.machine import firewall
 from plait.cluster.recovery import recovering, recovery_plan, standby
 from plait.diagnose.bundle import archive
+from plait.docker.adoption.records import Adoption
+from plait.docker.compose.folder import find_folder
 from plait.features.encryption import membership
 from plait.features.https import settings as proxy
 from plait.features.suggest import recording
 from plait.frontends.engines.containers import Container
 from plait.manifest.text import reading as manifest
 from plait.model import codec
-from plait.model.docker import DockerNetwork
+from plait.model.docker import DockerNetwork, MovedProject
 from plait.model.entities import Host, Port
 from plait.model.membership import Recovery
 from plait.net.firewall.openings import Opening
@@ -49,9 +51,8 @@ from plait.store.api import Item, Snapshot
 from plait.store.kinds import type_at
 from plait.store.moving import dump_file
 
-LAST_RELEASE = Path(__file__).parent / "65159631"
 _MAPS = {"allowed_lookups", "custom", "files", "groups", "hosts", "membership", "missed", "missing"}
-_MAPS |= {"exits", "labels", "networks", "options", "own_addresses", "records", "silent_s"}
+_MAPS |= {"exits", "networks", "options", "own_addresses", "records", "silent_s"}
 """The fields whose values have any keys, so that a further key is no unknown field."""
 
 
@@ -63,7 +64,7 @@ def released(name: str) -> bytes:
 def _extended(value: Any, field: str = "") -> Any:
     if isinstance(value, list):
         return [_extended(each) for each in value]
-    if not isinstance(value, dict) or field == "files":
+    if not isinstance(value, dict) or field in ("files", "labels"):
         return value
     if field in _MAPS:
         return {name: _extended(each) for name, each in value.items()}
@@ -423,7 +424,7 @@ FORMATS = (
         lambda folder: _numbered(docker_dns.with_resolver("{}", ["192.0.2.53", "192.0.2.54"])),
         lambda file: docker_dns.read_record(file.with_name("daemon.json")),
     ),
-    Format("host-uplink.json", "controller.docker.host_uplink", _write_order, _read_order, is_released=False),
+    Format("host-uplink.json", "controller.docker.host_uplink", _write_order, _read_order),
     Format("last-valid-options", "agent.options.last_valid", _write_options, _read_options),
     Format("agent.restarts", "agent.restarts", _write_restarts, _read_restarts),
     Format(

@@ -1,6 +1,7 @@
 """Inputs that `record.py` offers to a release. It records those that the release accepts, with the answers.
 
 They favour what a later version is tempted to refuse: defaults left out, rare spellings, needless options.
+Add only command lines, manifests and requests that the release's user docs show.
 """
 
 from collections.abc import Mapping
@@ -23,7 +24,7 @@ chains:
 """,
     "lists.yaml": """
 groups:
-  lists: {rules: [{name: web, protocol: tcp, ports: [80, 443]}, {name: rest, action: drop, priority: 5}]}
+  lists: {rules: [{name: web, protocol: tcp, ports: [80, 443]}, {name: rest, action: deny, priority: 5}]}
 """,
     "site/net.yaml": "networks: {site: {subnets: [10.7.0.0/24]}}",
     "site/k8s/pod.yaml": "{apiVersion: v1, kind: Pod, spec: {containers: [{ports: [{containerPort: 80}]}]}}",
@@ -46,7 +47,6 @@ port set plain --title Plain --timeout 5 --timeout 9 -o json
 port list --network web --network lan -o json
 -p other -p default network list -q -o json
 network list -o json -q
-api --rate 5 token list -o json
 service create dns --network lan --port 53:5353/udp -o json
 backend add dns plain -o json
 qos set network lan --ingress 5mbit -o json
@@ -55,7 +55,7 @@ publish web-2 8443:443 --name tls --network outside -o json
 http create shop.example.com --service shop -o json
 bgp add 192.0.2.50 --as 65000 -o json
 network share lan --target 65000:100 -o json
-problem accept host_dead h2 --force -q
+problem accept host-dead h2 --force -q
 maintenance start h1 --for 30m --reason kernel -q
 maintenance start application:shop -q
 maintenance end host:h1 -q

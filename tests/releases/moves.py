@@ -73,27 +73,6 @@ def _move(folder: Folder, arguments: str) -> dict[str, Any]:
     }
 
 
-def recorded(release: str) -> dict[str, dict[str, Any]]:
+def recorded(release: Path) -> dict[str, dict[str, Any]]:
     """Return all that `play` has yielded for a release."""
-    lines = (Path(__file__).parent / release / "moves.jsonl").read_text().splitlines()
-    return dict(map(json.loads, lines))
-
-
-def expected() -> dict[str, dict[str, dict[str, Any]]]:
-    """Return the recordings by release, without the values in which the other release holds.
-
-    docs/reference/upgrade-steps.md lists these disagreements.
-    """
-    first, second = recorded("b61fbb31"), recorded("d9f6a7ed")
-    # The first release has neither --add nor --remove, and its moves recreate containers.
-    first = {line: result for line, result in first.items() if result["code"] != _WRONG_USAGE}
-    for line, result in first.items():
-        if set(result["untouched"]) < set(second[line]["untouched"]):
-            del result["untouched"]
-    # The second one leaves the services without a host out of `elsewhere`.
-    for result in second.values():
-        if isinstance(answer := result["answer"], dict) and answer["driver"] == "plait":
-            unplaced = [service["service"] for service in answer["services"] if not service["belongs_to"]]
-            answer["elsewhere"] = sorted(answer["elsewhere"] + unplaced)
-    later = {release: recorded(release) for release in ("edbaf66a", "65159631")}
-    return {"b61fbb31": first, "d9f6a7ed": second, **later}
+    return dict(map(json.loads, (release / "moves.jsonl").read_text().splitlines()))

@@ -1,6 +1,6 @@
 """The values that one version of Plait reads in a release's folder and in `inputs.py`'s labels, as JSON.
 
-This file runs with the source of every release that has a replica. A later version has to read the same.
+This file also runs with the source of the last release. A later version has to read the same.
 """
 
 import gzip
@@ -19,32 +19,22 @@ from tests.releases import inputs
 
 from plait.agent.replica.records import ReplicaRecords
 from plait.agent.state_cache_journal import DiskView
+from plait.cluster.admission import tokens
+from plait.cluster.recovery import recovery_plan, standby
+from plait.docker.adoption.records import Adoption
+from plait.docker.compose.folder import find_folder
+from plait.docker.containers.data import HANDOVERS
+from plait.docker.swarm.catalog import decode_catalogs
+from plait.features.alerts.agent import _NOTE
+from plait.features.alerts.model import Receivers
 from plait.features.https import label as http_label
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import Container
-from plait.model.docker import DockerNetwork
+from plait.model.applications import DataCopy
+from plait.model.docker import DockerNetwork, MovedProject
 from plait.model.entities import Port
 from plait.plugin import Endpoint
 from plait.store import keys
-
-try:
-    from plait.cluster.admission import tokens
-    from plait.cluster.recovery import recovery_plan, standby
-except ImportError:  # A release whose `cluster` has no subfolders.
-    from plait.cluster import recovery_plan, standby, tokens
-
-try:
-    from plait.docker.adoption.records import Adoption
-    from plait.docker.compose.folder import find_folder
-    from plait.model.docker import MovedProject
-except ImportError:  # A release without the package `docker`.
-    from plait.compose.folder import find_folder
-    from plait.frontends.docker.moved import MovedProject
-
-    try:
-        from plait.frontends.docker.adoption.records import Adoption
-    except ImportError:  # A release that adopts no networks.
-        Adoption = dict
 
 
 def unpacked(file: Path, scratch: Path) -> Path:
@@ -58,15 +48,6 @@ def replica(release: Path, scratch: Path) -> Any:
 
 
 def _data_alerts_and_swarm_in(file: Path) -> Any:
-    try:
-        from plait.features.alerts.model import Receivers
-    except ImportError:  # A release without these features.
-        return {}
-    from plait.docker.containers.data import HANDOVERS
-    from plait.docker.swarm.catalog import decode_catalogs
-    from plait.features.alerts.agent import _NOTE
-    from plait.model.applications import DataCopy
-
     with closing(DiskView(file)) as disk:
         records = ReplicaRecords("h1", disk)
     return {

@@ -6,23 +6,24 @@ The release's own code builds a lab and writes everything:
     view.gz         the state cache of host h1
     traffic.json    a recording of `plait suggest`
     answers.json    the fields that each reading command answers with
-    surface.txt     its commands, flags, routes and public Python names
-    types.txt       the types in the signatures of `plait.intent`, with their fields
-    files.json      the manifests of `inputs.py`, and those of its own manual and examples
-    commands.jsonl  the command lines that it accepted on that store, with their answers
-    export.yaml     its export after these commands
+    export.yaml     its export after the command lines below
     dump.gz         its dump at the same time
-    requests.jsonl  the requests that its API accepted, with their answers
     host/           a host with containers: see `record_host.py`
-    moves.jsonl     the answers of `plait docker move`: see `moves.py`
     cluster/        join tokens, a standby copy and options: see `record_cluster.py`
     relay/          a floating IP of a host without an uplink: see `record_relay.py`
     members.json    the files in /etc/plait of a manager and of a member
-    plugin.txt      the source of its example of a plugin
     readings.json   what it reads in these files, and in the labels of `inputs.py`: see `readings.py`
 
-A file is missing if the release lacks the command. The lab's files are recorded only once, so a second run,
-which adds new inputs, needs no root.
+Only the last release keeps the files of the replay:
+
+    surface.txt     its documented commands, flags, routes and Python names: see `surface.py`
+    files.json      the manifests of `inputs.py`, and those of its own manual and examples
+    commands.jsonl  the command lines that it accepted on that store, with their answers
+    requests.jsonl  the requests that its API accepted, with their answers
+    moves.jsonl     the answers of `plait docker move`: see `moves.py`
+    plugin.txt      the source of its example of a plugin
+
+The labs' files are recorded only once, so a second run, which adds new inputs, needs no root.
 """
 
 import gzip
@@ -98,13 +99,12 @@ chain create inspect --from clients --to servers --port 443 --through firewall
 mirror create watch --port web-1 --to web-2
 metadata set web-1 --instance 7d2f6c1e-0b7a-4c55-9f2e-3a1d5b8c9e01
 """.strip().splitlines()
-"""A release runs those of the commands that it has."""
-NEWER = (
+"""The pinned outputs share these commands."""
+UNPINNED = (
     "rule add clients --name api --egress --domain api.example.com --port 443",
     "group set clients --container shop/web",
     "backend add shop 192.0.2.80",
 )
-"""Further commands for the lab, which an early release may refuse."""
 
 
 class Release:
@@ -120,14 +120,9 @@ class Release:
             "PLAIT_SOCKET": str(folder / "no-agent.sock"),
             "PLAIT_LAB": LAB,
         }
-        self.surface = self._python(str(HERE / "surface.py")).stdout
-        self.types = self._python(str(HERE / "surface.py"), "types").stdout
 
-    def has(self, line: str) -> bool:
-        return self.has_command(line.split()[0])
-
-    def has_command(self, command: str) -> bool:
-        return f"command plait {command}\n" in self.surface
+    def surface(self) -> str:
+        return self._python(str(HERE / "surface.py")).stdout
 
     def run(self, line: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         return self._python("-m", "plait.cli.main", *line.split(), check=check)
@@ -135,7 +130,7 @@ class Release:
     def manifests(self) -> Iterator[str]:
         """Yield the YAML of its manual and its examples."""
         for name in _git("ls-tree", "-r", "--name-only", self.commit, "docs", "examples").split():
-            if name.endswith((".md", ".yaml")):
+            if name.endswith((".md", ".yaml")) and not name.startswith("docs/design/"):
                 text = _git("show", f"{self.commit}:{name}")
                 yield from [text] if name.endswith(".yaml") else re.findall(r"(?ms)^```yaml\n(.*?)^```", text)
 
@@ -156,12 +151,9 @@ def build(release: Release, copy: Path) -> bytes:
     try:
         (lab,) = (each for each in json.loads(release.run("lab list -o json").stdout) if each["name"] == LAB)
         release.env["PLAIT_STORE"] = lab["store"]
-        for line in filter(release.has, WORLD):
+        for line in (*WORLD, *UNPINNED):
             release.run(line)
-        for line in NEWER:
-            release.run(line, check=False)
-        if release.has("suggest"):
-            record_traffic(release)
+        record_traffic(release)
         release.run("audit")
         store = Path(lab["store"].removeprefix("sqlite://"))
         with closing(sqlite3.connect(store)) as source, closing(sqlite3.connect(copy)) as target:
@@ -190,12 +182,11 @@ def record_lab(release: Release, folder: Path) -> None:
     view = build(release, store)
     (folder / "store.db.gz").write_bytes(gzip.compress(store.read_bytes(), mtime=0))
     (folder / "view.gz").write_bytes(gzip.compress(view, mtime=0))
-    (folder / "surface.txt").write_text(release.surface)
     # Tests read the store when its hosts are dead, so the answers are those of dead hosts, too.
     time.sleep(LEASES_END_S)
     release.env["PLAIT_STORE"] = f"sqlite://{store}"
     answers = {}
-    for line in filter(release.has, READING):
+    for line in READING:
         done = release.run(f"{line} -o json", check=False)
         fields = sorted(set(fields_of(json.loads(done.stdout))))
         answers[line] = {"code": done.returncode, "fields": " ".join(fields)}
@@ -214,17 +205,16 @@ def record_commands(release: Release, folder: Path) -> None:
 
     for line in inputs.LINES:
         offer(line)
-    files = dict(inputs.FILES) if release.has("apply") else {}
+    files = dict(inputs.FILES)
     for name, text in own.items():
         if offer(f"apply -f {name} -p {Path(name).stem}"):
             offer(f"export -p {Path(name).stem} -o json")
             files[name] = text
     (folder / "files.json").write_text(json.dumps(files, indent=1) + "\n")
     _write_lines(folder / "commands.jsonl", accepted)
-    if release.has("export"):
-        (folder / "export.yaml").write_text(release.run("export").stdout)
-        release.run("store dump dump")
-        (folder / "dump.gz").write_bytes(gzip.compress((release.folder / "dump").read_bytes(), mtime=0))
+    (folder / "export.yaml").write_text(release.run("export").stdout)
+    release.run("store dump dump")
+    (folder / "dump.gz").write_bytes(gzip.compress((release.folder / "dump").read_bytes(), mtime=0))
 
 
 def record_requests(release: Release, folder: Path) -> None:
@@ -240,11 +230,10 @@ def record_requests(release: Release, folder: Path) -> None:
     _write_lines(folder / "requests.jsonl", accepted)
 
 
-def record_newer_formats(release: Release, folder: Path) -> None:
-    parts = {"host": record_host, "cluster": record_cluster}
-    if "fault floating-unserved\n" in release.surface:  # The first release with relays added this code.
-        parts["relay"] = record_relay
-    for name, part in parts.items():
+def record_hosts(release: Release, folder: Path) -> None:
+    if not (folder / "members.json").exists():
+        (folder / "members.json").write_text(record_members(release.source, release.folder / "members"))
+    for name, part in {"host": record_host, "cluster": record_cluster, "relay": record_relay}.items():
         if not (folder / name).exists():
             files = part(release.source, release.folder / name)
             (folder / name).mkdir()
@@ -254,8 +243,6 @@ def record_newer_formats(release: Release, folder: Path) -> None:
     if not (folder / "moves.jsonl").exists():
         with patch.dict(os.environ, PYTHONPATH=str(release.source)):
             _write_lines(folder / "moves.jsonl", moves.play(moves.LINES, release.folder / "moves"))
-    (folder / "plugin.txt").write_text(_git("show", f"{release.commit}:examples/plugin/plait_blocklist.py"))
-    (folder / "readings.json").write_text(json.dumps(readings_of(release.source, folder), indent=1) + "\n")
 
 
 def _write_lines(file: Path, values: Iterable[Any]) -> None:
@@ -267,18 +254,18 @@ def record(commit: str, scratch: Path) -> None:
     folder.mkdir(exist_ok=True)
     if not (folder / "answers.json").exists():
         record_lab(release, folder)
-    (folder / "types.txt").write_text(release.types)
-    for part in (record_commands, record_requests) if release.has("api") else (record_commands,):
+    (folder / "surface.txt").write_text(release.surface())
+    for part in (record_commands, record_requests):
         store = scratch / f"{part.__name__}.db"
         store.write_bytes(gzip.decompress((folder / "store.db.gz").read_bytes()))
         release.env["PLAIT_STORE"] = f"sqlite://{store}"
         part(release, folder)
-    if release.has("cluster") and not (folder / "members.json").exists():
-        (folder / "members.json").write_text(record_members(release.source, scratch / "members"))
-    if release.has_command("docker move"):
-        record_newer_formats(release, folder)
+    record_hosts(release, folder)
+    (folder / "plugin.txt").write_text(_git("show", f"{commit}:examples/plugin/plait_blocklist.py"))
+    (folder / "readings.json").write_text(json.dumps(readings_of(release.source, folder), indent=1) + "\n")
 
 
 if __name__ == "__main__":
-    with TemporaryDirectory() as scratch:
+    # Not in TMPDIR, which may be /dev/shm: Plait takes a folder below /dev for no data.
+    with TemporaryDirectory(dir="/tmp") as scratch:
         record(sys.argv[1], Path(scratch))

@@ -52,14 +52,11 @@ def record_members(source: Path, scratch: Path) -> str:
 
     with one_link(installation(scratch)) as boot:
         h1, h2 = boot(), boot()
-        usage = shell(h1, source, "plait cluster --help; plait cluster init --help")
-        unknown = "" if "--no-docker" in usage else "--no-docker"
-        shell(h1, source, f"{INIT} --address 192.0.2.1".replace(unknown, ""))
-        shell(h2, source, f"{JOIN} h2 --address 192.0.2.2 {token_of(h1, source)}".replace(unknown, ""))
+        shell(h1, source, f"{INIT} --address 192.0.2.1")
+        shell(h2, source, f"{JOIN} h2 --address 192.0.2.2 {token_of(h1, source)}")
         folders = {"manager": files_of(h1), "member": files_of(h2)}
-        if "  recover " in usage:
-            shell(h2, source, f"{KEEP_COPY} plait cluster recover --force")
-            folders["recovered"] = files_of(h2)
+        shell(h2, source, f"{KEEP_COPY} plait cluster recover --force")
+        folders["recovered"] = files_of(h2)
     return json.dumps(folders, indent=1) + "\n"
 
 

@@ -4,11 +4,13 @@ Before that, h1 adopts the bridge `proxy` under its container, and h2 is confine
 from h2 to h1, and h1 shares a network with a rack, runs a swarm's service, and sends a notification.
 The swarm takes the border's UDP port, so the records have that open problem, too.
 A second database leaves h2 and gets no new host, so its record keeps the size of its volume.
+A wiki runs on both hosts, with accepted copies of a volume, a text file, a folder of its project, and a
+volume that is declared as no data. A file expects that the shop's API never reaches port 22 of its database.
 Finally, h1 goes into maintenance, which covers the problem of the port.
 
 folder.json       the project's folder on h1, before and after `plait docker move`
 store.json.gz     all records of the store before it fails, with those of the running agents
-answers.json      placements, grants, neighbours, notifications and services, as commands print them
+answers.json      placements, containers, grants, neighbours, notifications and services, as commands print
 maintenance.json  the answers that hold only during the maintenance, and their time
 NAME.gz           the files in the `state_dir` of h1, whose replica has changes that the store lacks
 """
@@ -43,6 +45,7 @@ STATE_FILES = ("replica", "view", "mesh", "outage", "gossip-keys")
 _READING = (
     *("application list", "application show shop", "application show books", "host confine h2 --dry-run"),
     *("bgp list", "network show racks", "network foreign racks", "service list"),
+    *("application show ledger", "application show wiki", "ps"),
     *("notify show", "problem history --since 36500d"),
 )
 _DURING_MAINTENANCE = ("maintenance list", "problem list")
@@ -52,6 +55,18 @@ services:
     restart: always, volumes: ["rows:/data"]}
 volumes: {rows: }
 """
+_WIKI = {
+    "compose.yaml": """\
+services:
+  app: {image: lab, command: sh -c 'echo page >>/data/page; exec httpd -f', stop_signal: SIGKILL,
+    restart: always, labels: {plait.no-data: /logs},
+    volumes: ["pages:/data", "logs:/logs", "./app.conf:/etc/app.conf", "./static:/static"]}
+volumes: {pages: , logs: }
+""",
+    "app.conf": "title = Wiki\n",
+    "static/logo.txt": "wiki\n",
+}
+_EXPECTED = "expect: [{from: shop/api, never: ['shop/db:22']}]"
 _STACK = """\
 version: "3.8"
 services:
@@ -101,6 +116,7 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         for name in ("h1", "h2"):
             write_files({"compose.yaml": _BOOKS}, scratch / name / "books")
             write_files(PROJECT, scratch / name / "shop")
+            write_files(_WIKI, scratch / name / "wiki")
         write_files({"compose.yaml": _BOOKS}, scratch / "h2/ledger")
         lab.start_agents(docker=True, timeout_s=_PATIENCE_S)
         start_engines((h1, h2), AS_INSTALLED)
@@ -118,6 +134,10 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
         run(h1, "plait docker move db --accept-data db", "books")
         run(h2, "plait docker move db", "ledger")
         run(h2, "plait docker move --remove db", "ledger")
+        run(h1, "plait docker move app", "wiki")
+        run(h2, "plait docker move --add app --accept-data app", "wiki")
+        write_files({"expect.yaml": _EXPECTED}, scratch)
+        run(h1, f"plait apply -f {scratch}/expect.yaml")
         _share_network(lab, partial(run, h1))
         _run_stack(lab)
         _notify(receiver, partial(run, h1))

@@ -1,6 +1,7 @@
-"""The names that Plait offers to scripts and programs, one a line.
+"""The names that Plait's user docs offer to scripts and programs, one a line.
 
-This file runs with the source of every release, so it imports only modules that all of them have.
+The docs tell programs to import `Intent` and the types in its signatures from `plait.intent`, all of
+`plait.plugin`, and some modules of `plait.store`. This file also runs with the source of a release.
 """
 
 import ast
@@ -9,44 +10,50 @@ import sys
 from collections.abc import Iterator
 from functools import cache, cached_property
 from importlib import import_module
-from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import ForwardRef, Literal, TypeVar, get_args, get_origin
 
 import click
 
 import plait.intent
+import plait.plugin
+from plait.api.resources import RESOURCES
+from plait.api.rest.operations import RestOperation
+from plait.cli.cluster.agent import OPTIONS
 from plait.cli.main import cli
+from plait.doctor.document import declared
+from plait.frontends.engines import labels
 from plait.store.memory import MemoryStore
 
 STORE_MODULES = ("api", "url", "limits", "interest", "remote", "remote.connection", "remote.store")
 STORE_MODULES += ("remote.arguments", "remote.servers", "ordered", "ordered.log", "ordered.connection")
 STORE_MODULES += ("ordered.pulses",)
 """The modules that drivers of other packages may import."""
+_UNDOCUMENTED_LABELS = ("plait.group",)
 _FIELDS = ("__dataclass_fields__", "__struct_fields__", "_fields", "__members__")
+_FIELDS += ("__required_keys__", "__optional_keys__")
 
 
 @cache
 def surface() -> list[str]:
     """Return the commands, flags, routes, fields, public Python names, options, labels and fault codes."""
-    # The releases before `plait.plugin` declare no fault codes, and their options and labels elsewhere.
-    newer = (*_plugin(), *_declared()) if find_spec("plait.plugin") else ()
-    return sorted({*_commands(cli, "plait"), *_routes(), *_intent(), *_store(), *newer})
+    return sorted({*_commands(cli, "plait"), *_routes(), *_intent(), *_store(), *_plugin(), *_declared()})
 
 
 def _plugin() -> Iterator[str]:
-    plugin = import_module("plait.plugin")
-    for name in plugin.__all__:
-        yield from _described(f"plait.plugin.{name}", getattr(plugin, name))
+    for name in plait.plugin.__all__:
+        yield from _described(f"plait.plugin.{name}", getattr(plait.plugin, name))
 
 
 def _declared() -> Iterator[str]:
-    yield from (f"option {each.name}" for each in import_module("plait.cli.cluster.agent").OPTIONS)
-    yield from (f"label {name}" for name in import_module("plait.frontends.engines.labels").ALL)
-    yield from (f"fault {kind.code}" for kind in import_module("plait.doctor.document").declared())
+    yield from (f"option {option.name}" for option in OPTIONS)
+    yield from (f"label {name}" for name in labels.ALL if name not in _UNDOCUMENTED_LABELS)
+    yield from (f"fault {kind.code}" for kind in declared())
 
 
 def _commands(command: click.Command, path: str) -> Iterator[str]:
+    if command.hidden:
+        return
     yield f"command {path}"
     context = click.Context(command)
     for param in command.params:
@@ -59,19 +66,18 @@ def _commands(command: click.Command, path: str) -> Iterator[str]:
 
 
 def _routes() -> Iterator[str]:
-    if find_spec("plait.api") is None:
-        return
-    rest = import_module("plait.api.rest.operations")
-    operation = getattr(rest, "RestOperation", None) or rest.Operation
-    for resource in import_module("plait.api.resources").RESOURCES:
+    for resource in RESOURCES:
         route = f"route {resource.method} {resource.path.replace(':path', '')}"
         yield route
-        yield from (f"{route} {field}" for field in operation(resource).fields)
+        yield from (f"{route} {field}" for field in RestOperation(resource).fields)
 
 
 def _intent() -> Iterator[str]:
+    types = {plait.intent.Intent, *signature_types()}
     for name in plait.intent.__all__:
-        yield from _described(f"plait.intent.{name}", getattr(plait.intent, name))
+        thing = getattr(plait.intent, name)
+        if thing in types or (inspect.isclass(thing) and issubclass(thing, Exception)):
+            yield from _described(f"plait.intent.{name}", thing)
     for name, part in _parts().items():
         yield f"python plait.intent.Intent.{name}"
         yield from _members(f"plait.intent.Intent.{name}", part)
@@ -127,22 +133,8 @@ def _names_for_types(name: str) -> dict[str, object]:
     return names
 
 
-def fields_of_type(kind: type) -> list[str]:
-    """Return the public fields of a record, the keys of a TypedDict, or the members of an enum."""
-    lists = (*_FIELDS, "__required_keys__", "__optional_keys__")
-    return sorted({name for each in lists for name in getattr(kind, each, ()) if not name.startswith("_")})
-
-
-def types() -> list[str]:
-    """Return each type of the signatures as its module, its name and its fields."""
-    return sorted(
-        " ".join((each.__module__, each.__name__, *fields_of_type(each))) for each in signature_types()
-    )
-
-
 def _store() -> Iterator[str]:
-    # A release without drivers of other packages documents only the contract.
-    for name in STORE_MODULES if find_spec("plait.store.remote") else ("api",):
+    for name in STORE_MODULES:
         module = import_module(f"plait.store.{name}")
         yield f"python {module.__name__}"
         for each in _defined(module):
@@ -181,4 +173,4 @@ def _members(path: str, kind: type) -> Iterator[str]:
 
 
 if __name__ == "__main__":
-    print("\n".join(types() if sys.argv[1:] == ["types"] else surface()))
+    print("\n".join(surface()))

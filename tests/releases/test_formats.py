@@ -13,7 +13,8 @@ import pytest
 from structlog.testing import capture_logs
 from tests.earlier import unpack
 from tests.releases.answers import changes
-from tests.releases.formats import FORMATS, LAST_RELEASE, Format
+from tests.releases.formats import FORMATS, Format
+from tests.releases.replay import LAST_RELEASE
 
 from plait.model.messages import PlaitError
 

@@ -1,13 +1,13 @@
-"""The two promises: this version reads all that a release wrote, and keeps its names and its inputs.
+"""The two promises: this version reads all that any release wrote, and keeps the last one's names and inputs.
 
-Each folder here is a release, recorded by `record.py`. Never edit one to make a test pass.
+Each folder here is a release, recorded by `record.py`. Never edit one to make a test pass: see `breaks.py`.
 """
 
 import gzip
 import json
 import os
 import time
-from importlib import import_module
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +15,10 @@ import pytest
 from tests.releases import rest
 from tests.releases.answers import READING, answer_of, changes, fields_of, without_chance
 from tests.releases.inputs import write_files
-from tests.releases.readings import READERS, reading, unpacked
+from tests.releases.readings import reading, unpacked
+from tests.releases.replay import LAST_RELEASE, check
 from tests.releases.running import restore_store
-from tests.releases.surface import fields_of_type, signature_types, surface
+from tests.releases.surface import signature_types, surface
 from tests.unit.cli.conftest import Cli
 
 from plait import intent
@@ -39,7 +40,7 @@ from plait.model.view.records import Change, Uplinks
 from plait.store import keys
 from plait.store.api import Delete, Put
 
-RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/surface.txt"))
+RELEASES = sorted(each.parent for each in Path(__file__).parent.glob("*/store.db.gz"))
 
 NEED_AN_AGENT = ("flows", "trace", "observe", "events", "gossip", "bgp", "cluster status", "host keys")
 NEED_AN_AGENT += ("suggest", "traffic")
@@ -70,8 +71,22 @@ def releases_named(*commits: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("release", [Path(__file__).parent / name for name in commits], ids=commits)
 
 
+last_release = releases_named(LAST_RELEASE.name)
+
+
 def lines_of(file: Path) -> list[Any]:
     return [json.loads(line) for line in file.read_text().splitlines()]
+
+
+def changed_answers(plait: Cli, answers: Mapping[str, Any]) -> Iterator[str]:
+    for line, was in answers.items():
+        yield from changes(was, plait.ok(*line.split(), "-o", "json").json, f"{line}: ")
+
+
+def changed_readings(name: str, release: Path) -> list[str]:
+    was = json.loads((release / "readings.json").read_text())[name]
+    assert was
+    return list(changes(was, reading(name, release), ""))
 
 
 @pytest.fixture
@@ -88,17 +103,9 @@ def plait(
     return cli
 
 
-def test_every_command_flag_route_option_label_fault_code_and_python_name_is_there(release: Path) -> None:
-    offered = set((release / "surface.txt").read_text().splitlines())
-    assert sorted(offered - set(surface())) == []
-
-
-def test_every_type_of_its_signatures_imports_with_its_fields(release: Path) -> None:
-    present = signature_types()
-    for module, name, *fields in map(str.split, (release / "types.txt").read_text().splitlines()):
-        kind = getattr(import_module(module), name)
-        assert kind in present
-        assert set(fields) - {*fields_of_type(kind), *dir(kind)} == set(), name
+def test_every_command_flag_route_option_label_fault_code_and_python_name_is_there() -> None:
+    offered = set((LAST_RELEASE / "surface.txt").read_text().splitlines())
+    check("surface", sorted(offered - set(surface())))
 
 
 def test_plait_intent_exports_every_type_of_its_signatures() -> None:
@@ -106,6 +113,7 @@ def test_plait_intent_exports_every_type_of_its_signatures() -> None:
     assert signature_types() - exported == set(), "add them to intent/__init__.py"
 
 
+@last_release
 def test_its_command_lines_and_manifests_give_the_same_answers(
     release: Path, plait: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,18 +123,20 @@ def test_its_command_lines_and_manifests_give_the_same_answers(
     for line, was in lines_of(release / "commands.jsonl"):
         now = plait(*line.split())
         faults += [f"{line}: {now.err}"] if now.code else changes(was, answer_of(line, now.out), f"{line}: ")
-    assert not faults, "\n".join(faults)
+    check("commands", faults)
     assert plait.audit() == []
 
 
-@releases_with("requests.jsonl")
+@last_release
 @pytest.mark.usefixtures("plait")
 def test_its_requests_get_the_same_answers(release: Path) -> None:
     faults: list[str] = []
     with rest.serving(os.environ) as send:
         for request, *was in lines_of(release / "requests.jsonl"):
-            faults += changes(was, without_chance(list(send(*request))), f"{request}: ")
-    assert not faults, "\n".join(faults)
+            method, path, body = request
+            name = f"{method} {path} {json.dumps(body)}: "
+            faults += changes(was, without_chance(list(send(*request))), name)
+    check("requests", faults)
 
 
 @releases_with("export.yaml")
@@ -157,12 +167,14 @@ def test_its_traffic_recording_gives_rules_and_judges_files(
 
 
 def test_reading_commands_answer_with_every_field_and_object_that_they_had(release: Path, plait: Cli) -> None:
+    missing: list[str] = []
     for line, was in json.loads((release / "answers.json").read_text()).items():
         answer = plait(*line.split(), "-o", "json")
         assert answer.code == was["code"], (line, answer.out, answer.err)
-        assert sorted(set(was["fields"].split()) - set(fields_of(answer.json))) == [], line
+        missing += (f"{line}: {field}" for field in {*was["fields"].split()} - {*fields_of(answer.json)})
         as_text = plait(*line.split())
         assert as_text.code == was["code"], (line, as_text.err)
+    check("answers", sorted(missing), release)
 
 
 def test_reading_commands_that_the_release_lacked_read_its_store(release: Path, plait: Cli) -> None:
@@ -216,11 +228,19 @@ def test_the_store_has_no_fault_after_this_version_changed_it(plait: Cli) -> Non
 
 
 @releases_with("readings.json")
-@pytest.mark.parametrize("name", READERS)
-def test_its_files_tokens_labels_and_plugin_are_read_as_it_read_them(release: Path, name: str) -> None:
-    was = json.loads((release / "readings.json").read_text())[name]
-    assert was
-    assert list(changes(was, reading(name, release), name)) == []
+@pytest.mark.parametrize("name", ["replica", "standby_copy", "join_tokens", "moved_folder"])
+def test_its_files_and_tokens_are_read_as_it_read_them(release: Path, name: str) -> None:
+    assert changed_readings(name, release) == []
+
+
+@releases_with("readings.json")
+def test_its_containers_labels_and_networks_options_are_read_as_it_read_them(release: Path) -> None:
+    check("labels", changed_readings("container_labels", release), release)
+    check("options", changed_readings("network_options", release), release)
+
+
+def test_its_example_of_a_plugin_yields_the_same_rules() -> None:
+    check("plugin", changed_readings("plugin", LAST_RELEASE))
 
 
 @releases_with("cluster/standby.gz")
@@ -245,11 +265,11 @@ def test_its_store_with_containers_has_no_fault(release: Path, plait: Cli) -> No
 def test_its_records_of_running_hosts_give_the_same_answers(release: Path, plait: Cli) -> None:
     plait.file.unlink()
     restore_store(release, plait)
-    for line, was in json.loads((release / "host/answers.json").read_text()).items():
-        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+    answers = json.loads((release / "host/answers.json").read_text())
+    check("host answers", changed_answers(plait, answers), release)
 
 
-@releases_named("edbaf66a", "65159631")
+@releases_named("edbaf66a", "65159631", "1aa4a6bc")
 def test_its_accepted_problem_stays_accepted(release: Path, plait: Cli) -> None:
     plait.file.unlink()
     restore_store(release, plait)
@@ -271,10 +291,12 @@ def test_its_maintenance_covers_the_problems_of_its_host_until_it_ends(
 
     monkeypatch.setattr(time, "time", lambda: recorded["at"])
     assert (states("maintenance list"), states("problem list")) == (["active"], ["accepted"])
-    for line, rows in recorded["answers"].items():
-        # A problem's text is for people, so a later version may reword it.
-        was = [{field: value for field, value in row.items() if field != "text"} for row in rows]
-        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+    # A problem's text is for people, so a later version may reword it.
+    answers = {
+        line: [{field: value for field, value in row.items() if field != "text"} for row in rows]
+        for line, rows in recorded["answers"].items()
+    }
+    check("maintenance answers", changed_answers(plait, answers), release)
     monkeypatch.setattr(time, "time", lambda: recorded["at"] + 2 * 3600)
     assert (states("maintenance list"), states("problem list")) == (["ended"], ["error"])
 
@@ -322,8 +344,8 @@ def test_its_relayed_floating_ip_is_served_while_the_gateway_host_lives(release:
         return [problem["code"] for problem in problems if problem["kind"] == "floating"]
 
     assert plait.audit() == []
-    for line, was in json.loads((release / "relay/answers.json").read_text()).items():
-        assert list(changes(was, plait.ok(*line.split(), "-o", "json").json, line)) == []
+    answers = json.loads((release / "relay/answers.json").read_text())
+    check("relay answers", changed_answers(plait, answers), release)
     assert floating_faults() == []
     plait.put(Delete(keys.host("h1")))
     assert floating_faults() == ["floating-unserved"]

@@ -28,7 +28,7 @@ from plait.lab.streams import TcpStream
 from plait.lab.waiting import wait_until
 from plait.net import links
 
-_BY_DEFAULT = "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a,65159631"
+_BY_DEFAULT = "0c95a5a4,d4fc2bff,b61fbb31,d9f6a7ed,edbaf66a,65159631,1aa4a6bc"
 RELEASED = os.environ.get("PLAIT_UPGRADE_FROM", _BY_DEFAULT).split(",")
 FIRST = "784d506"
 """The oldest recorded release, which runs only if it is named. It can't encrypt, and has no fast path."""

@@ -23,6 +23,7 @@ ETCD = {
     "d9f6a7ed": (7954, False),
     "edbaf66a": (7954, False),
     "65159631": (7954, False),
+    "1aa4a6bc": (7954, False),
 }
 """The port of each release's etcd, and whether Debian's unit runs it."""
 

@@ -1,0 +1,19 @@
+"""The breaks of 0.5.0's programs that this version makes on purpose. Add one entry for each:
+
+    "Add `--yes` to a script that runs `plait example`": (
+        "commands: example -o json: ",
+        "surface: command plait example --force",
+    ),
+    "Check the hosts that run an example": (),
+
+The key quotes the break's step in docs/reference/upgrade-steps.md, under the heading of this version. The
+value has the beginning of each difference that the break causes in the replay, as the failing test prints it.
+Most breaks cause none. An excuse that matches no difference of the last release fails its replay.
+
+Entries are independent of each other, and may excuse the same difference. Nothing excuses a store or a file
+that does not open. Empty the list when you record the next release.
+"""
+
+BREAKS: dict[str, tuple[str, ...]] = {
+    # One entry for each break, in any order.
+}
