@@ -31,7 +31,9 @@ from plait.apps.floating_relay import is_first_relay, relay_flows, relayed_float
 from plait.compile import compile_all
 from plait.model import codec
 from plait.model.applications import Application
+from plait.model.container_records import ContainerRecord, PortRange
 from plait.model.entities import LiveHost, Port
+from plait.model.expected_drops import ExpectedDrops
 from plait.model.external import FloatingAddress
 from plait.model.service_data import ServiceData
 from plait.model.uplinks import is_answering
@@ -317,6 +319,50 @@ def test_its_records_of_data_keep_their_volumes_and_sizes(release: Path, plait: 
     (left_behind,) = data["ledger"].mounts
     assert str(left_behind.contents) == "4 bytes in 1 file, changed 2027-01-04 09:29:17 UTC"
     assert left_behind.contents.digest == "a7e5d38c"
+
+
+@releases_named("1aa4a6bc")
+def test_its_records_of_volumes_keep_their_holders_and_the_users_word(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    stored = (item.value for key, item in plait.stored().items() if key.startswith(keys.APPLICATIONS))
+    volumes = {volume.name: volume for value in stored for volume in codec.decode(Application, value).volumes}
+    assert {name: [holder.host for holder in volume.current] for name, volume in volumes.items()} == {
+        "db:/data": ["h1"],
+        "books_rows": ["h1"],
+        "ledger_rows": ["h2"],
+        "wiki_pages": ["h1", "h2"],
+        "./app.conf": ["h1", "h2"],
+        "./static": ["h1", "h2"],
+        "wiki_logs": [],
+    }
+    assert [holder.host for holder in volumes["books_rows"].holders if holder.is_outdated] == ["h2"]
+    assert [name for name, volume in volumes.items() if volume.is_no_data] == ["wiki_logs"]
+    assert volumes["wiki_pages"].accepted == ("app@h1", "app@h2")
+    left_behind = volumes["ledger_rows"].holders[0].contents
+    assert (left_behind.files, left_behind.size_bytes, left_behind.digest) == (1, 4, "a7e5d38c")
+
+
+@releases_named("1aa4a6bc")
+def test_its_records_of_containers_keep_their_services_ports_and_mounts(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    stored = (item.value for key, item in plait.stored().items() if key.startswith(keys.CONTAINER_RECORDS))
+    records = (codec.decode(ContainerRecord, value) for value in stored)
+    containers = {f"{record.name}@{record.host}": record for record in records}
+    assert len(containers) == 12
+    assert sorted(plait.ok("ps", "-q").out.split()) == sorted(containers)
+    web, wiki = containers["shop-web-1@h1"], containers["wiki-app-1@h2"]
+    assert (web.application, web.service, web.published) == ("shop", "web", (PortRange("tcp", 80, 1, 8080),))
+    assert {"wiki_pages", "/data"} <= {*wiki.volumes}
+
+
+@releases_named("1aa4a6bc")
+def test_its_expected_drop_stays_expected(release: Path, plait: Cli) -> None:
+    plait.file.unlink()
+    restore_store(release, plait)
+    (drop,) = codec.decode(ExpectedDrops, plait.stored()[keys.expected("default")].value).drops
+    assert (drop.source.name, drop.destination.name, drop.ports) == ("shop/api", "shop/db", (22, 22))
 
 
 @releases_with("cluster/options.json")
