@@ -63,7 +63,7 @@ cd shop
 for service in ${*:2}; do grep "shop-\$service.tar" imports | sh >/dev/null; done
 docker tag shop-api shop-worker
 ./docker-compose --profile '*' config >resolved
-plait docker override -f resolved >compose.override.yaml 2>/dev/null
+PATH=\$PWD:\$PATH plait docker override -f resolved >compose.override.yaml 2>/dev/null
 ./docker-compose --progress quiet up -d --no-deps ${*:2}
 END
 }

@@ -34,7 +34,6 @@ from plait.cluster.machine import firewall
 from plait.cluster.recovery import recovering, recovery_plan, standby
 from plait.diagnose.bundle import archive
 from plait.docker.adoption.records import Adoption
-from plait.docker.compose.folder import find_folder
 from plait.features.encryption import membership
 from plait.features.https import settings as proxy
 from plait.features.suggest import recording
@@ -321,14 +320,14 @@ def _flows_with_unknown_fields(data: bytes) -> bytes:
 
 def _write_override(folder: Path) -> bytes:
     write_files({"compose.yaml": "services: {}"}, folder)
-    found = find_folder([folder / "compose.yaml"], [], None, {})
+    found = readings.folder_at(folder)
     texts = found.state().moved("shop", ["networks: {}"], ["api", "web"])
     return json.dumps({found.override.name: texts.override, ".env": texts.env}).encode()
 
 
 def _read_override(file: Path) -> Any:
     write_files({"compose.yaml": "services: {}", **json.loads(file.read_bytes())}, file.parent)
-    texts = find_folder([file.with_name("compose.yaml")], [], None, {}).read()
+    texts = readings.folder_at(file.parent).read()
     return texts.project, texts.services, texts.without_plait()
 
 

@@ -22,7 +22,7 @@ from plait.agent.state_cache_journal import DiskView
 from plait.cluster.admission import tokens
 from plait.cluster.recovery import recovery_plan, standby
 from plait.docker.adoption.records import Adoption
-from plait.docker.compose.folder import find_folder
+from plait.docker.compose.folder import ProjectFolder
 from plait.docker.containers.data import HANDOVERS
 from plait.docker.swarm.catalog import decode_catalogs
 from plait.features.alerts.agent import _NOTE
@@ -91,9 +91,14 @@ def join_tokens(release: Path, scratch: Path) -> Any:
     return [tokens.parse(text) for text in json.loads((release / "cluster/tokens.json").read_text())]
 
 
+def folder_at(path: Path) -> ProjectFolder:
+    """Return the folder for `--file compose.yaml`, without asking Compose."""
+    return ProjectFolder(path, (path / "compose.yaml",), (), None, ":", False, True, False)
+
+
 def moved_folder(release: Path, scratch: Path) -> Any:
     inputs.write_files(json.loads((release / "host/folder.json").read_text())["moved"], scratch)
-    folder = find_folder([scratch / "compose.yaml"], [], None, {})
+    folder = folder_at(scratch)
     texts = folder.read()
     folder.write(texts.without_plait())
     undone = {file.name: file.read_bytes().decode() for file in scratch.iterdir()}

@@ -1,41 +1,28 @@
-"""The lines that Plait adds to `.env`, and the masking of an env file's values in a text. Pure.
-
-Source: Compose Specification, "Env_file format".
-"""
+"""The user's part of an env file, and the masking of its values in a text. Pure."""
 
 import json
 import re
 from collections.abc import Iterable, Iterator
 from urllib.parse import quote
 
+from .env_file import entries, without_plait
+
 MASK = "********"
 _SHORTEST_PART = 4
 """A shorter value, such as 1, is masked only where it is a whole word."""
-
-_PLAITS_LINES = re.compile(
-    r"^ COMPOSE_FILE=.*compose\.plait\.yaml'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
-    r"|# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\.",
-    re.MULTILINE,
-)
-_QUOTED = re.compile(r"""[=:][ \t]*(?:'((?:\\.|[^'\\])*)'|"((?:\\.|[^"\\])*)")""", re.DOTALL)
-_NAME = re.compile(r"^\s*(?:export\s+)?[\w.\[\]-]+\s*[=:]\s*")
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t"}
 
 
 def users_text(text: str) -> str:
     """Return an env file without the lines of `plait docker move`, and without its last line breaks."""
-    return _PLAITS_LINES.sub("", text).rstrip("\r\n")
+    return without_plait(text).rstrip("\r\n")
 
 
 def _values(text: str) -> Iterator[str]:
     """Yield all that may be a value. Compose quotes a line that it can't parse, so that counts, too."""
-    for literal, quoted in _QUOTED.findall(text):
-        yield from (literal, quoted, literal.replace("\\'", "'"))
-        yield re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), quoted)
-    for line in text.splitlines():
-        if not line.lstrip().startswith("#"):
-            value = _NAME.sub("", line)
-            yield from (value, value.partition(" #")[0], value.strip().strip("'\""))
+    for _, written, bare in entries(text):
+        yield from (written, written.strip("'\""), bare, bare.replace("\\'", "'"))
+        yield re.sub(r"\\(.)", lambda escape: _ESCAPES.get(escape[1], escape[1]), bare)
 
 
 def _forms(value: str) -> Iterator[str]:

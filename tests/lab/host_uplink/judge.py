@@ -19,6 +19,7 @@ from pathlib import Path
 
 from tests.lab.docker.dns_server import dns_server
 from tests.lab.host_uplink.servers import ask, serving
+from tests.support.compose import WITH_COMPOSE
 from tests.support.peers import neighbours
 
 from plait.lab.answering import family_of
@@ -80,7 +81,9 @@ def running(
     engines = list(dict.fromkeys(places.values()))
     if is_overridden:
         override = folder / "override.yaml"
-        override.write_text(engines[0].host.run(plait_command(), "docker", "override", "-f", str(file)))
+        override.write_text(
+            engines[0].host.run(*WITH_COMPOSE, plait_command(), "docker", "override", "-f", str(file))
+        )
         files += "--file", str(override)
     try:
         for engine in engines:

@@ -20,6 +20,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import logs
 from tests.lab.reference.images import EXAMPLE, load_images, missing_files
+from tests.support.compose import WITH_COMPOSE
 from tests.support.daemons.caddy import Answer, Browser, LabProxy
 from tests.support.daemons.pebble import Pebble
 
@@ -100,7 +101,8 @@ class Shop:
         if driver == "plait":
             resolved = servers.lab.directory / "compose.resolved.yaml"
             resolved.write_text(self.compose("h1", "--profile=*", "config"))
-            self._add_file("compose.plait.yaml", servers.plait("docker", "override", f"--file={resolved}"))
+            command = (*WITH_COMPOSE, plait_command(), "docker", "override", f"--file={resolved}")
+            self._add_file("compose.plait.yaml", servers.lab.host("h1").run(*command))
 
     @contextmanager
     def running(self) -> Iterator["Shop"]:

@@ -3,9 +3,10 @@
 import json
 
 import pytest
+from tests.support.compose import PROGRAM, needs_compose
 from tests.unit.ansible.collection import env_files
 
-from plait.docker.compose.files import with_env_file
+from plait.docker.compose.client import Compose
 
 FILES = [
     "A=hush-hush\n",
@@ -18,12 +19,19 @@ FILES = [
     "B=second\nA=hush${B}hush",
     "A: hush",
     "A=hüsh",
+    'B="second" A="hush"',
 ]
 
 
 @pytest.mark.parametrize("text", FILES)
-def test_each_value_that_compose_reads_is_masked(text: str) -> None:
-    for value in with_env_file(".env", text, {}, fixed=()).values():
+@needs_compose
+@pytest.mark.ci
+def test_each_value_that_compose_reads_is_masked(text: str, tmp_path) -> None:
+    (tmp_path / ".env").write_text(text)
+    (tmp_path / "compose.yaml").write_text("{name: a, services: {a: {image: lab, env_file: .env}}}")
+    values = Compose((PROGRAM,), tmp_path).config().services["a"].environment
+    assert "A" in values
+    for value in (printed.replace("$$", "$") for printed in values.values()):
         for printed in (value, json.dumps(value)[1:-1]):
             shown = env_files.masked(f"<{printed}>", [text])
             assert set(shown) <= set("<*>"), shown

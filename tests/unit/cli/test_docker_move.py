@@ -8,23 +8,28 @@ from random import Random
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests.support.compose import PROGRAM, needs_compose, use_compose
 from tests.support.tiers import sized
 
 from plait.docker.compose.client import Compose, Config, Network, Service, find_compose
 from plait.docker.compose.folder import ProjectFolder, Texts, find_folder
 from plait.docker.compose.obstacles import check_labels, check_split, split_addresses
 from plait.docker.compose.override import host_lines
-from plait.lab.engine import COMPOSE
 from plait.model.checks import Invalid
 
 TWO = "services: {a: {image: lab}, b: {image: lab}}\n"
-PROGRAM = os.environ.get("PLAIT_COMPOSE", str(COMPOSE))
-pytestmark = pytest.mark.skipif(not COMPOSE.exists(), reason=f"{COMPOSE} is missing: make setup")
+pytestmark = needs_compose
 
 
 @pytest.fixture(autouse=True)
 def _in_an_empty_folder(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
+    for name in [name for name in os.environ if name.startswith("COMPOSE_")]:
+        monkeypatch.delenv(name)
+
+
+def plain() -> Compose:
+    return Compose((PROGRAM,), Path())
 
 
 def write(files: dict[str, str]) -> None:
@@ -57,11 +62,55 @@ NAMED = "name: ${A}\n" + TWO
 @pytest.mark.ci
 def test_compose_finds_the_moved_project_without_naming_files(files, named, env_files) -> None:
     write(files)
-    folder = find_folder([*map(Path, named)], [*map(Path, env_files)], None, {})
+    folder = find_folder(plain(), [*map(Path, named)], [*map(Path, env_files)])
     compose = move(folder, ["a"]).with_options(*(f"--env-file={each}" for each in env_files))
     assert (compose.config().name, compose.run("config", "--services")) == ("right", "a\n")
     folder.write(folder.unmoved())
     assert {str(each): each.read_text() for each in Path().rglob("*") if each.is_file()} == files
+
+
+UNTIDY = {
+    "compose.yaml": "services: {a: {image: 'lab:${A:-none}'}, b: {image: lab}}",
+    "prod.yaml": "{services: {a: {volumes: ['rows:/data']}}, volumes: {rows: }}",
+    "prod.env": "COMPOSE_FILE=compose.yaml:prod.yaml\nA=prod",
+    "late.env": "COMPOSE_PROJECT_NAME=late",
+    "sub/a.yaml": "include: [../compose.yaml]",
+    "sub/.env": "COMPOSE_PROJECT_NAME=below\nA=below",
+}
+
+
+@pytest.mark.parametrize(
+    ("variables", "more"),
+    [
+        ({"COMPOSE_ENV_FILES": "prod.env"}, {".env": "A=unread"}),
+        ({"COMPOSE_ENV_FILES": "prod.env,late.env", "COMPOSE_DISABLE_ENV_FILE": "1"}, {}),
+        ({"COMPOSE_DISABLE_ENV_FILE": "true"}, {".env": "COMPOSE_FILE=sub/a.yaml\nCOMPOSE_PROJECT_NAME=no"}),
+        ({"COMPOSE_DISABLE_ENV_FILE": "1"}, {"compose.override.yml": "name: right", ".env": "A=unread"}),
+        ({"COMPOSE_DISABLE_ENV_FILE": "0"}, {".env": "COMPOSE_FILE=compose.yaml:prod.yaml"}),
+        ({}, {".env": "COMPOSE_ENV_FILES=prod.env"}),
+        ({}, {".env": "COMPOSE_FILE=sub/a.yaml"}),
+        ({"STAGE": "prod"}, {".env": "COMPOSE_FILE=compose.yaml:${STAGE}.yaml"}),
+        ({}, {"compose.yml": "name: no", "docker-compose.override.yml": "name: right"}),
+    ],
+)
+@pytest.mark.ci
+def test_a_move_has_the_project_that_plain_compose_has(variables, more, monkeypatch) -> None:
+    write(UNTIDY | more)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    before, folder = plain().config(), find_folder(plain())
+    assert plain().with_options(*folder.options()).config() == before
+    move(folder, ["a"])
+    options = folder.state().start_command(folder.read()).split()[2:-2]
+    after = plain().with_options(*options).active_config()
+    assert (after.name, after.services) == (before.name, {"a": before.services["a"]})
+
+
+@pytest.mark.ci
+def test_two_env_files_are_refused_if_naming_them_changes_a_value() -> None:
+    write({"sub/a.yaml": UNTIDY["compose.yaml"], "sub/.env": "B=1", ".env": "COMPOSE_FILE=sub/a.yaml\nA=$B"})
+    with pytest.raises(Invalid, match=r"sub/\.env and \.env depend on each other"):
+        find_folder(plain())
 
 
 @pytest.mark.parametrize("seed", range(sized(30)))
@@ -76,16 +125,17 @@ def test_a_host_runs_only_its_own_services_of_a_random_project(seed: int) -> Non
         lines.append(f"  {name!r}: { ({'image': 'lab', 'depends_on': written} | more) }\n")
     write({"compose.yaml": "services:\n" + "".join(lines)})
     here = random.sample(names, random.randint(1, 3))
-    compose = move(find_folder([], [], None, {}), here)
+    compose = move(find_folder(plain()), here)
     assert sorted(compose.run("config", "--services").split()) == sorted(here)
     services = compose.config().services
     for name in here:
         assert set(services[name].depends_on) == set(needs[name]) & set(here)
 
 
+@pytest.mark.ci
 def test_any_env_file_is_restored_exactly() -> None:
     write({"compose.yaml": TWO})
-    folder = find_folder([], [], "shop", {})
+    folder = find_folder(plain(), name="shop")
 
     @given(st.lists(st.sampled_from("A=# \r\n\ufeffé\udcfc")).map("".join))
     def check(text: str) -> None:
@@ -95,10 +145,11 @@ def test_any_env_file_is_restored_exactly() -> None:
     check()
 
 
+@pytest.mark.ci
 def test_an_env_file_keeps_its_mode_and_later_lines() -> None:
     write({"compose.yaml": TWO, ".env": "A=1"})
     (file := Path(".env")).chmod(0o600)
-    folder = find_folder([], [], "shop", {})
+    folder = find_folder(plain(), name="shop")
     folder.write(folder.state().moved("shop", [], []))
     file.write_text(file.read_text() + "B=2\n")
     folder.write(folder.read().without_plait())
@@ -114,7 +165,7 @@ def services_in(folder: str, *options: str) -> list[str]:
 def test_a_plain_project_keeps_its_env_file_and_is_found_from_other_folders(env) -> None:
     write({"compose.yaml": TWO, "sub/file": ""})
     Path(".env").write_bytes(env) if env else Path(".env").mkdir()
-    move(find_folder([], [], None, {}), ["a"])
+    move(find_folder(plain()), ["a"])
     assert services_in("/", f"--project-directory={Path.cwd()}") == services_in("sub") == ["a"]
     assert not env or Path(".env").read_bytes() == env
 
@@ -122,10 +173,10 @@ def test_a_plain_project_keeps_its_env_file_and_is_found_from_other_folders(env)
 @pytest.mark.ci
 def test_the_link_gives_way_to_the_user_s_own_override_file() -> None:
     write({"compose.yaml": TWO})
-    move(find_folder([], [], None, {}), ["a"])
+    move(find_folder(plain()), ["a"])
     write({"compose.override.yaml": "services: {c: {image: lab}}"})
     assert "c" in services_in(".")
-    move(find_folder([], [], None, {}), ["a", "c"])
+    move(find_folder(plain()), ["a", "c"])
     assert (services_in("."), list(Path().glob("docker-compose.*"))) == (["a", "c"], [])
 
 
@@ -136,24 +187,26 @@ def test_an_env_file_of_several_projects_is_not_written(env_files, own, monkeypa
     write({"shop/compose.yaml": TWO, ".env": "A=1", **own})
     monkeypatch.chdir("shop")
     Path(".env").symlink_to("../.env")
-    move(folder := find_folder([], env_files, "prod", {}), ["a"])
+    move(folder := find_folder(plain(), [], env_files, "prod"), ["a"])
     assert Path("../.env").read_text() == "A=1"
     options = folder.state().start_command(folder.read()).split()[2:-2]
     assert (services_in(".", *options), "--project-name=prod" in options) == (["a"], True)
 
 
 @pytest.mark.ci
-def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_mark() -> None:
+def test_the_lines_suit_make_and_a_shell_and_are_found_without_their_mark(monkeypatch) -> None:
     makefile = f"include .env\nexport\nall:\n\t@{PROGRAM} config --services"
     write({"compose.yaml": TWO, "compose.override.yaml": TWO, "Makefile": makefile})
-    move(find_folder([], [], None, {}), ["a"])
+    move(find_folder(plain()), ["a"])
     assert subprocess.check_output(["make", "-s", "--no-print-directory"], text=True) == "a\n"
     for reader in ("export $(cat .env | xargs)", "set -a; . ./.env"):
         assert subprocess.check_output(["sh", "-ec", f"{reader}; {PROGRAM} config --services"]) == b"a\n"
-    assert find_folder([], [], None, {}).has_list
+    assert find_folder(plain()).has_list
     line = Path(".env").read_text().strip()
     write({".env": line})
-    folder = find_folder([], [], None, dict([line.split("=")]))
+    with monkeypatch.context() as exported:
+        exported.setenv(*line.split("="))
+        folder = find_folder(plain())
     folder.write(folder.unmoved())
     assert services_in(".") == ["a", "b"]
 
@@ -214,8 +267,9 @@ def test_a_host_without_compose_is_told_the_version(monkeypatch) -> None:
         find_compose(Path())
 
 
+@pytest.mark.ci
 def test_the_user_s_own_files_and_variables_are_not_overridden(refused, monkeypatch) -> None:
-    monkeypatch.setenv("PATH", "")
+    use_compose(monkeypatch)
     write({"compose.yaml": TWO, "compose.plait.yaml": "# Mine", "sub/file": ""})
     refused("docker", "move", says="was not written by 'plait docker move'")
     monkeypatch.chdir("sub")

@@ -10,14 +10,14 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.support.compose import PROGRAM, needs_compose, use_compose
 from tests.support.tiers import sized
 
 from plait.docker.compose.override import plait_name
-from plait.lab.engine import COMPOSE
 
 from .test_docker_override import ONE, SHOP
 
-pytestmark = pytest.mark.skipif(not COMPOSE.exists(), reason=f"{COMPOSE} is missing: make setup")
+pytestmark = needs_compose
 
 RESOLVER = "169.254.169.253"
 SEEDS = range(int(os.environ.get("PLAIT_COMPOSE_PROJECTS", sized(20))))
@@ -40,6 +40,7 @@ PROJECTS = {
         "compose.yaml": ONE + "networks: {default: {name: '${COMPOSE_PROJECT_NAME}-net'}}"
     },
     "an external network of old": {"compose.yaml": ONE + "networks: {b: {external: {name: c}}}"},
+    "an included file": {"compose.yaml": "include: [b.yaml]\n" + ONE, "b.yaml": SHOP},
     "several documents": {"compose.yaml": f"{ONE}---\nservices: {{a: {{dns: 192.0.2.1}}}}"},
     "a service of another file": {
         "compose.yaml": "services: {a: {extends: {file: more/b.yaml, service: b}, dns: 192.0.2.3}}",
@@ -49,8 +50,13 @@ PROJECTS = {
 }
 
 
+@pytest.fixture(autouse=True)
+def _compose(monkeypatch) -> None:
+    use_compose(monkeypatch)
+
+
 def config(*options: str) -> dict[str, Any]:
-    command = (COMPOSE, "--profile", "*", *options, "config", "--format", "json")
+    command = (PROGRAM, "--profile", "*", *options, "config", "--format", "json")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return dict(json.loads(done.stdout))
@@ -80,7 +86,7 @@ def judge(plait, folder: Path, monkeypatch, files: dict[str, str], *options: str
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
     monkeypatch.chdir(folder)
-    for name in [*"ABCDEF", "DNS", "COMPOSE_FILE", "COMPOSE_PROJECT_NAME"]:
+    for name in [*"ABCDEF", "DNS"]:
         monkeypatch.delenv(name, raising=False)
     done = plait("docker", "override", *options)
     assert done.code == 0, done.err
@@ -102,12 +108,22 @@ def test_later_env_files_and_the_project_name_come_first(plait, tmp_path, monkey
     judge(plait, tmp_path, monkeypatch, files, "--project-name", "given")
 
 
+@pytest.mark.parametrize(
+    ("name", "value"), [("COMPOSE_ENV_FILES", "1.env"), ("COMPOSE_DISABLE_ENV_FILE", "1")]
+)
+@pytest.mark.ci
+def test_the_variables_that_choose_the_env_file_count(plait, tmp_path, monkeypatch, name, value) -> None:
+    monkeypatch.setenv(name, value)
+    files = {"compose.yaml": ONE, "b.yaml": SHOP, ".env": "COMPOSE_PROJECT_NAME=unread"}
+    judge(plait, tmp_path, monkeypatch, files | {"1.env": "COMPOSE_FILE=b.yaml\nCOMPOSE_PROJECT_NAME=prod"})
+
+
 @pytest.mark.ci
 def test_a_project_with_includes_is_moved_by_way_of_compose(plait, tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     Path("compose.yaml").write_text("include: [shop.yaml]\n" + ONE)
     Path("shop.yaml").write_text(SHOP)
-    whole = subprocess.check_output((COMPOSE, "--profile", "*", "config"))
+    whole = subprocess.check_output((PROGRAM, "--profile", "*", "config"))
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(whole)))
     Path("compose.plait.yaml").write_text(plait("docker", "override", "-f", "-").out)
     assert config("-f", "compose.yaml", "-f", "compose.plait.yaml") == moved(config())

@@ -2,6 +2,9 @@
 
 import os
 import shlex
+import sys
+from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import click
@@ -175,6 +178,7 @@ def move(
     A service starts only on a host that has its data. The label plait.no-data lists its paths that need no
     copy, such as a folder of logs.
     """
+    from plait.docker.compose.client import find_compose
     from plait.docker.compose.folder import find_folder
     from plait.docker.compose.handover import DataRefusal
     from plait.docker.compose.moving import Mover
@@ -199,7 +203,8 @@ def move(
         raise click.ClickException(agentless.NO_MOVE)
     given = {Choice.ALL: runs_all, Choice.ADD: add, Choice.REMOVE: remove, Choice.EXACTLY: services}
     choice = next(filter(given.get, given), Choice.AS_BEFORE)
-    folder = find_folder(files, env_files, project_name, os.environ)
+    folder = find_folder(find_compose(Path()), files, env_files, project_name)
+    env_files = env_files or tuple(Path(os.path.relpath(file)) for file in folder.env_files)
     named = {"-f": files, "--env-file": env_files, "--project-name": [project_name] if project_name else []}
     flags = {"--undo": undo, "--dry-run": is_dry, "--no-start": no_start, "--renumber": renumber}
     request = Request(
@@ -257,28 +262,36 @@ def override(files: tuple[Path, ...], project_name: str | None, env_files: tuple
     """Print an override file that moves a Compose project from Docker's bridges to Plait.
 
     Hosts that run the project with this file share its networks. The comment at its top has the command that
-    uses it. 'plait docker move' does the whole move instead.
+    uses it. 'plait docker move' does the whole move instead. Both commands need Compose.
     """
-    from plait.docker.compose.files import STANDARD_INPUT, find
-    from plait.docker.compose.override import override_of
-    from plait.docker.compose.project import read
+    from plait.docker.compose.client import find_compose
+    from plait.docker.compose.override import dns_lines, override_of
+    from plait.docker.compose.sources import STANDARD_INPUT, ask_sources
 
-    sources = find(files, env_files, os.environ)
-    project = read(sources, project_name)
+    compose = find_compose(Path())
+    sources = ask_sources(compose, files, env_files, project_name)
+    options = ["--project-name", project_name] if project_name else []
+    for file in sources.env_files:
+        options += ["--env-file", str(file)]
+    piped = sys.stdin.buffer.read().decode(errors="replace") if STANDARD_INPUT in files else ""
+    compose = replace(compose, stdin=piped, warn=cache(remark))
+    project = compose.with_options(*options, *(f"--file={file}" for file in files)).config()
+    if not project.services:
+        raise click.ClickException("the project has no services: name its files by -f")
     moved = override_of(project)
     for each in (*moved.remarks, *(f"warning: {refusal}" for refusal in moved.refusals)):
         remark(each)
-    named = ["YOUR_FILES" if file == STANDARD_INPUT else str(file) for file in sources.files]
-    remark(f"to do: add to .env: COMPOSE_FILE={shlex.quote(':'.join(dict.fromkeys((*named, _OVERRIDE))))}")
-    options = ["--project-name", project_name] if project_name else []
-    for file in env_files:
-        options += ["--env-file", str(file)]
+    paths = (file.relative_to(Path.cwd()) if file.parent == Path.cwd() else file for file in sources.files)
+    named = ["YOUR_FILES" if file == STANDARD_INPUT else str(file) for file in paths]
+    listed = (sources.variables.get("COMPOSE_PATH_SEPARATOR") or ":").join(dict.fromkeys((*named, _OVERRIDE)))
+    target = (".env", *sources.env_files)[-1] if sources.reads_env_file else "the environment"
+    remark(f"to do: add to {target}: COMPOSE_FILE={shlex.quote(listed)}")
     for name in named:
         options += ["-f", name]
     command = shlex.join(("docker", "compose", *options, "-f", _OVERRIDE, "up", "-d"))
     click.echo(f"# Moves the Compose project {project.name} to Plait. After 'docker compose down':")
     click.echo(f"#   {printable(command)}")
-    click.echo("\n".join(moved.lines))
+    click.echo("\n".join((*moved.lines, *dns_lines(project))))
 
 
 @local_command("plait docker swarm", "plait docker swarm --undo", group=docker)

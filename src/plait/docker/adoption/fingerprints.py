@@ -2,6 +2,7 @@
 
 A digest covers a network's entry in each `networks` section, and the lines of env files for its variables.
 Nothing is merged or expanded. No message quotes a file, because an image's labels can name any file.
+The agent can't ask Compose, which may exist only in a container.
 """
 
 import re
@@ -10,8 +11,9 @@ from hashlib import sha256
 from pathlib import Path
 
 from plait.docker.adoption.records import ProjectSource
-from plait.docker.compose.files import OVERRIDE_NAMES, USUAL_NAMES, env_text_of
-from plait.docker.compose.project import OVERRIDE, RESET, fields_of
+from plait.docker.compose import env_file
+from plait.docker.compose.client import OVERRIDE, RESET
+from plait.input_file import read_text
 from plait.manifest.text.nodes import Misstated, Node, YamlParser
 from plait.model.checks import Invalid
 from plait.model.docker import OVERRIDE_FILE
@@ -19,7 +21,13 @@ from plait.net import foreign_files
 
 _NOTHING = Node(None, 0)
 _VARIABLE = re.compile(r"\$\$|\$\{?([A-Za-z_][A-Za-z0-9_]*)")
-_ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*[=:](.*)", re.MULTILINE)
+_USUAL_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+_OVERRIDE_NAMES = (
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+)
 _MOST_READS = 200
 _MOST_CHARACTERS = 4 << 20
 
@@ -40,9 +48,9 @@ class ProjectFiles:
         self._reads = self._characters = 0
         named = [Path(source.folder, file) for file in source.files]
         self.files = [file for file in named if file.name != OVERRIDE_FILE]
-        is_usual = len(self.files) == 1 and self.files[0].name in USUAL_NAMES
+        is_usual = len(self.files) == 1 and self.files[0].name in _USUAL_NAMES
         self.overrides = tuple(
-            n for n in OVERRIDE_NAMES if is_usual and self._exists(self.files[0].with_name(n))
+            n for n in _OVERRIDE_NAMES if is_usual and self._exists(self.files[0].with_name(n))
         )
         # Containers don't name an override file that was added later, and has changed only a network.
         if source.unused_overrides is not None:
@@ -76,7 +84,7 @@ class ProjectFiles:
 
     def shell_variables(self, key: str) -> list[str]:
         """Return the variables in a network's settings that no env file sets. Docker shows its name."""
-        entries = map(fields_of, self._entries.get(key, ()))
+        entries = map(_fields, self._entries.get(key, ()))
         settings = (node for entry in entries for field, node in entry.items() if field != "name")
         return sorted(self._variables(settings) - self._values.keys())
 
@@ -95,16 +103,16 @@ class ProjectFiles:
     ) -> None:
         for file in [folder / name for name in env_files] or [folder / ".env"]:
             if file not in self._changed_at and self._exists(file):
-                for name, value in _ASSIGNMENT.findall(self._text(file)):
-                    self._values.setdefault(name, []).append(value.strip())
+                for name, written, _ in env_file.entries(self._text(file)):
+                    self._values.setdefault(name, []).append(written)
         for file in files:
-            for document in map(fields_of, parser.documents(str(file), self._text(file))):
+            for document in map(_fields, parser.documents(str(file), self._text(file))):
                 for entry in _listed(document.get("include", _NOTHING)):
-                    self._include(parser, folder, fields_of(entry) or {"path": entry})
+                    self._include(parser, folder, _fields(entry) or {"path": entry})
                 section = document.get("networks", _NOTHING)
                 for earlier in self._entries.values() if section.tag else ():
                     earlier.append(_NOTHING._replace(tag=section.tag))
-                for key, node in fields_of(section).items():
+                for key, node in _fields(section).items():
                     if node.value or node.tag:
                         self._entries.setdefault(key, []).append(node)
 
@@ -125,11 +133,11 @@ class ProjectFiles:
         self._exists(file)
         try:
             with foreign_files.regular_file(self.root, file) as found:
-                text = env_text_of(found)
+                text = read_text(found)
+        except UnicodeDecodeError as error:  # Compose takes any bytes in an env file.
+            text = error.object.decode(errors="surrogateescape")
         except OSError as error:
             raise Invalid(f"{str(file)!r}: {error.strerror}") from None
-        except Invalid:
-            raise Invalid(f"{str(file)!r} is unreadable or too large") from None
         self._reads, self._characters = self._reads + 1, self._characters + len(text)
         if self._reads > _MOST_READS or self._characters > _MOST_CHARACTERS:
             raise Invalid(f"the project has more than {_MOST_READS} files or {_MOST_CHARACTERS:,} characters")
@@ -149,6 +157,10 @@ def _words(nodes: Iterable[Node]) -> Iterator[str]:
             pending += node.value
         else:
             yield node.value or ""
+
+
+def _fields(node: Node) -> dict[str, Node]:
+    return node.value if isinstance(node.value, dict) else {}
 
 
 def _listed(node: Node) -> list[Node]:

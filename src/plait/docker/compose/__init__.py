@@ -25,6 +25,6 @@ executor   takes the steps
 client     Compose's command, and the project as it prints it
 folder     the files that a move writes
 override   the contents of override files
-files      a project's files and variables, as Compose finds them
-project    its networks, read without Compose, for `plait docker override`
+sources    the files and variables that Compose takes for a project
+env_file   the entries of an env file, and Plait's lines in it
 """

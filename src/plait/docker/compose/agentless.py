@@ -18,7 +18,6 @@ from plait.docker.compose.client import Config, Network, Service
 from plait.docker.compose.decision import decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, running, services_of
 from plait.docker.compose.override import OverrideFile, Resolver, host_lines, override_of
-from plait.docker.compose.project import ComposeNetwork, ComposeProject
 from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan
 from plait.frontends.engines import options
@@ -137,19 +136,7 @@ def _needs_published_ports(config: Config, service: Service) -> bool:
 
 def network_file(config: Config, gateway: str = "") -> OverrideFile:
     """Return the part of the override file that gives the networks to Plait."""
-    networks = {
-        key: ComposeNetwork(
-            name=network.name,
-            is_external=network.external,
-            driver=network.driver,
-            ipam_driver=network.ipam.driver,
-            options=network.driver_opts,
-            has_ipv4=network.enable_ipv4,
-            pool_keys=frozenset(name for pool in network.ipam.config for name in pool),
-        )
-        for key, network in config.used_networks.items()
-    }
-    file = override_of(ComposeProject(config.name, networks, {}), gateway)
+    file = override_of(config, gateway)
     if file.refusals:
         raise Invalid(file.refusals[0])
     return file

@@ -17,6 +17,7 @@ from plait.net import programs
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""
+RESET, OVERRIDE = "!reset", "!override"
 _LABEL = "com.docker.compose."
 
 _WARNING = re.compile(r'level=warning msg=(?:"((?:\\.|[^"\\])*)"|(\S+))|^WARN\[\d+\] (.*)', re.MULTILINE)
@@ -157,19 +158,25 @@ class Compose:
     warn: Callable[[str], None] | None = None
     """Receives Compose's warnings."""
     version: tuple[int, ...] = ()
+    stdin: str = ""
+    """The text of `--file=-`."""
 
     def with_options(self, *options: str) -> "Compose":
         return replace(self, command=(*self.command, *options))
 
+    def active_config(self) -> Config:
+        """Return the project with the services of its active profiles."""
+        return _decoded(self.run("config", "--format=json"), Config)
+
     def config(self) -> Config:
         """Return the project with the services of all profiles, but for those that Compose can't load."""
         try:
-            return _decoded(self.run("--profile=*", "config", "--format=json"), Config)
+            return self.with_options("--profile=*").active_config()
         except Invalid:
-            config = _decoded(self.run("config", "--format=json"), Config)
+            config = self.active_config()
         for profile in self.run("config", "--profiles").split():
             with suppress(Invalid):
-                more = _decoded(self.run(f"--profile={profile}", "config", "--format=json"), Config)
+                more = self.with_options(f"--profile={profile}").active_config()
                 config = Config(
                     config.name,
                     config.services | more.services,
@@ -195,7 +202,9 @@ class Compose:
             self.with_options(f"--file={file.name}").run(*arguments)
 
     def run(self, *arguments: str) -> str:
-        return _run((*self.command, *arguments), self.folder, self.environment, warn=self.warn)
+        return _run(
+            (*self.command, *arguments), self.folder, self.environment, stdin=self.stdin, warn=self.warn
+        )
 
 
 def find_compose(folder: Path) -> Compose:
@@ -226,7 +235,7 @@ def _decoded(text: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(text, type=kind)
     except msgspec.DecodeError as error:
-        raise Invalid(f"Docker's answer can't be read ({error})", "use 'plait docker override'") from None
+        raise Invalid(f"Compose's answer can't be read ({error})", "try another version of Compose") from None
 
 
 def _run(

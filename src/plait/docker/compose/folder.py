@@ -12,14 +12,17 @@ Rule 6: an override file that the user has edited is copied before it is replace
 import os
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
-from plait.docker.compose.files import env_text_of, files_in, find
+from plait.docker.compose import env_file
+from plait.docker.compose.client import Compose
+from plait.docker.compose.sources import ask_sources
+from plait.input_file import read_text
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.docker import OVERRIDE_FILE
@@ -31,12 +34,6 @@ _DIGEST = "# Digest: "
 _UNDO = "# An unfinished --undo starts:"
 _RESTARTS = "# An unfinished move restarts:"
 _FIRST = "# An unfinished first move on "
-_INDENTED = rf"^ COMPOSE_FILE=.*{re.escape(OVERRIDE_FILE)}'?(?:\r?\n COMPOSE_PROJECT_NAME=.*)?"
-_COMMENTED = r"# Begin of 'plait docker move'\.(?s:.*?)# End of 'plait docker move'\."
-_BLOCK = re.compile(rf"\n?(?:{_INDENTED}|{_COMMENTED})\r?\n?", re.MULTILINE)
-"""A space marks Plait's lines, because `export $(xargs <.env)` fails at an earlier release's comments."""
-_IN_LIST = re.compile(rf"^((?:export )?COMPOSE_FILE=.*)[:;,]{re.escape(OVERRIDE_FILE)}", re.MULTILINE)
-"""Plait's line, after a program has removed its mark."""
 LINK = "docker-compose.override.yaml"
 _EMPTY = "services: {}"
 
@@ -93,10 +90,10 @@ class Texts(NamedTuple):
 
     @property
     def has_lines(self) -> bool:
-        return self.env != self.without_plait().env
+        return self.env != env_file.without_plait(self.env)
 
     def without_plait(self) -> "Texts":
-        return Texts("", _IN_LIST.sub(r"\1", "\n".join(filter(None, _BLOCK.split(self.env)))))
+        return Texts("", env_file.without_plait(self.env))
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +102,7 @@ class ProjectFolder:
 
     `has_list`: COMPOSE_FILE is set. `has_named_files`, `has_named_project`: the caller has given these.
     `is_shared`: another project runs from this folder. `removes_orphans`: COMPOSE_REMOVE_ORPHANS is set.
+    `has_usual_files`: Compose finds the `files` by itself. `reads_env_file`: it reads the `env_file`.
     """
 
     path: Path
@@ -117,6 +115,8 @@ class ProjectFolder:
     has_named_project: bool
     is_shared: bool = False
     removes_orphans: bool = False
+    has_usual_files: bool = True
+    reads_env_file: bool = True
 
     @property
     def override(self) -> Path:
@@ -129,7 +129,8 @@ class ProjectFolder:
     def named_env_files(self) -> list[Path]:
         """With --file, Compose reads only the `.env` beside the first file by itself."""
         usual = (self.files[0].parent / ".env", self.env_file)
-        return list(self.env_files or ([] if usual[0] == usual[1] else filter(Path.is_file, usual)))
+        needs_names = self.reads_env_file and usual[0] != usual[1]
+        return list(self.env_files or filter(Path.is_file, usual if needs_names else ()))
 
     def options(self) -> list[str]:
         """Return Compose's options for the project without the override file."""
@@ -142,15 +143,12 @@ class ProjectFolder:
     @property
     def _owns_env_file(self) -> bool:
         file = self.env_file.resolve()
-        return file.is_relative_to(self.path.resolve()) and not file.is_dir() and not self.is_shared
-
-    @property
-    def _has_usual_files(self) -> bool:
-        return [*self.files] == [each for each in files_in(self.path) if not is_override(each)]
+        is_inside = file.is_relative_to(self.path.resolve())
+        return self.reads_env_file and is_inside and not file.is_dir() and not self.is_shared
 
     @property
     def _takes_link(self) -> bool:
-        return self._has_usual_files and len(self.files) == 1 and not (self.has_list or self.is_shared)
+        return self.has_usual_files and len(self.files) == 1 and not (self.has_list or self.is_shared)
 
     def state(self) -> "FolderState":
         link = self.path / LINK
@@ -159,7 +157,6 @@ class ProjectFolder:
             before=self.read(),
             unmoved=self.unmoved(),
             owns_env_file=self._owns_env_file,
-            has_usual_files=self._has_usual_files,
             takes_link=self._takes_link,
             has_link=is_override(link) and link.is_symlink(),
             has_copied_link=is_override(link) and not link.is_symlink(),
@@ -233,15 +230,14 @@ class ProjectFolder:
 class FolderState:
     """A folder as it was read. Its methods read no file.
 
-    `before`: its texts. `unmoved`: those after a move back. `owns_env_file`: see rule 3. `has_usual_files`:
-    Compose finds the project's files by itself. `has_users_text`: see rule 5. `is_current`: it is `.`.
+    `before`: its texts. `unmoved`: those after a move back. `owns_env_file`: see rule 3.
+    `has_users_text`: see rule 5. `is_current`: it is `.`.
     """
 
     folder: ProjectFolder
     before: Texts
     unmoved: Texts
     owns_env_file: bool = True
-    has_usual_files: bool = True
     takes_link: bool = True
     has_link: bool = False
     has_copied_link: bool = False
@@ -255,13 +251,13 @@ class FolderState:
 
     def is_found(self, texts: Texts) -> bool:
         """Whether Compose finds the override file without `--file`."""
-        return texts.has_lines or self.takes_link
+        return self.folder.reads_env_file if texts.has_lines else self.takes_link
 
     def start_command(self, texts: Texts) -> str:
         """Return the command line that starts the moved project, from the current folder."""
         folder = self.folder
         options = [f"--env-file={os.path.relpath(each, folder.path)}" for each in folder.env_files]
-        if folder.has_named_project and not texts.has_lines:
+        if folder.has_named_project and not (texts.has_lines and folder.reads_env_file):
             options.append(f"--project-name={folder.project_name}")
         if not self.is_found(texts):
             options += (
@@ -273,18 +269,15 @@ class FolderState:
     def moved(self, project: str, lines: Sequence[str], services: Sequence[str]) -> Texts:
         """Return the contents for an override file with these lines."""
         folder, before, override = self.folder, self.before, _override_text(project, services, lines)
-        is_usual = self.takes_link or (self.has_usual_files and not lines)
+        is_usual = self.takes_link or (folder.has_usual_files and not lines)
         if not self.owns_env_file or (is_usual and not (folder.has_named_project or before.has_lines)):
             return Texts(override, before.env)
         files = [os.path.relpath(each, folder.path) for each in (*folder.files, folder.override)]
         for each in files:
             if folder.separator in each or "'" in each or not each.isprintable():
                 raise Invalid(f"COMPOSE_FILE can't name the file {each!r}", "rename it")
-        # make keeps quotes, so only a value that needs them has them.
-        settings = f" COMPOSE_FILE={shlex.quote(folder.separator.join(files))}\n"
-        settings += f" COMPOSE_PROJECT_NAME={folder.project_name}\n" if folder.project_name else ""
-        own = before.without_plait().env
-        return Texts(override, (own and f"{own}\n") + settings)
+        listed = folder.separator.join(files)
+        return Texts(override, env_file.with_plait(before.env, listed, folder.project_name or ""))
 
     def undoing(self, project: str, services: Sequence[str], started: Sequence[str]) -> Texts:
         """Return the contents during a move back. They override nothing, and let the next run finish it."""
@@ -306,29 +299,47 @@ def _digest(lines: Sequence[str]) -> str:
 
 
 def find_folder(
-    files: Sequence[Path], env_files: Sequence[Path], name: str | None, environment: Mapping[str, str]
+    compose: Compose, files: Sequence[Path] = (), env_files: Sequence[Path] = (), name: str | None = None
 ) -> ProjectFolder:
     """Return the folder for Compose's options `--file`, `--env-file` and `--project-name`. Raises Invalid."""
-    if not environment.get("COMPOSE_FILE", OVERRIDE_FILE).endswith(OVERRIDE_FILE):
+    if not os.environ.get("COMPOSE_FILE", OVERRIDE_FILE).endswith(OVERRIDE_FILE):
         raise Invalid("the variable COMPOSE_FILE would override .env", "unset it, and name the files by -f")
-    sources = find(files, env_files, environment)
-    if not files and sources.files[0].is_absolute() and sources.folder in Path.cwd().parents:
-        raise Invalid(f"the project is in {sources.folder}", "run this there")
+    sources = ask_sources(compose, files, env_files, name)
+    if not files and (above := sources.files[0].parent) in Path.cwd().parents:
+        raise Invalid(f"the project is in {above}", "run this there")
     own = tuple(Path(os.path.abspath(each)) for each in sources.files if not is_override(each))
     if not own:
         raise Invalid(f"{OVERRIDE_FILE} is the file that this command writes", "name the project's own by -f")
-    return ProjectFolder(
-        path=sources.folder if files and not env_files else Path.cwd(),
+    usual = (file for file in sources.usual_files if file.parent == sources.path and not is_override(file))
+    folder = ProjectFolder(
+        path=sources.path,
         files=own,
-        env_files=tuple(each.absolute() for each in env_files),
-        project_name=name or sources.variables.get("COMPOSE_PROJECT_NAME"),
+        env_files=tuple(each.absolute() for each in sources.env_files),
+        project_name=sources.variables.get("COMPOSE_PROJECT_NAME"),
         separator=sources.variables.get("COMPOSE_PATH_SEPARATOR") or ":",
         has_list="COMPOSE_FILE" in sources.variables,
         has_named_files=bool(files),
-        has_named_project=bool(name or environment.get("COMPOSE_PROJECT_NAME")),
+        has_named_project=bool(name or os.environ.get("COMPOSE_PROJECT_NAME")),
         removes_orphans=sources.variables.get("COMPOSE_REMOVE_ORPHANS", "").lower()
         in ("1", "t", "true", "y"),
+        has_usual_files=own == tuple(usual),
+        reads_env_file=sources.reads_env_file,
     )
+    if not folder.env_files and folder.named_env_files()[1:]:
+        _check_env_files(compose, folder)
+    return folder
+
+
+def _check_env_files(compose: Compose, folder: ProjectFolder) -> None:
+    """Refuse two files `.env` that mean something else when `--env-file` names them."""
+    listed = folder.separator.join(os.path.relpath(file) for file in folder.files)
+    unnamed = replace(compose, environment={**os.environ, "COMPOSE_FILE": listed})
+    unnamed = unnamed.with_options(
+        *([f"--project-name={folder.project_name}"] if folder.project_name else [])
+    )
+    if unnamed.run("config") != compose.with_options(*folder.options()).run("config"):
+        both = " and ".join(map(os.path.relpath, folder.named_env_files()))
+        raise Invalid(f"the variables of {both} depend on each other", "put them all into .env")
 
 
 def is_override(file: Path) -> bool:
@@ -351,7 +362,11 @@ def _read(file: Path) -> str:
     """Return a file's exact text, with its byte order mark and its line ends."""
     if not file.is_file():
         return ""
-    env_text_of(file)  # It refuses a file that is unreadable or too large.
+    try:
+        with suppress(UnicodeDecodeError):  # Compose takes any bytes in an env file.
+            read_text(file)  # It refuses a file that is too large.
+    except OSError as error:
+        raise Invalid(f"{file} can't be read: {error.strerror}") from None
     if (content := file.read_bytes()).startswith((b"\xff\xfe", b"\xfe\xff")):
         raise Invalid(f"{file} is in UTF-16", "save it as UTF-8")
     return content.decode(errors="surrogateescape")

@@ -5,8 +5,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from plait.docker.compose.client import Config, Service
-from plait.docker.compose.project import OVERRIDE, RESET, ComposeNetwork, ComposeProject
+from plait.docker.compose.client import OVERRIDE, RESET, Config, Network, Service
 from plait.frontends.engines.options import GATEWAY
 from plait.frontends.engines.options import read as read_options
 from plait.model.checks import Invalid
@@ -46,55 +45,51 @@ class Resolver:
     options: Sequence[str] = ()
 
 
-def override_of(project: ComposeProject, gateway: str = "") -> OverrideFile:
+def override_of(config: Config, gateway: str = "") -> OverrideFile:
     """Return the networks' file, with a `gateway` for Plait's. Raises Invalid if none can be moved."""
-    stays = {key: reason for key, network in project.networks.items() if (reason := _obstacle(network))}
-    moved = {key: network for key, network in project.networks.items() if key not in stays}
-    remarks = [f"network {key!r} stays as it is, because {reason}" for key, reason in stays.items()]
+    used = config.used_networks
+    moved = {key: network for key, network in used.items() if network.is_movable}
+    stays = (key for key in used if key not in moved)
+    remarks = [f"network {key!r} stays as it is, because {_obstacle(used[key])}" for key in stays]
     if not moved:
         reason = "; ".join(remarks) or "all its services have a network_mode"
-        raise Invalid(f"project {project.name!r} has no network to move: {reason}")
+        raise Invalid(f"project {config.name!r} has no network to move: {reason}")
     remarks += [
         f"network {key!r} loses its option {_BRIDGE_NAME}, because Plait makes no Linux bridge"
         for key, network in moved.items()
-        if _BRIDGE_NAME in network.options
+        if _BRIDGE_NAME in network.driver_opts
     ]
     networks = [line for key, network in moved.items() for line in _network_lines(key, network, gateway)]
-    services = list(_service_lines(project, moved))
     refusals = (f"network {key!r} can't be moved: {why}" for key in moved for why in _refusals(moved[key]))
-    return OverrideFile(
-        ("networks:", *networks, *(["services:", *services] if services else [])),
-        tuple(remarks),
-        tuple(refusals),
-    )
+    return OverrideFile(("networks:", *networks), tuple(remarks), tuple(refusals))
 
 
-def _obstacle(network: ComposeNetwork) -> str | None:
-    if network.is_external:
+def _obstacle(network: Network) -> str:
+    if network.external:
         return "it is external: 'plait docker adopt' adopts it"
     if network.driver not in ("", "bridge", _DRIVER):
         return f"it has the driver {network.driver!r}"
-    if network.ipam_driver not in ("", "default", _DRIVER):
-        return f"it has the IPAM driver {network.ipam_driver!r}"
-    return None
+    return f"it has the IPAM driver {network.ipam.driver!r}"
 
 
-def _refusals(network: ComposeNetwork) -> Iterator[str]:
-    for key in sorted(network.pool_keys.intersection(_REFUSED_POOL_KEYS)):
+def _refusals(network: Network) -> Iterator[str]:
+    for key in sorted({key for pool in network.ipam.config for key in pool} & _REFUSED_POOL_KEYS.keys()):
         yield f"Plait's driver takes no {key}: {_REFUSED_POOL_KEYS[key]}"
     try:
-        read_options({name: value for name, value in network.options.items() if "$" not in value})
+        read_options(network.driver_opts)
     except Invalid as error:
         yield str(error)
 
 
-def _network_lines(key: str, network: ComposeNetwork, gateway: str) -> Iterator[str]:
-    options = {_NAME_OPTION: network.options.get(_NAME_OPTION) or plait_name(network.name)}
-    if gateway and network.options.get(GATEWAY) != "docker":
+def _network_lines(key: str, network: Network, gateway: str) -> Iterator[str]:
+    options = {_NAME_OPTION: network.driver_opts.get(_NAME_OPTION) or plait_name(network.name)}
+    if gateway and network.driver_opts.get(GATEWAY) != "docker":
         options[GATEWAY] = gateway
     tag = ""
-    if _BRIDGE_NAME in network.options:
-        options = {name: value for name, value in network.options.items() if name != _BRIDGE_NAME} | options
+    if _BRIDGE_NAME in network.driver_opts:
+        options = {
+            name: value for name, value in network.driver_opts.items() if name != _BRIDGE_NAME
+        } | options
         tag = f"{OVERRIDE} "
     listed = ", ".join(f"{_scalar(name)}: {_scalar(value)}" for name, value in options.items())
     yield f"  {_scalar(key)}:"
@@ -103,15 +98,22 @@ def _network_lines(key: str, network: ComposeNetwork, gateway: str) -> Iterator[
     yield f"    ipam: {{driver: {_DRIVER}}}"
 
 
-def _service_lines(project: ComposeProject, moved: Mapping[str, ComposeNetwork]) -> Iterator[str]:
-    for key, service in project.services.items():
-        networks = [moved[each] for each in service.networks if each in moved]
-        # A service's own DNS servers replace Docker's, and know no container of another host.
-        if networks and any(service.dns.values()):
-            ours = any_resolver(version=4 if any(each.has_ipv4 for each in networks) else 6)
-            own = (written for written, address in service.dns.items() if address not in RESOLVERS)
-            yield f"  {_scalar(key)}:"
-            yield f"    {_list_line('dns', ours, *own)}"
+def dns_lines(config: Config) -> list[str]:
+    """Return the file for the services whose own DNS servers know no container of another host."""
+    lines: list[str] = []
+    for name, service in config.services.items():
+        if any(service.dns):
+            for line in _servers_lines(config, service):
+                lines += (f"  {_scalar(name)}:", f"    {line}")
+    return ["services:", *lines] if lines else []
+
+
+def _servers_lines(config: Config, service: Service) -> list[str]:
+    """Return the line that puts Plait's resolver first; none for a service outside Plait's networks."""
+    networks = [config.networks[key] for key in service.networks if config.networks[key].is_movable]
+    ours = any_resolver(version=4 if any(network.enable_ipv4 for network in networks) else 6)
+    own = (server for server in service.dns if server not in RESOLVERS)
+    return [_list_line("dns", ours, *own)] if networks else []
 
 
 def host_lines(
@@ -177,12 +179,9 @@ def _resolver_lines(service: Service, containers: Sequence[Container]) -> Iterat
 
 
 def _new_resolver_lines(config: Config, service: Service, resolver: Resolver) -> Iterator[str]:
-    if not (
-        networks := [config.networks[key] for key in service.networks if config.networks[key].is_movable]
-    ):
+    if not (servers := _servers_lines(config, service)):
         return
-    ours = any_resolver(version=4 if any(network.enable_ipv4 for network in networks) else 6)
-    yield _list_line("dns", ours, *(server for server in service.dns if server not in RESOLVERS))
+    yield from servers
     # With ndots, Docker forwards no name without a dot.
     if any(option.startswith("ndots:") for option in service.dns_opt or resolver.options):
         zone, domains = resolver.zone, service.dns_search or resolver.search

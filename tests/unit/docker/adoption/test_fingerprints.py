@@ -10,8 +10,6 @@ from msgspec.structs import replace
 from plait.docker.adoption.changes import described
 from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import ProjectSource
-from plait.docker.compose.files import with_env_file
-from plait.model.checks import Invalid
 from plait.model.docker import NetworkDefinition
 
 SOURCE = ProjectSource(project="shop", folder="/", files=("/compose.yaml",), unused_overrides=())
@@ -91,8 +89,6 @@ def test_variables_are_not_expanded_and_aliases_need_no_recursion(tmp_path):
         tmp_path, {".env": env + 99 * "A=$A$A\n", "compose.yaml": aliases + "networks: {b: {x: *a1100}}"}
     )
     assert (files.failure, files.shell_variables("b")) == ("", ["C"])
-    with pytest.raises(Invalid, match="variables add more than"):
-        with_env_file(".env", env, {}, fixed=())
 
 
 @pytest.mark.parametrize("target", ["/real.yaml", "../real.yaml"])

@@ -10,7 +10,7 @@ import pytest
 from plait.docker.adoption.records import HostState
 from plait.docker.compose import reading, steps
 from plait.docker.compose.executor import Executor
-from plait.docker.compose.folder import LINK, find_folder
+from plait.docker.compose.folder import LINK, ProjectFolder, is_override
 from plait.docker.compose.handover import Handover
 from plait.docker.compose.moving import Mover
 from plait.docker.compose.request import Request
@@ -59,10 +59,14 @@ async def read(tmp_path, monkeypatch):
 
     monkeypatch.setattr(reading, "host_state", host_state)
     caller = SimpleNamespace(agent_socket="", wait=asyncio.run, warn=print)
+
+    def folder(name):
+        own = (file for file in (tmp_path / "compose.yaml", tmp_path / LINK) if file.exists())
+        files = tuple(file for file in own if not is_override(file))
+        return ProjectFolder(tmp_path, files, (), name, ":", False, False, bool(name))
+
     async with serving(Path("docker.sock"), dockerd):
-        yield lambda name=None: asyncio.to_thread(
-            reading.read_project, find_folder([], [], name, {}), caller, Request()
-        )
+        yield lambda name=None: asyncio.to_thread(reading.read_project, folder(name), caller, Request())
 
 
 @pytest.mark.parametrize(

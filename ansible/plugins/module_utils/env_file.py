@@ -1,0 +1,1 @@
+../../../src/plait/docker/compose/env_file.py
