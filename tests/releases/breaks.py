@@ -16,4 +16,8 @@ that does not open. Empty the list when you record the next release.
 
 BREAKS: dict[str, tuple[str, ...]] = {
     # One entry for each break, in any order.
+    "Install Compose 2.24.4 or newer where you run `plait docker override`": (),
+    "Run `plait application end` only while all hosts have one version": (),
+    "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),
+    "Run `plait application delete NAME` after an end": (),
 }

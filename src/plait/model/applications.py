@@ -232,8 +232,9 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     """`name` is that of the Compose project. A move places new services on the `default_hosts`.
 
     `data_copies` are no field of their services, because an earlier version would drop that.
-    `ended_at`: when it was ended, in seconds since 1970. It then stays only until its hosts have removed it.
-    `ended_on`: the hosts on which alone it was ended, each with that time.
+    `ended_at`: when it was ended, in seconds since 1970. No host compares that with its own clock.
+    `ended_on`: the hosts on which alone it was ended, each with that time. `ended_containers`: the ids of all
+    that those hosts had then. `is_retired`: they have removed it, and the record stays for its `volumes`.
     """
 
     kind: ClassVar[str] = "application"
@@ -247,6 +248,8 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     volumes: tuple[DataVolume, ...] = ()
     ended_at: float = 0
     ended_on: tuple[tuple[str, float], ...] = ()
+    ended_containers: tuple[str, ...] = ()
+    is_retired: bool = False
 
     def __post_init__(self) -> None:
         checks.name(self.id, "application id")
@@ -262,19 +265,23 @@ class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_ended(self) -> bool:
-        """Whether the record has only an end. An earlier version's move keeps that beside its services."""
-        return bool(self.ended_at or self.ended_on) and not (self.services or self.default_hosts)
+        """Whether the record has no placement since an end."""
+        is_marked = self.ended_at or self.ended_on or self.is_retired
+        return bool(is_marked) and not (self.services or self.default_hosts)
 
     @property
     def has_end(self) -> bool:
         """Whether any host is to remove its part."""
-        return self.is_ended or bool(self.ended_on)
+        return bool(self.ended_on or (self.ended_at and self.is_ended))
 
-    def ended_at_on(self, host: str) -> float:
-        """Return the time before which a host's containers were ended; 0 if they were not."""
-        if host in self.hosts:
-            return 0
-        return dict(self.ended_on).get(host, self.ended_at if self.is_ended else 0)
+    @property
+    def has_only_volumes(self) -> bool:
+        return self.is_ended and not self.has_end
+
+    def ends_on(self, host: str, containers: Iterable[str] = ()) -> bool:
+        """Whether a host is to remove its part. `containers`: their ids. A further one cancels that."""
+        is_named = host in dict(self.ended_on) or bool(self.ended_at and self.is_ended)
+        return is_named and host not in self.hosts and {*containers} <= {*self.ended_containers}
 
     @property
     def hosts_with_data(self) -> set[str]:

@@ -36,10 +36,9 @@ def compose_projects(
 
 
 def is_ending_on(application: Application, host: str, records: Iterable[ContainerRecord]) -> bool:
-    """Whether a host is to remove its part. A container from after the end cancels it on its host."""
-    ended_at = application.ended_at_on(host)
-    own = (record for record in records if (record.host, record.application) == (host, application.name))
-    return bool(ended_at) and all(record.created_at < ended_at for record in own)
+    """Whether a host is to remove its part, by the records of its containers."""
+    own = (record.id for record in records if (record.host, record.application) == (host, application.name))
+    return application.ends_on(host, own)
 
 
 def connected_hosts(networks: Mapping[str, Set[str]]) -> list[list[str]]:

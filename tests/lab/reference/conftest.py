@@ -44,6 +44,6 @@ def folders(servers, tmp_path):
             engine.docker("rm", "-fv", *ids)
         servers.plait("docker", "adopt", "--undo", "--all", host=engine.host.name)
         engine.docker("network", "prune", "-f")
-        engine.docker("volume", "rm", "-f", "shop_orders", "shop_logs")
-    for name in servers.plait("application", "list", "-q").split():
-        servers.plait("application", "delete", name)
+        engine.docker("volume", "rm", "-f", "shop_orders", "shop_logs", "notes_rows")
+    for application in servers.lab.frontend.run(lambda intent: intent.applications.list()):
+        servers.plait("application", "delete", application.name)

@@ -156,6 +156,33 @@ def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the
     assert set(h1.running()) == {"web"}
 
 
+def test_a_volume_of_a_file_that_an_env_file_names_is_mounted_and_stays_guarded_after_an_end(
+    servers, folders
+):
+    h1, h2 = folders
+    prod = {"COMPOSE_ENV_FILES": "prod.env"}
+    for folder in folders:
+        folder.write(
+            {
+                "compose.yaml": f"services: {{db: {{{SERVER}}}}}",
+                "prod.yaml": "{services: {db: {volumes: ['rows:/data']}}, volumes: {rows: }}",
+                "prod.env": "COMPOSE_FILE=compose.yaml:prod.yaml",
+            }
+        )
+    h1.move(**prod)
+    assert h1.engine.docker("inspect", "-f{{range .Mounts}}{{.Name}}{{end}}", "notes-db-1") == "notes_rows"
+    h1.compose("exec", "-T", "db", "sh", "-c", "echo old >/data/row", **prod)
+    h1.move("--remove", "db", **prod)
+    h2.move("db", "--accept-data=db", **prod)
+    h2.compose("exec", "-T", "db", "sh", "-c", "echo newer >/data/row", **prod)
+    wait_until(lambda: "notes-db-1" in servers.plait("ps", "--host=h2"), "h2 has reported its container")
+    assert "warning" not in h1.run(plait_command(), "application", "end", "notes")
+    assert "the data of service 'db' is on h2" in h1.move("db", code=1, **prod)
+    assert not h1.running()
+    h2.move("db", **prod)
+    assert h2.compose("exec", "-T", "db", "cat", "/data/row", **prod) == "newer\n"
+
+
 @pytest.mark.slow
 def test_one_command_ends_a_preview_whose_containers_and_folder_are_gone(servers, folders):
     h1, web = folders[0], f"web: {{{SERVER}, volumes: ['kept:/kept']}}"

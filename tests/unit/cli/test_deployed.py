@@ -9,10 +9,11 @@ from tests.support.listed_containers import CONTROLS, container, silent, stored,
 
 from plait.diagnose import status
 from plait.intent import Intent
+from plait.intent.cluster.applications import Applications
 from plait.intent.lookup import names
 from plait.model import fault_kinds
 from plait.model.accepted_problems import object_of
-from plait.model.applications import DataVolume, VolumeHolder
+from plait.model.applications import DataCopy, DataMount
 from plait.model.codec import encode
 from plait.model.container_records import ContainerRecord, PortRange
 from plait.model.docker import DockerNetwork, NetworkDefinition
@@ -160,7 +161,7 @@ def test_a_failure_a_placement_maintenance_and_an_end_each_replace_the_notice(pl
         assert plait("application", "place", "wiki", "db", host, "--mode", mode).code == 0
         assert notices(plait) == expected
     plait.put(*stored(stopped("wiki-proxy-1", project="")))
-    plait("application", "end", "wiki")
+    plait("application", "end", "wiki", "--all-hosts")
     assert notices(plait) == notices(plait, UNWATCHED) == []
 
 
@@ -213,15 +214,28 @@ def test_the_end_of_a_project_without_a_placement_awaits_its_stopped_containers(
     assert (plait.ok("application", "list", "-o", "json").json, plait.audit()) == ([], [])
 
 
-@pytest.mark.parametrize("is_outdated", [True, False])
-def test_an_end_warns_of_the_outdated_copies_that_nothing_guards_then(plait, is_outdated) -> None:
-    holders = VolumeHolder(host="h1", is_outdated=is_outdated), VolumeHolder(host="h2")
-    volumes = (DataVolume(name="wiki_rows", holders=holders),)
-    in_store(
-        plait, lambda store: Intent(store).applications.change("wiki", lambda a: replace(a, volumes=volumes))
+def test_an_end_keeps_the_records_of_the_volumes_until_they_are_deleted(plait, refused) -> None:
+    def holders() -> list[tuple[str, bool]]:
+        volumes = in_store(plait, lambda store: Intent(store).applications.get("wiki")).volumes
+        return [(holder.host, holder.is_outdated) for volume in volumes for holder in volume.holders]
+
+    mounts = DataMount(path="/rows", source="wiki_rows"), DataMount(path="/anonymous")
+    copies = tuple(
+        DataCopy(service="db", host=host, machine_id="", is_outdated=host == "h1").with_mounts(mounts)
+        for host in ("h1", "h2")
     )
-    warning = "'wiki_rows' is current on h2, and nothing guards its old copy on h1 now"
-    assert (warning in plait("application", "end", "wiki").err) == is_outdated
+    plait.ok("application", "create", "wiki")
+    plait.ok("application", "place", "wiki", "db", "h2")
+    in_store(plait, lambda s: Intent(s).applications.change("wiki", lambda a: replace(a, data_copies=copies)))
+    for _ in range(2):
+        assert "on h1, h2 stay: 'plait application delete wiki'" in plait("application", "end", "wiki").err
+        assert (holders(), ended_hosts(plait), plait.audit()) == ([("h1", True), ("h2", False)], [], [])
+    assert "wiki" not in plait.ok("application", "list").out + plait.ok("export").out + plait("status").out
+    plait.ok("application", "create", "wiki")
+    assert ("wiki" in plait.ok("export").out, holders()) == (True, [("h1", True), ("h2", False)])
+    plait("application", "end", "wiki")
+    plait.ok("application", "delete", "wiki")
+    refused("application", "show", "wiki", says="no application 'wiki'")
 
 
 def agent_off(plait, host: str) -> None:
@@ -236,8 +250,8 @@ def test_a_deployment_after_an_end_is_watched_and_does_not_keep_its_record(plait
     old = container("wiki-db-1"), container("wiki-db-1", "h2")
     plait.put(*stored(*old))
     agent_off(plait, "h2")
-    plait("application", "end", "wiki")
-    plait.put(*stored(replace(old[0], created_at=int(time.time()) + 2)))
+    plait("application", "end", "wiki", "--all-hosts")
+    plait.put(Delete(keys.container("h1", old[0].id)), *stored(replace(old[0], id="a" * 64)))
     failed = fault_kinds.SERVICE_FAILED(service="db", host="h1", container="c", reason="", options="")
     report(plait, "h1", failed)
     seen = in_store(plait, status.overview)
@@ -270,7 +284,7 @@ def adopt(plait, **networks: str) -> None:
 
 def ended_hosts(plait) -> list[str]:
     ends = in_store(plait, lambda store: Intent(store).applications.list())
-    return [host for one in ends for host in ("h1", "h2") if one.ended_at_on(host)]
+    return [host for one in ends for host in ("h1", "h2") if one.ends_on(host)]
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
@@ -355,6 +369,32 @@ def test_ps_prints_names_for_logs_and_refuses_an_unknown_host(plait, refused) ->
     refused("ps", "--host", "h3", says="known hosts are h1, h2")
 
 
-def test_an_end_names_a_host_whose_clock_cancels_it(plait) -> None:
+def test_an_end_concerns_a_container_whose_clock_is_ahead(plait) -> None:
     plait.put(*stored(container("wiki-db-1", created_at=int(time.time()) + 600)))
-    assert "host h1 removes nothing" in plait("application", "end", "wiki").err
+    plait("application", "end", "wiki")
+    assert finish_end(plait) == ["h1"]
+
+
+def test_an_end_names_a_host_that_reports_a_further_container_meanwhile(plait, monkeypatch) -> None:
+    async def report_late(self, ref, finish=Applications.finish_end):
+        await self.store.commit([], stored(container("wiki-db-2")))
+        return await finish(self, ref)
+
+    plait.put(*stored(container("wiki-db-1")))
+    monkeypatch.setattr(Applications, "finish_end", report_late)
+    assert "host h1 keeps its part" in plait("application", "end", "wiki").err
+
+
+@pytest.mark.parametrize("has_common_network", [True, False])
+@pytest.mark.parametrize("runs_on_h1", [True, False])
+def test_a_stopped_namesake_ends_only_on_request(plait, refused, has_common_network, runs_on_h1) -> None:
+    network = names.new_id()
+    for host in ("h1", "h2") if has_common_network else ():
+        plait.put(
+            Put(keys.docker(host, "a" * 64), encode(DockerNetwork(host=host, id="a" * 64, network=network)))
+        )
+    first = container("wiki-db-1", ports=(names.new_id(network),)) if runs_on_h1 else stopped()
+    plait.put(*stored(first, stopped(host="h2")))
+    refused("application", "end", "wiki", says="on h1 and on h2 share no network")
+    plait("application", "end", "wiki", "--host", "h2")
+    assert ended_hosts(plait) == ["h2"]

@@ -5,15 +5,19 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 from tests.histories.servers import on_servers, settle
-from tests.unit.docker.compose.world import NETWORK, Instance, hosts
+from tests.unit.docker.compose.world import FILES, NETWORK, Instance, hosts, mounting, refused
 
 from plait.diagnose.status import overview
 from plait.docker.adoption.records import RESERVATION
+from plait.docker.compose.folder import Texts
+from plait.docker.compose.request import Choice
 from plait.docker.containers.ending import parts_of
 from plait.frontends.engines import options
+from plait.intent.cluster.applications import with_end
 from plait.model.applications import Application
 
-ENDED = Application(id="a", name="shop", ended_at=1_800_000_000)
+IDS = ("shop-web-1", "shop-proxy-1", "shop-panel-1")
+ENDED = Application(id="a", name="shop", ended_at=1_800_000_000, ended_containers=IDS)
 
 
 def parts(ended=ENDED, *, created="2027-01-01T00:00:00Z", more=(), joined=(), **agent):
@@ -69,8 +73,27 @@ def test_an_end_removes_nothing_that_another_project_shares_or_that_only_admins_
     assert parts(moved={}, adoptions={}, more=more[1:], joined=joined) == (["shop-web-1"], [], [NETWORK])
 
 
-def test_an_old_record_removes_no_later_deployment():
-    assert parts(created="2027-02-01T00:00:00Z") is None
+@pytest.mark.parametrize("created", ["2020-01-01T00:00:00Z", "2040-01-01T00:00:00Z"])
+def test_an_end_removes_its_containers_and_no_later_deployment_whatever_the_clocks_show(created):
+    assert parts(created=created) == (["shop-web-1"], [NETWORK], [])
+    assert parts(created=created, more=[Instance("web", 2, "", "", "running")]) is None
+    assert parts(replace(ENDED, ended_containers=()), created=created) is None
+
+
+def test_a_deployment_after_an_end_needs_the_word_only_on_an_outdated_copy():
+    h1, h2 = hosts({"data": FILES}, db=mounting("data:/data"))
+    h1.move("db", choice=Choice.REMOVE)
+    h2.disk["data"] = FILES
+    h2.move("db")
+    h2.disk["data"] = replace(FILES, digest="newer")
+    h1.world.stored = replace(with_end(h1.world.stored, (), (), now=1), ended_at=0)
+    for host in (h1, h2):
+        host.instances, host.moved, host.texts, host.driver = [], {}, Texts("", ""), ""
+    with refused("the data of service 'db' is on h2"):
+        h1.plan()
+    assert h1.plan(accepted=["db"]).here == h2.plan().here
+    h2.move()
+    assert h2.running() == ["db"]
 
 
 def test_an_end_on_other_hosts_removes_nothing():

@@ -3,8 +3,8 @@
 Rule 1: the host removes a whole Compose project only if it has moved or adopted it into the application's
 project. Otherwise it removes what is in that project's networks and in no other project's, because a member
 may end any name, also that of the operator's proxy.
-Rule 2: a container from after the end cancels it on this host, because the project was deployed again, or
-the record is an old backup's.
+Rule 2: a container whose id the end lacks cancels it on this host, because the project was deployed again,
+or the record is an old backup's.
 Rule 3: volumes and images stay, and so does a network in which another project's container runs.
 """
 
@@ -45,8 +45,7 @@ class Parts(NamedTuple):
 
 def is_cancelled(ended: Application, host: str, containers: Collection[Container]) -> bool:
     """Apply rule 2."""
-    ended_at = ended.ended_at_on(host)
-    return any(container.created_at_s >= ended_at for container in _containers_of(ended, containers))
+    return not ended.ends_on(host, (container.id for container in _containers_of(ended, containers)))
 
 
 def _containers_of(ended: Application, containers: Collection[Container]) -> list[Container]:
@@ -69,7 +68,7 @@ def parts_of(
         if adoption.bridge.compose_project == ended.name
         and options.read(adoption.wanted.options).project == ended.project
     }
-    if not ended.ended_at_on(host) or is_cancelled(ended, host, containers):
+    if is_cancelled(ended, host, containers):
         return None
     own = _containers_of(ended, containers)
     projects = {
@@ -108,7 +107,7 @@ class EndedApplications:
         self._adoptions, self._delete_adopted = networks.adoptions, delete_adopted
         self._engine = DockerEngine.at(site.config.docker_engine, timeout_s=None)  # A stop may take long.
         self._ended: dict[str, Application] = {}
-        """By id, also after the command has deleted their records."""
+        """By id, also after the command has finished their records."""
         self._records.watchers.append(self._read_records)
         self._read_records([keys.placement.prefix()])
 
@@ -116,10 +115,12 @@ class EndedApplications:
         if not any(key.startswith(keys.placement.prefix()) for key in changed):
             return
         for application in self._records.find_all(Application, keys.placement.prefix()):
+            if application.has_only_volumes:
+                continue
             for id, ended in list(self._ended.items()):
                 if (ended.project, ended.name) == (application.project, application.name):
                     del self._ended[id]
-            if application.ended_at_on(self._site.config.host):
+            if application.ends_on(self._site.config.host):
                 self._ended[application.id] = application
                 self._queue.add(application.id, self._end)
 
@@ -146,9 +147,9 @@ class EndedApplications:
         return True
 
     async def _finish(self, key: str) -> bool:
-        """Delete the record if no host has a part. This host's records of containers may not be gone yet."""
+        """Finish the record if no host has a part. This host's records of containers may not be gone yet."""
         project, _, id = key.partition("/")
-        with suppress(IntentError):  # The next 'plait application end' deletes the record.
+        with suppress(IntentError):  # The next 'plait application end' finishes the record.
             hosts = await Intent(self._site.store, project=project).applications.finish_end(id)
             return self._site.config.host not in hosts
         return True

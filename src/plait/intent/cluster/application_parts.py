@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from plait.intent.cluster.applications import hosts_with_parts
+from plait.intent.cluster.applications import container_ports, hosts_with_parts
 from plait.intent.cluster.containers import Containers, networks_of, read_containers
-from plait.model.applications import Application
+from plait.model.applications import Application, running_ports
 from plait.model.compose_projects import connected_hosts
 from plait.model.container_records import ContainerRecord
 from plait.model.docker import DockerNetwork
@@ -29,6 +29,8 @@ async def read_parts(store: Reader, application: Application) -> ApplicationPart
     containers, name, project = await read_containers(store), application.name, application.project
     named = [record for record in containers.records if record.application == name]
     dockers = [one for one in await read_below(store, DockerNetwork, keys.DOCKER) if one.project == project]
+    of_services = running_ports(application, await container_ports(store, project)).values()
+    ports = [port for own in of_services for port in own]
     by_host, networks = {}, {}
     for host in sorted({*await hosts_with_parts(store, application), *application.hosts}):
         records = [record for record in named if record.host == host]
@@ -38,8 +40,9 @@ async def read_parts(store: Reader, application: Application) -> ApplicationPart
             records = [record for record in records if record.project == project and not record.is_shared]
         joined = {network for record in records for network in record.networks}
         known = adopted.union(*map(networks_of, records), (id for one, id in bridges if one.name in joined))
-        # A stopped container has no port that would show its network of the driver.
-        networks[host] = known or {one.network for one in dockers if one.host == host and not one.bridge}
-        networks[host] |= {_PLACEMENT} if host in application.hosts else set()
+        known.update(port.network for port in ports if port.host == host)
+        known.update([_PLACEMENT] if host in application.hosts else ())
+        # A stopped container has no port that would show its network of the driver, so it joins no host.
+        networks[host] = known or {f"only {host}"}
         by_host[host] = sorted(records, key=lambda record: record.name)
     return ApplicationParts(by_host, connected_hosts(networks), containers)

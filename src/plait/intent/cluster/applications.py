@@ -42,7 +42,7 @@ from plait.model.docker import DockerNetwork
 from plait.model.entities import Network, Port
 from plait.model.membership import Admission, Recovery
 from plait.model.service_data import GUIDE, ServiceData
-from plait.model.volumes import taken_over, without_service
+from plait.model.volumes import taken_over, with_holders, without_service
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_below, read_object, readable
@@ -122,20 +122,30 @@ def without_placement(application: Application) -> NotFound:
     return NotFound(f"application {application.name!r} has no placement", remedy)
 
 
-def with_end(application: Application, hosts: Collection[str], now: float) -> Application:
-    """Return an application that is ended on some hosts, or on all. Raises InUse."""
-    blank = Application(id=application.id, name=application.name, project=application.project)
+def with_end(
+    application: Application, hosts: Collection[str], containers: Iterable[str], now: float
+) -> Application:
+    """Return an application that is ended on some hosts, or on all, with these ids. Raises InUse."""
+    blank = _with_only_volumes(application)
     if not hosts:
-        return replace(blank, ended_at=now)
+        return replace(blank, ended_at=now, ended_containers=tuple(sorted(containers)))
+    ids = tuple(sorted({*application.ended_containers, *containers}))
     ended_on = tuple(sorted((dict(application.ended_on) | dict.fromkeys(hosts, now)).items()))
     if application.hosts.isdisjoint(hosts):
-        return replace(application, ended_on=ended_on)
+        return replace(application, ended_on=ended_on, ended_containers=ids)
     if others := ", ".join(sorted(application.hosts - {*hosts})):
         raise InUse(
             f"application {application.name!r} is also placed on {others}",
             "name all its hosts, or take its services off one with 'plait docker move --remove'",
         )
-    return replace(blank, ended_on=ended_on)
+    return replace(blank, ended_on=ended_on, ended_containers=ids)
+
+
+def _with_only_volumes(application: Application) -> Application:
+    """Keep the named volumes that a machine holds. Their services become former ones."""
+    volumes = with_holders(replace(with_holders(application), data_copies=())).volumes
+    held = tuple(volume for volume in volumes if volume.holders)
+    return Application(id=application.id, name=application.name, project=application.project, volumes=held)
 
 
 class PlacementReview(NamedTuple):
@@ -178,15 +188,18 @@ class Applications(NamedObjects[Application]):
                 before, revision = await self.find(ref)
             except NotFound:
                 return plan_creation(edit(self.blank(ref)))
-            after = edit(replace(before, ended_at=0))
+            after = edit(replace(before, ended_at=0, is_retired=False))
             ended_on = tuple(end for end in after.ended_on if end[0] not in after.hosts)
-            return plan_change(before, replace(after, ended_on=ended_on), revision)
+            ids = after.ended_containers if ended_on else ()
+            return plan_change(before, replace(after, ended_on=ended_on, ended_containers=ids), revision)
 
         return await carry_out(self.store, make, f"application {ref!r}")
 
     async def create(self, name: str, *, default_hosts: Iterable[str] = ()) -> Application:
         """Create an application without services. Raises Taken, Invalid."""
         hosts = tuple(sorted({*default_hosts}))
+        if (stored := await self.named(name)) and stored.has_only_volumes:
+            return await self.change(name, lambda before: replace(before, default_hosts=hosts))
 
         async def make(failed: Failed) -> Plan[Application]:
             await self._refuse_taken(name, failed)
@@ -308,30 +321,37 @@ class Applications(NamedObjects[Application]):
     async def end(self, ref: str, hosts: Collection[str] = ()) -> Application:
         """Let some hosts, or all, remove its present containers and networks. Raises NotFound, InUse.
 
-        The placement is removed, unless it has only other hosts. The record of the end stays until
-        `finish_end` finds that the hosts have done their part.
+        The placement is removed, unless it has only other hosts. The records of the volumes stay.
         """
 
         async def make(failed: Failed) -> Plan[Application]:
-            now = math.ceil(time.time())  # The records of containers have whole seconds.
-            if not is_stored(await self.get_any(ref)):
-                return plan_creation(with_end(self.blank(ref), hosts, now))
+            now = math.ceil(time.time())
+            application, records = await self.get_any(ref), (await read_containers(self.store)).records
+            ids = [
+                r.id for r in records if r.application == application.name and (r.host in hosts or not hosts)
+            ]
+            if not is_stored(application):
+                return plan_creation(with_end(self.blank(ref), hosts, ids, now))
             before, revision = await self.find(ref)
-            return plan_change(before, with_end(before, hosts, now), revision)
+            return plan_change(before, with_end(before, hosts, ids, now), revision)
 
         return await carry_out(self.store, make, f"application {ref!r}")
 
     async def finish_end(self, ref: str) -> Sequence[str]:
-        """Delete the record of an end, unless hosts still have parts that it concerns. Return those hosts."""
+        """Forget an end, unless hosts still have parts that it concerns. Return those hosts.
+
+        An application that has neither a placement nor volumes then is deleted.
+        """
         hosts: Sequence[str] = ()
 
         async def make(failed: Failed) -> Plan[Application]:
             nonlocal hosts
             before, revision = await self.find(ref)
             hosts = await ending_hosts(self.store, before) if before.has_end else ()
-            if before.is_ended and not hosts:
+            if before.is_ended and not (hosts or before.volumes):
                 return plan_deletion(before, revision)
-            return plan_change(before, before if hosts else replace(before, ended_on=()), revision)
+            after = replace(before, ended_at=0, ended_on=(), ended_containers=(), is_retired=before.is_ended)
+            return plan_change(before, before if hosts else after, revision)
 
         with suppress(NotFound):
             await carry_out(self.store, make, f"application {ref!r}")

@@ -1,7 +1,7 @@
 """All applications: those with a placement, and the Compose projects that only their hosts report.
 
 An application of the second kind is not stored, so it ends with its last container and adopted network. Its
-id is its name.
+id is its name. An ended one that has only the records of its volumes is left out.
 """
 
 from typing import NamedTuple
@@ -51,5 +51,7 @@ async def read_deployed(store: Reader, project: str | None) -> Deployed:
         for key in hosts
         if key.project != UNWATCHED and project in (None, key.project) and all(map(checks.is_name, key))
     }
-    applications |= {ProjectName(one.project, one.name): one for one in stored}
+    for one in stored:
+        if (key := ProjectName(one.project, one.name)) in applications or not one.has_only_volumes:
+            applications[key] = one
     return Deployed(dict(sorted(applications.items())), services, hosts, containers)

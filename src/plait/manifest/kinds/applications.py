@@ -22,6 +22,10 @@ class ApplicationObject(NamedObject):
         (), "Hosts on which 'plait docker move' places a new service.", table.name
     )
 
+    @classmethod
+    def _records(cls, entities: Entities) -> Iterator[tuple[str, Any]]:
+        return (("", one) for one in entities.own(Application) if not one.has_only_volumes)
+
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(self, default_hosts=tuple(sorted(set(self.default_hosts))))
 

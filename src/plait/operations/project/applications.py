@@ -21,7 +21,6 @@ from plait.intent.errors import Ambiguous, NotFound
 from plait.model.applications import Application, Mode
 from plait.model.compose_projects import is_ending_on
 from plait.model.messages import Message
-from plait.model.volumes import with_holders
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection
 from plait.operations.operation import Context, Operations, UsageError, names_of
@@ -35,7 +34,6 @@ _SERVICES = Columns(
     wide=("data_on",),
 )
 _END_CHECKS, _END_PAUSE_S = 45, 1.0
-"""An end covers the rest of its second, so the first pause keeps a script's next deployment out of it."""
 _REMOVE_BY_HAND = "run 'docker compose down' there, and 'plait docker adopt --delete' for adopted networks"
 
 
@@ -147,10 +145,12 @@ async def end(
 ) -> Result[EndedApplicationRow]:
     """End an application on all hosts: remove its containers, its networks and its placement.
 
-    No volume, image or file is deleted. A network stays while another project's container runs in it. A host
-    whose agent is down removes its part when it returns, unless you have deployed there again.
+    No volume, image or file is deleted, and the cluster remembers which hosts have the current data. A
+    network stays while another project's container runs in it. A host whose agent is down removes its part
+    when it returns, unless you have deployed there again.
 
-    Compose projects of one name that share no network may be unrelated, so they need --host or --all-hosts.
+    Compose projects of one name may be unrelated. Unless they are known to share a network, they need --host
+    or --all-hosts.
     """
     if hosts and all_hosts:
         raise UsageError("--host and --all-hosts exclude each other", "give only one")
@@ -159,7 +159,7 @@ async def end(
     _check_hosts(before, parts, hosts)
     if len(parts.groups) > 1 and not (hosts or all_hosts):
         groups = " and on ".join(", ".join(group) for group in parts.groups)
-        problem = f"the projects {before.name!r} on {groups} share no network, and may be unrelated"
+        problem = f"the projects {before.name!r} on {groups} share no network now, and may be unrelated"
         remedy = "choose with --host HOST, or add --all-hosts"
         if not dry_run:
             raise Ambiguous(problem, remedy)
@@ -170,8 +170,11 @@ async def end(
         for host, records in parts.by_host.items()
         if host in hosts or not hosts
     ]
-    if with_end(before, hosts, now=1).is_ended:
-        _warn_of_old_copies(context, before)
+    if (ended := with_end(before, hosts, (), now=1)).is_ended and ended.volumes:
+        context.remark(
+            f"the records of its volumes on {', '.join(sorted(ended.hosts_with_data))} stay: "
+            f"'plait application delete {before.name}{before.project_option}' forgets them"
+        )
     after = before
     if not dry_run:
         after = await context.intent.applications.end(application, hosts)
@@ -188,15 +191,6 @@ def _check_hosts(application: Application, parts: ApplicationParts, hosts: Seque
         raise NotFound(f"host {host[:64]!r} has no part of application {application.name!r}", remedy)
 
 
-def _warn_of_old_copies(context: Context, application: Application) -> None:
-    for volume in with_holders(application).volumes:
-        if volume.current and (old := ", ".join(h.host for h in volume.holders if h.is_outdated)):
-            current = ", ".join(holder.host for holder in volume.current)
-            context.warn(
-                f"{volume.name!r} is current on {current}, and nothing guards its old copy on {old} now"
-            )
-
-
 async def _await_end(context: Context, ended: Application, hosts: Sequence[str], seen: Containers) -> None:
     """Wait for those of the `hosts` whose agents can remove their parts now, and warn of the others."""
 
@@ -207,10 +201,7 @@ async def _await_end(context: Context, ended: Application, hosts: Sequence[str],
     awaited = set()
     for host in hosts:
         state = seen.hosts.get(host)
-        if not is_ending_on(ended, host, seen.records):
-            problem = f"host {host} removes nothing, because its containers seem to be newer than the end"
-            context.warn(Message(problem, "compare its clock with this one, and run this again"))
-        elif state and (state.agentless or host in seen.unlisted_hosts):
+        if state and (state.agentless or host in seen.unlisted_hosts):
             warn_of_rest(host)
         elif state and state.alive and state.health:
             awaited.add(host)
@@ -223,12 +214,19 @@ async def _await_end(context: Context, ended: Application, hosts: Sequence[str],
             break
     for host in sorted(awaited):
         warn_of_rest(host)
+    records = (await read_containers(context.store)).records
+    for host in (host for host in hosts if not is_ending_on(ended, host, records)):
+        problem = f"host {host} keeps its part, because it has reported a new container of {ended.name!r}"
+        context.warn(Message(problem, "run this again to end that one, too"))
 
 
 @application.operation("delete", "plait application delete shop")
 @APPLICATIONS.arguments
 async def delete(context: Context, refs: Sequence[str]) -> Result[list[ApplicationRow]]:
-    """Delete placements. The containers run on, and may start on any host, also without their data."""
+    """Delete placements, and the records of their volumes, also those that an end has kept.
+
+    The containers run on, and may start on any host, also without their data.
+    """
     applications = context.intent.applications
     named = {one.id: one for one in [await applications.get_any(ref) for ref in refs]}
     rows = await APPLICATIONS.rows(context.intent, list(named.values()))
