@@ -123,6 +123,7 @@ USE = (
     Step("chain set", "chn", {"ports": ["53/udp"]}, '["53/udp"]'),
     Step("mirror set", "tap", {"ports": [], "networks": ["net"]}, '"ports":[]'),
     Step("http set", "www.example.com", {"port": 80}, '"port":80'),
+    Step("http release", "www.example.com", {}, '"containers":[]'),
     Step("backend set", "svc db-1", {"weight": 3}, '"weight":3'),
     Step("backend drain", "svc db-1", {}, "db-1"),
     Step("backend undrain", "svc db-1", {}, "db-1"),

@@ -20,4 +20,6 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Run `plait application end` only while all hosts have one version": (),
     "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),
     "Run `plait application delete NAME` after an end": (),
+    "Remove the old container if you hand a site to another service by `docker stop`": (),
+    "Give `plait.http.allow=all` to each public path below a restricted site": (),
 }

@@ -291,7 +291,7 @@ async def _still_published(store: Store, retired: Sequence[Service]) -> list[Pro
 async def _without_containers(store: Store, states: Sequence[ServiceState], older: set[str]) -> set[str]:
     """Return the ids of the services of labels that lack no backend, because their containers were removed.
 
-    A site's service is among them while its containers are stopped, too, because it has no route then.
+    A site's service is among them while its containers are stopped, too, because its route reports that.
     `older`: the hosts of an earlier version, whose reports are left from before a rollback.
     """
     empty = [state.service for state in states if state.service.declared and not state.backends]

@@ -100,6 +100,8 @@ OPENINGS = HookPath("host:openings")
 """Ports that the host's firewall must allow, for `plait cluster firewall`."""
 GRANTS = HookPath("grants:RULES")
 """Its objects that a confined host may write."""
+LABEL_USES = HookPath("holding:settle")
+"""The end of its objects of labels after their last container (`intent/label_objects.py`)."""
 REMOVAL = HookPath("host:remove")
 """The removal of its parts from a host that leaves. Raises MachineError, NamespaceUnusable, OSError."""
 
@@ -172,7 +174,7 @@ FEATURES = (
     ),
     Feature(
         "https",
-        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, GRANTS, REMOVAL),
+        (RECORDS, PARTS, API, MANIFEST, DIAGNOSIS, STATUS, GRANTS, LABEL_USES, REMOVAL),
         (
             Command("http", "Host names at which services are served by HTTPS.", _ACCESS, before="floating"),
             Command(

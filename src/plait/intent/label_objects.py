@@ -11,15 +11,17 @@ Rule 3: an object stays if an operator has changed it, refers to it, or has desc
 service is retired, and so no problem.
 Rule 4: an ended service leaves only its addresses (`commit/kept_addresses.py`).
 Rule 5: only a project with an object that may end pays for reading all hosts' reports.
+Rule 6: the features' objects of labels end first, because they use services.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from msgspec.structs import replace
 
+from plait.features import LABEL_USES, Hook
 from plait.intent import domain_groups
 from plait.intent.commit import kept_addresses
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, remove_all
@@ -40,6 +42,9 @@ from plait.store import keys, screened
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Put, Store, StoreError
 from plait.store.kinds import key_of, records_of
 from plait.store.reads import Items, below, portions, read_all, read_object, readable
+
+_USES: Hook[Callable[[Intent], Awaitable[bool]]] = Hook(LABEL_USES)
+"""Each ends a feature's objects in a project, and returns whether there were any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +165,7 @@ class _Ending:
     """One pass over a project. It reads the reports again whenever one of them has changed."""
 
     def __init__(self, intent: Intent, host: str, released: Collection[LabelNeed]) -> None:
-        self._store, self._project = intent.store, intent.project
+        self._intent, self._store, self._project = intent, intent.store, intent.project
         self._host, self._released = host, released
 
     async def run(self) -> None:
@@ -176,7 +181,9 @@ class _Ending:
             key.rpartition("/")[2]: claim.value.decode(errors="replace")
             for key, claim in of_groups.items.items()
         }
-        if await self._are_in_use(labelled, groups):
+        may_have_uses = any(need.use for need in self._released) if self._released else bool(self._services)
+        ended = [await settle(self._intent) for settle in _USES if may_have_uses]
+        if not any(ended) and await self._are_in_use(labelled, groups):
             return
         await self._read_census()
         for id in labelled:

@@ -51,6 +51,28 @@ def test_a_label_gives_a_container_a_certificate_at_every_proxy(lab, stage: Stag
     assert not any(b"PRIVATE KEY" in each.value for each in stored)
 
 
+def test_a_stopped_site_keeps_its_name_and_restricts_its_paths(lab, stage: Stage) -> None:
+    name, web = stage.name(), stage.network()
+
+    def statuses() -> list[int]:
+        return [stage.browser.request(name, stage.h1, path).status for path in ("/", "/api/x", "/open/x")]
+
+    stage.run(web, "site", f"plait.http={name}", "plait.http.allow=192.0.2.1")
+    stage.run(web, "api", f"plait.http={name}/api")
+    stage.run(web, "open", f"plait.http={name}/open", "plait.http.allow=all")
+    # The server has only the page /.
+    wait_until(lambda: statuses() == [403, 403, 404], "the paths are restricted", timeout_s=40, every_s=0.2)
+    stage.engines["h2"].docker("kill", "site")
+    wait_until(
+        lambda: "site-stopped" in plait(lab.host("h1"), "http", "list"), "the site is stopped", every_s=0.2
+    )
+    stage.run(stage.network(), "copy", f"plait.http={name}")
+    stage.wait_for_problem("'copy'", f"plait http release {name}")
+    assert statuses() == [403, 403, 404]
+    plait(lab.host("h1"), "http", "release", name)
+    assert stage.browser.soon(name, stage.h1) == PAGE.decode()
+
+
 @pytest.mark.slow
 def test_projects_with_equal_addresses_get_their_own_requests_and_reach_nothing_else(
     lab, stage: Stage

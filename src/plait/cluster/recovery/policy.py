@@ -30,7 +30,7 @@ HOST, CONFINEMENT, SETTINGS = "host ", "the confinement of ", "the settings of "
 
 _NOT_CHOSEN = frozenset(
     {"id", "schema", "vni", "sequence", "slots", "barrier", "awaited", "chains", "lookups"}
-    | {"labelled", "other_ports", "data_copies", "volumes", "of_engine"}
+    | {"labelled", "other_ports", "data_copies", "volumes", "of_engine", "held", "workloads"}
 )
 """Fields that Plait allocates or maintains."""
 _OF_ENGINES = frozenset({"namespace", "workload", "is_auxiliary", "declared", "is_declared", "orchestration"})

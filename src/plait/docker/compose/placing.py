@@ -44,6 +44,13 @@ class Placement:
         is_default = self.host in stored.default_hosts and self.choice is not Choice.EXACTLY
         here = self._all if chosen is None else chosen & self._all
         placed = known.with_host(self.host, here | orphans, is_default=is_default or chosen is None)
+        # A site waits for a service whose grant names it, unless that service has left the files.
+        ended = [
+            service for service in placed.services if not service.hosts and service.name not in self._all
+        ]
+        placed = placed.with_services(
+            (*placed.services, *(replace(service, grant=None) for service in ended))
+        )
         return self.volumes.apply(placed)
 
     @property

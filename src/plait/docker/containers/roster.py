@@ -138,7 +138,7 @@ class Roster:
         for id in entry.addresses:
             network = None if id in entry.projects else self._records.find(Network, keys.network(id))
             if project := network.project if network else entry.projects.get(id):
-                yield from needs_in(entry.member.settings, project, id)
+                yield from needs_in(entry.member.settings, project, id, entry.workload)
 
     def _services_of(self, entry: RosterEntry | None) -> dict[str, Service]:
         """Return the services that a container's labels mean, by id: see `serving.find_service`."""

@@ -2,7 +2,8 @@
 
 model.py       the stored route; syntax.py: its texts; records.py: its keys; faults.py: its faults
 intent.py      creating, changing and deleting routes
-label.py       the label `plait.http` of containers
+label.py       the label `plait.http` of containers; holding.py: a site lasts until they are removed
+nesting.py     the restrictions that paths inherit
 fields.py      the fields that operations.py (commands, REST) and manifest.py share
 diagnose.py    routes in events; states.py: routes in `plait status`; why.py: in `plait why`
 paths.py       the connections that routes declare, for `why`, `who`, `expect` and `suggest`

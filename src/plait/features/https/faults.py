@@ -113,6 +113,20 @@ OPTIONS_DIFFER = FaultKind(
     "give all its containers the same labels, and see 'plait http show {site}'",
     is_warning=True,
 )
+STOPPED = FaultKind(
+    "site-stopped",
+    "none of its containers runs, and it keeps its name and its restrictions",
+    "start one, or free the name with '{command}'",
+    is_warning=True,
+    is_notice=True,
+)
+RESTRICTION_KEPT = FaultKind(
+    "site-restriction-kept",
+    "it is restricted by the labels of a container that does not run",
+    "to lift that, remove that container, or run '{command}'",
+    is_warning=True,
+    is_notice=True,
+)
 PATH_OPEN = FaultKind(
     "site-path-open",
     "it is open to everybody, although {enclosing} is restricted",

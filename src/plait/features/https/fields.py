@@ -138,7 +138,7 @@ async def route_rows(intent: Intent, routes: Sequence[HttpRoute]) -> list[HttpRo
             "expires": utc_text(min(filter(None, expiries), default=None)),
         }
 
-    return list(map(row, routes))
+    return list(map(row, await intent.http_routes.as_served(routes)))
 
 
 def _backend_port(route: HttpRoute, service: Service) -> int | None:

@@ -2,16 +2,27 @@
 
 Rule 1: a host name is claimed in the commit that creates its route, so only one project can have it.
 All paths of a host name belong to one project, because they share cookies.
-Rule 2: labels never change a route's service, and nothing else changes a route while containers declare it.
+Rule 2: labels change a route's service only while none of its containers runs, and only for their successor.
+Nothing else changes a route while containers declare it.
+Rule 3: routes get `held` and `is_nested` only once all hosts follow these fields.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import asdict, replace
 
-from plait.features.https.model import ABILITY, OPTIONS_ABILITY, PLAIN, HttpRoute, RouteOptions, port_of
+from plait.features.https import nesting
+from plait.features.https.model import (
+    ABILITY,
+    OPTIONS_ABILITY,
+    PLAIN,
+    HttpRoute,
+    RouteOptions,
+    deployed_at,
+    port_of,
+)
 from plait.features.https.records import ROUTE, hostname_claim
 from plait.features.https.syntax import route_name
 from plait.intent.commit.transactions import (
@@ -24,18 +35,31 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import Full, InUse, Stale, Taken, counted
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import refuse_older_agents
+from plait.intent.lookup.known_hosts import older_agents, refuse_older_agents
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
+from plait.model.applications import project_option
 from plait.model.codec import decode
-from plait.model.entities import Port
+from plait.model.entities import SAFE_DEFAULTS, Port
+from plait.model.reachability import not_lost
 from plait.model.services import Service
-from plait.store import keys
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision
-from plait.store.reads import read_item
+from plait.store import keys, screened
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Store
+from plait.store.reads import read_item, read_objects
 
 MAX_ROUTES = 64
 """The routes of one service, which are deleted in one commit with it."""
+
+
+async def lost_hosts(store: Store, hosts: Iterable[str]) -> set[str]:
+    """Return those of some hosts that serve nothing."""
+    living = not_lost(await screened.live_hosts(store))
+    held = (await store.snapshot(keys.HELD)).items  # Such a host serves, but does not report.
+    return {host for host in hosts if host not in living and keys.held(host) not in held}
+
+
+def release_command(route: HttpRoute) -> str:
+    return f"plait http release {route.name}{project_option(route.project)}"
 
 
 class HttpRoutes(NamedObjects[HttpRoute]):
@@ -55,6 +79,17 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     async def list(self) -> list[HttpRoute]:
         """Return all of the project, by name."""
         return await listing.things(self.store, HttpRoute, ROUTE.prefix, self.project)
+
+    async def is_upgraded(self) -> bool:
+        """Whether rule 3 is met."""
+        return not await older_agents(self.store, SAFE_DEFAULTS, project=self.project)
+
+    async def as_served(self, routes: Sequence[HttpRoute]) -> Sequence[HttpRoute]:
+        """Return routes with the restrictions that they inherit."""
+        if all(route.name == route.host for route in routes):
+            return routes
+        by_name = {route.name: route for route in await self.list()}
+        return [nesting.as_served(route, by_name) for route in routes]
 
     async def create(self, name: str, *, service: str, port: int | None = None, **options: Any) -> HttpRoute:
         """Create a route with the fields of `RouteOptions`, or take over the same one from labels.
@@ -87,8 +122,11 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
         await carry_out(self.store, make, f"host name {route.name!r}")
 
-    async def withdraw(self, container: str, kept: Collection[str]) -> None:
-        """Remove a container (its port's id) from its routes, except those to the services `kept`."""
+    async def withdraw(self, container: str, kept: Collection[str]) -> bool:
+        """Remove a container (its port's id) from its routes, except those to the services `kept`.
+
+        Return whether it had any.
+        """
 
         async def make(failed: Failed) -> Plan[bool]:
             for use in (await uses_of(self.store, container)).found:
@@ -96,8 +134,34 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                     return Plan(True, [KeyAt(use.key, use.revision)], use.release())
             return Plan(False)
 
+        had_routes = False
         while await carry_out(self.store, make, f"routes of port {container}"):
-            pass
+            had_routes = True
+        return had_routes
+
+    async def release(self, ref: str) -> HttpRoute:
+        """Take a route from the containers that are stopped, or on lost hosts. Raises NotFound, InUse.
+
+        A route of labels ends unless it has other containers.
+        """
+
+        async def make(failed: Failed) -> Plan[HttpRoute]:
+            route, revision = await self.find(ref)
+            port_keys = (keys.port(names.network_of_port(id) or "", id) for id in route.containers)
+            ports = await read_objects(self.store, Port, port_keys)
+            lost = await lost_hosts(self.store, {port.host or "" for port in ports})
+            running = {port.id: port for port in ports if port.host not in lost}
+            after = route.with_containers({id: route.asked_ports[id] for id in running})
+            if after.is_stopped:
+                return plan_deletion(route, revision)
+            after, labelled = replace(after, held=(), workloads=()), dict(after.labelled)
+            for id, port in running.items() if route.held else ():
+                after = after.held_by(deployed_at(port.workload, port.host), labelled.get(id, PLAIN))
+            if running and len(running) == len(ports) and {*after.held} >= {*route.held}:
+                _refuse_declared(route)
+            return plan_change(route, after, revision)
+
+        return await carry_out(self.store, make, f"host name {ref!r}")
 
     async def set(
         self,
@@ -119,6 +183,8 @@ class HttpRoutes(NamedObjects[HttpRoute]):
             port_of(target, after.port)
             if after != before:
                 _refuse_declared(before)
+                _refuse_stopped(before)
+                after = after.nested_since(before) if await self.is_upgraded() else after
             conditions = () if after.service == before.service else await self._capacity(target, at)
             return plan_change(before, after, revision, *conditions, *await self._check_names(after))
 
@@ -139,19 +205,23 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     ) -> HttpRoute:
         await refuse_older_agents(self.store, ABILITY, "keep HTTP routes", project=self.project)
 
-        def with_options(route: HttpRoute) -> HttpRoute:
-            return (
-                replace(route, own_options=options)
-                if container is None
-                else route.with_label(container, options)
-            )
+        is_upgraded = await self.is_upgraded()
+
+        def with_options(route: HttpRoute, before: HttpRoute | None, workload: str) -> HttpRoute:
+            if container is None:
+                route = replace(route, own_options=options)
+            else:
+                route = route.with_label(container, options)
+                route = route.held_by(workload, options) if is_upgraded else route
+            return route.nested_since(before) if is_upgraded else route
 
         async def make(failed: Failed) -> Plan[HttpRoute]:
             target, at = await self._resolve(Service, service)
-            number, conditions = port_of(target, port), list[Compare]()
+            number, conditions, workload = port_of(target, port), list[Compare](), ""
             if container is not None:
                 own, revision = await self._resolve(Port, container)
                 conditions.append(KeyAt(keys.port(own.network, own.id), revision))
+                workload = deployed_at(own.workload, own.host)
             if (found := await self._owner(name)) is None:
                 route = HttpRoute(
                     id=names.new_id(),
@@ -162,10 +232,14 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                     containers=() if container is None else (container,),
                     is_declared=container is not None,
                 )
-                conditions += await self._check_names(route := with_options(route))
+                conditions += await self._check_names(route := with_options(route, None, workload))
                 return plan_creation(route, *conditions, *await self._capacity(target, at))
-            route, revision = found
-            is_of_labels = container is not None and route.is_declared
+            before, revision = found
+            route, is_of_labels = before, container is not None and before.is_declared
+            is_other_service = route.project == self.project and route.service != target.id
+            if is_of_labels and is_other_service and _may_succeed(route, workload, options):
+                route = replace(route, service=target.id)
+                conditions += await self._capacity(target, at)
             is_same = route.service == target.id and (is_of_labels or port_of(target, route.port) == number)
             if not is_same or route.name != name or (container is None and not route.is_declared):
                 raise await self._taken(name, route)
@@ -175,8 +249,8 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                 after = route.with_containers(
                     route.asked_ports | {container: number if is_of_labels else route.port}
                 )
-            conditions += await self._check_names(after := with_options(after))
-            return plan_change(route, after, revision, *conditions)
+            conditions += await self._check_names(after := with_options(after, before, workload))
+            return plan_change(before, after, revision, *conditions)
 
         return await carry_out(self.store, make, f"host name {name!r}")
 
@@ -214,12 +288,13 @@ class HttpRoutes(NamedObjects[HttpRoute]):
             )
         service = (await self._resolve(Service, route.service))[0]
         port = "" if route.port is None else f"port {route.port} of "
-        return Taken(
-            f"host name {route.name!r} is routed to {port}service {service.name!r} already",
-            "remove the containers whose labels declare it first"
-            if route.containers
-            else f"change that by 'plait http set {route.name}', or delete it",
-        )
+        remedy = f"change that by 'plait http set {route.name}', or delete it"
+        if route.containers or route.is_declared:
+            remedy = (
+                "remove the containers whose labels declare it first; if they are stopped or their host is "
+                f"dead, run '{release_command(route)}'"
+            )
+        return Taken(f"host name {route.name!r} is routed to {port}service {service.name!r} already", remedy)
 
     async def _capacity(self, service: Service, revision: Revision) -> Sequence[Compare]:
         """Return compares that hold while a service exists, and can take one more route. Raises Full."""
@@ -230,6 +305,19 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                 "use a second service",
             )
         return KeyAt(keys.service(service.id), revision), uses.unchanged
+
+
+def _may_succeed(route: HttpRoute, workload: str, options: RouteOptions) -> bool:
+    """Whether a container of another service gets a route. One without workloads only restricts its paths."""
+    return route.is_stopped and (route.is_of(workload) or (not route.workloads and options.is_restricted))
+
+
+def _refuse_stopped(route: HttpRoute) -> None:
+    if route.is_stopped:
+        raise InUse(
+            f"the labels of stopped containers declare host name {route.name!r}",
+            f"change these labels, or run '{release_command(route)}'",
+        )
 
 
 def _refuse_declared(route: HttpRoute) -> None:

@@ -12,12 +12,20 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from plait.features.https import faults, site_network, syntax
-from plait.features.https.model import HTTP_PORT, BackendProtocol, RouteOptions, port_of
+from plait.features.https import faults, holding, site_network, syntax
+from plait.features.https.model import (
+    HTTP_PORT,
+    RESTRICTED,
+    BackendProtocol,
+    HttpRoute,
+    RouteOptions,
+    port_of,
+)
 from plait.fields.table import TRUTHS
-from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join
+from plait.frontends.engines.labels import ContainerSettings, FeatureLabel, Join, ServiceUse
 from plait.frontends.engines.serving import shortened
-from plait.intent import Intent, IntentError
+from plait.intent import Intent, IntentError, NotFound
+from plait.intent.label_objects import end_unused
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Port
@@ -122,19 +130,36 @@ class _HttpLabel(FeatureLabel):
                 found.append(_own_service(name, number, settings))
         return found
 
+    def uses(self, text: str, settings: ContainerSettings) -> Iterator[ServiceUse]:
+        """A container with a wrong option holds its sites, so that a typo opens no path."""
+        try:
+            options: RouteOptions | None = parse_options(dict(settings.options))
+        except Invalid:
+            options = None
+        with suppress(Invalid):
+            for name in parse(text):
+                digest = RESTRICTED if options is None else options.digest
+                yield ServiceUse(settings.service or _service_name(name), name, digest)
+                options = options and replace(options, redirects=())
+
     async def apply(
         self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join
     ) -> None:
         refusals, options = [], parse_options(dict(settings.options))
         for name, number in parse(text).items():
             try:
+                if "/" in name and not options.names_clients:
+                    await holding.refuse_early_path(intent, name)
                 port, move = await site_network.choose(intent, name, ports)
                 service, number = await _join(name, number, settings, port, join)
                 if move is not None:
                     await site_network.carry_out(intent, move, service)
-                await intent.http_routes.declare(
+                before = await _stopped_route(intent, name)
+                route = await intent.http_routes.declare(
                     name, service=service.id, port=number, container=port.id, options=options
                 )
+                if before is not None and (before.service != route.service or route.held[1:]):
+                    await end_unused(intent)
             except (IntentError, Invalid) as error:
                 refusals.append(str(error))
             options = replace(options, redirects=())  # They lead to the first name.
@@ -142,16 +167,29 @@ class _HttpLabel(FeatureLabel):
             raise Invalid("; ".join(refusals))
 
     async def withdraw(self, intent: Intent, port: Port, kept: Collection[str]) -> None:
-        await intent.http_routes.withdraw(port.id, kept)
+        if await intent.http_routes.withdraw(port.id, kept):
+            await holding.settle(intent)
 
 
-def _own_service(name: str, number: int | None, settings: ContainerSettings) -> ContainerSettings:
+async def _stopped_route(intent: Intent, name: str) -> HttpRoute | None:
+    """Return a site without running containers. Its former options and service may only await a successor."""
+    with suppress(NotFound):
+        if (route := await intent.http_routes.get(name)).is_stopped:
+            return route
+    return None
+
+
+def _service_name(name: str) -> str:
+    """With its dots, the name of a site's own service would hide the public one in its network's DNS."""
     host, path = syntax.split_name(name)
     if not re.fullmatch(r"[a-z0-9/]*", path):
         path = f"//{hashlib.blake2b(path.encode(), digest_size=8).hexdigest()}"
+    return shortened(host.replace(".", "_") + path.replace("/", "__"))
+
+
+def _own_service(name: str, number: int | None, settings: ContainerSettings) -> ContainerSettings:
     return ContainerSettings(
-        # With its dots, the service's name would hide the public one in its network's DNS.
-        service=shortened(host.replace(".", "_") + path.replace("/", "__")),
+        service=_service_name(name),
         ports=(ServicePort(Protocol.TCP, HTTP_PORT, number or container_port(name, settings.exposed)),),
         health=settings.health,
         is_auxiliary=True,

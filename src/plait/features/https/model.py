@@ -1,5 +1,6 @@
 """HTTP routes, their options, and the names by which the proxies are known in the store."""
 
+import hashlib
 from collections import Counter
 from collections.abc import Container, Mapping
 from enum import StrEnum
@@ -27,6 +28,10 @@ PROXY_PROJECT, PROXY_NETWORK = host_uplink.PROJECT, "proxy"
 """The network in which each proxy has its public port. Its ports are the only list of the proxies."""
 HTTP_PORT, HTTPS_PORT = 80, 443
 MAX_CLIENTS, MAX_USERS, MAX_REDIRECTS = 64, 16, 4
+MAX_WORKLOADS = 16
+"""The entries of `HttpRoute.workloads`. Further containers hold a route by its service alone."""
+RESTRICTED = "restricted"
+"""The beginning of the digest of restricted options."""
 
 
 class BackendProtocol(StrEnum):
@@ -76,6 +81,17 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         return self.limits_clients or bool(self.users)
 
     @property
+    def names_clients(self) -> bool:
+        """Whether they say who is admitted, if only by `allow=all`."""
+        return bool(self.allow or self.users)
+
+    @property
+    def digest(self) -> str:
+        """The text by which hosts report a container's options, without its users' hashes."""
+        digest = hashlib.blake2b(msgspec.json.encode(self), digest_size=8).hexdigest()
+        return f"{RESTRICTED} {digest}" if self.is_restricted else digest
+
+    @property
     def picks_backend(self) -> bool:
         """Whether Caddy picks the backend. The switch sees neither cookies nor the calls in a connection."""
         return self.sticky or self.backend is BackendProtocol.GRPC
@@ -84,14 +100,23 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 PLAIN = RouteOptions()
 
 
+def deployed_at(workload: str | None, host: str | None) -> str:
+    """Return an entry for `HttpRoute.workloads`."""
+    return f"{workload or ''}@{host or ''}"
+
+
 class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     """Requests for `name`, which is HOST or HOST/PATH, are sent to a service; `port` None: see `port_of`.
 
     `containers`: the ids of the ports whose labels declare the route. `is_declared`: labels have created it,
-    and it is deleted with the last of these ports. `other_ports`: the containers of such a route that ask for
+    and it ends after its last container. `other_ports`: the containers of such a route that ask for
     another port of the service, as a new release does beside the old one.
 
     `own_options`: from a command or a file. `labelled`: the containers that ask for some, the newest last.
+
+    `held`: the options of all its containers, running or not, the newest last. `workloads`: these containers'
+    workloads, as WORKLOAD@HOST. Both follow the hosts' reports (`holding.py`). A route without `held` ends
+    with its last port. `is_nested`: see `nesting.py`.
     """
 
     kind: ClassVar[str] = "http route"
@@ -106,6 +131,9 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
     other_ports: tuple[tuple[str, int], ...] = ()
     own_options: RouteOptions = PLAIN
     labelled: tuple[tuple[str, RouteOptions], ...] = ()
+    held: tuple[RouteOptions, ...] = ()
+    workloads: tuple[str, ...] = ()
+    is_nested: bool = False
 
     def __post_init__(self) -> None:
         for each in (self.id, self.service, self.project, *self.containers):
@@ -136,17 +164,47 @@ class HttpRoute(ProjectObject, frozen=True, kw_only=True, gc=False):
         return [options for options in dict.fromkeys(asked) if options != PLAIN]
 
     @property
+    def running_options(self) -> set[RouteOptions]:
+        """The options of the containers that run."""
+        labelled = dict(self.labelled)
+        return {labelled.get(id, PLAIN) for id in self.containers}
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether labels have created it, and none of its containers runs."""
+        return self.is_declared and not self.containers
+
+    @property
     def options(self) -> RouteOptions:
-        """The options in force. A route stays restricted while one container asks for that."""
-        return max((*self.asked_options, PLAIN), key=lambda options: options.is_restricted)
+        """The options in force. A route is restricted while a container, running or not, asks for it."""
+        held = (options for options in reversed(self.held) if options.is_restricted or self.is_stopped)
+        return max((*self.asked_options, *held, PLAIN), key=lambda options: options.is_restricted)
 
     @property
     def claimed_redirects(self) -> set[str]:
-        return {host for options in self.asked_options for host in options.redirects}
+        return {host for options in (*self.asked_options, *self.held) for host in options.redirects}
 
     def with_label(self, container: str, options: RouteOptions) -> "HttpRoute":
         labelled = dict(self.labelled) | {container: options}
         return replace(self, labelled=tuple(item for item in labelled.items() if item[1] != PLAIN))
+
+    def held_by(self, workload: str, options: RouteOptions) -> "HttpRoute":
+        """Return the route that a container holds, too. `workload`: see `deployed_at`."""
+        held = self.held if options in self.held else (*self.held, options)
+        workloads = {*self.workloads, workload} if len(self.workloads) < MAX_WORKLOADS else self.workloads
+        return replace(self, held=held, workloads=tuple(sorted(workloads)))
+
+    def is_of(self, workload: str) -> bool:
+        """Whether it belongs to a workload: to a Compose service on all hosts, or to a name on its host."""
+        name = workload.rpartition("@")[0]
+        if "/" in name:
+            return any(own.rpartition("@")[0] == name for own in self.workloads)
+        return bool(name) and workload in self.workloads
+
+    def nested_since(self, before: "HttpRoute | None") -> "HttpRoute":
+        """Return the route with `is_nested` if it is new, or has another name or other options."""
+        is_changed = before is None or (before.name, before.options) != (self.name, self.options)
+        return replace(self, is_nested=self.is_nested or is_changed)
 
     @property
     def asked_ports(self) -> dict[str, int | None]:

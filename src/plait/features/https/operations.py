@@ -59,6 +59,16 @@ async def set_(context: Context, route: str, settings: Settings) -> Result[HttpR
     return await ROUTES.named(context, await context.intent.http_routes.set(route, **settings))
 
 
+@http.operation("release", "plait http release shop.example.com")
+@ROUTES.argument
+async def release(context: Context, route: str) -> Result[HttpRouteRow]:
+    """Take a host name and its restrictions from the containers that are stopped, or on dead hosts.
+
+    The name is free unless other containers run with it. A container asks for it again at its next start.
+    """
+    return await ROUTES.named(context, await context.intent.http_routes.release(route))
+
+
 ROUTES.plain_list("List the project's host names.", LIST, "plait http list")
 ROUTES.plain_show("Show one route.", "plait http show shop.example.com")
 ROUTES.plain_delete("Delete routes, and free their host names.", "plait http delete shop.example.com")
@@ -84,5 +94,10 @@ async def list_(context: Context) -> Result[list[ProxyRow]]:
 proxy = extended(_proxy, commands.setup, commands.configure, commands.remove)
 
 API = ApiExtension(
-    [*collection(P + "/http-routes/{route}", http), Resource("GET", "/proxies", _proxy["list"])], "export"
+    [
+        *collection(P + "/http-routes/{route}", http),
+        Resource("POST", P + "/http-routes/{route}/release", http["release"]),
+        Resource("GET", "/proxies", _proxy["list"]),
+    ],
+    "export",
 )

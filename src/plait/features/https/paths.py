@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
+from plait.features.https import nesting
 from plait.features.https.intent import HttpRoutes
 from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, HttpRoute, port_of, tcp_port
 from plait.features.https.syntax import DEVICES
@@ -32,7 +33,7 @@ def site_of(route: HttpRoute, service: Service) -> Site:
 
 def sites_of(routes: Iterable[HttpRoute], services: Iterable[Service]) -> Iterator[Site]:
     by_id = {service.id: service for service in services}
-    for route in (route for route in routes if route.service in by_id):
+    for route in (route for route in nesting.all_as_served(routes) if route.service in by_id):
         with suppress(Invalid):  # `plait status` reports a route without a port.
             yield site_of(route, by_id[route.service])
 

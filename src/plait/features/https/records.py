@@ -31,9 +31,9 @@ def _needs(route: HttpRoute) -> Iterator[str]:
 
 
 def _release(route: HttpRoute, deleted: str, revision: Revision) -> Sequence[Write]:
-    """A route is deleted with its service, and a declared one also with its last container."""
+    """A route is deleted with its service, and a declared one that nothing holds also with its last port."""
     others = {id: port for id, port in route.asked_ports.items() if id != deleted}
-    if deleted == route.service or (route.is_declared and not others):
+    if deleted == route.service or (route.is_declared and not others and not route.held):
         return gone(records_of(route))
     return updated(route, route.with_containers(others), revision)[1]
 

@@ -36,25 +36,27 @@ async def choose(intent: Intent, name: str, ports: Sequence[Port]) -> tuple[Port
     except NotFound:
         return preferred, None
     present = next((port for port in ports if port.network == service.network), preferred)
-    if route.is_declared and present not in outer:
+    if route.is_declared and present.network == service.network and present not in outer:
         for port in outer:
-            if moved := await _ports_beside(intent, route, service, port):
+            if (moved := await _ports_beside(intent, route, service, port)) is not None:
                 return port, Move(route, moved)
     return present, None
 
 
-async def _ports_beside(intent: Intent, route: HttpRoute, service: Service, own: Port) -> dict[str, str]:
-    """Return `Move.ports` for the network of `own`; none unless each container has a port there."""
+async def _ports_beside(
+    intent: Intent, route: HttpRoute, service: Service, own: Port
+) -> dict[str, str] | None:
+    """Return `Move.ports` for the network of `own`; None unless each container has a port there."""
     former = await read_objects(
         intent.store, Port, (keys.port(service.network, id) for id in route.containers)
     )
     # A confined host may change no other host's backends, and its grants may lack the new service.
     if await read_all(intent.store, {keys.confined(port.host or "") for port in (own, *former)}):
-        return {}
+        return None
     there = await read_below(intent.store, Port, keys.port.prefix(own.network))
     by_container = {(port.host, port.namespace): port.id for port in there if port.namespace}
     moved = {port.id: by_container.get((port.host, port.namespace or ""), "") for port in former}
-    return moved if all(map(moved.get, route.containers)) else {}
+    return moved if all(map(moved.get, route.containers)) else None
 
 
 async def carry_out(intent: Intent, move: Move, service: Service) -> None:

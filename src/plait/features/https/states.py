@@ -1,12 +1,12 @@
 """The problems of HTTP routes that the store shows. Each proxy's agent reports Caddy and its certificates."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from plait.diagnose.extension import ObjectOverview
-from plait.features.https import faults
+from plait.features.https import faults, nesting
+from plait.features.https.intent import lost_hosts, release_command
 from plait.features.https.model import (
     GROUP,
-    PLAIN,
     PROXY_NETWORK,
     PROXY_PROJECT,
     HttpRoute,
@@ -22,7 +22,6 @@ from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Network, Port
 from plait.model.faults import Fault
 from plait.model.policy import Group, Protocol
-from plait.model.reachability import not_lost
 from plait.model.services import Backend, Service
 from plait.store import keys, screened
 from plait.store.api import Store
@@ -48,6 +47,8 @@ async def read_reports(store: Store) -> list[ProxyReport]:
 
 def state_of(route: HttpRoute, reports: Sequence[ProxyReport]) -> str:
     """Return the code of a route's first fault; else "ok", or "unknown" while a proxy has not checked it."""
+    if route.is_stopped:
+        return faults.STOPPED.code
     codes = [report.faults.get(route.name) for report in reports] or [faults.NO_PROXY.code]
     return next(filter(None, codes), "unknown" if None in codes else "ok")
 
@@ -61,10 +62,14 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     records = await read_all(store, {keys.service(each.service) for each in routes})
     services = {each.id: each for each in readable(Service, records)}
     filtered = await _filtered(store, list(services))
-    found = []
+    found, by_name = [], {route.name: route for route in routes}
     for route in sorted(routes, key=lambda each: (each.project, each.name)):
         if (service := services.get(route.service)) is None:
             continue  # It was deleted with the route after that was read.
+        if route.is_stopped:
+            notice = faults.STOPPED(command=release_command(route))
+            found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, "stopped", (notice,)))
+            continue
         try:
             number = port_of(service, route.port)
         except Invalid as error:
@@ -73,24 +78,22 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             problem = await _denial(store, service, number) if service.id in filtered else None
         if not hosts:
             problem = faults.NO_PROXY()
-        problems = (*([problem] if problem else ()), *_option_faults(route, routes))
-        condition = "failing" if problems else "ok"
+        problems = (*([problem] if problem else ()), *_option_faults(route, by_name))
+        condition = "ok" if all(fault.kind.is_notice for fault in problems) else "failing"
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
     return (*found, *await _lost(store, hosts))
 
 
-def _option_faults(route: HttpRoute, routes: Sequence[HttpRoute]) -> Iterator[Fault]:
-    """A path inherits no restrictions, because they would vanish with the enclosing route's containers."""
+def _option_faults(route: HttpRoute, by_name: Mapping[str, HttpRoute]) -> Iterator[Fault]:
     if len(route.asked_options) > 1:
         yield faults.OPTIONS_DIFFER(site=route.name)
-    if route.name == route.host:
-        return
-    options = route.options
-    enclosing = {other.name: other.options for other in routes if route.name.startswith(f"{other.name}/")}
-    restricted = [name for name, others in enclosing.items() if others.is_restricted]
-    if restricted and not (options.allow or options.users):
-        yield faults.PATH_OPEN(enclosing=restricted[0])
-    if DEVICES in options.allow and DEVICES not in enclosing.get(route.host, PLAIN).allow:
+    if route.options.is_restricted and route.options not in route.asked_options:
+        yield faults.RESTRICTION_KEPT(command=release_command(route))
+    above = nesting.restricted_above(route, by_name)
+    if above is not None and nesting.inherits_from(route, by_name) is None:
+        yield faults.PATH_OPEN(enclosing=above.name)
+    whole = by_name.get(route.host)
+    if DEVICES in route.options.allow and (whole is None or DEVICES not in whole.options.allow):
         yield faults.PATH_FOR_DEVICES(host=route.host)
 
 
@@ -100,9 +103,7 @@ async def _lost(store: Store, hosts: Sequence[str]) -> list[ObjectOverview]:
     A CA tries just the first address of each IP version, so other records don't save a challenge. Source:
     boulder, va/http.go, newHTTPValidationTarget; pebble, va/va.go, fetchHTTP.
     """
-    living = not_lost(await screened.live_hosts(store))
-    held = (await store.snapshot(keys.HELD)).items  # Such a host serves, but does not report.
-    lost = (each for each in hosts if each not in living and keys.held(each) not in held)
+    lost = sorted(await lost_hosts(store, hosts))
     by_host = {host: faults.PROXY_LOST().caused_by(on_hosts(host)) for host in lost}
     return [ObjectOverview("proxy", host, PROXY_PROJECT, "failing", (by_host[host],)) for host in by_host]
 

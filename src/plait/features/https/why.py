@@ -40,7 +40,8 @@ async def why_site(
     if "." not in name or not is_http or question.to_address is not None:
         return None
     try:
-        route = await HttpRoutes(store, project).get(name)
+        routes = HttpRoutes(store, project)
+        (route,) = await routes.as_served([await routes.get(name)])
     except (NotFound, Invalid):
         return None
     verdicts = []

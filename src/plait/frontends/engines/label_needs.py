@@ -9,6 +9,7 @@ Rule 2: podman reports no removal, so its database is asked for a container that
 Rule 3: nothing tells whether a container of a CNI runtime was removed. It counts while its objects exist.
 Rule 4: the report names the containers of rules 2 and 3, so a host that has lost its disk still counts them.
 Rule 5: a service is not released while it has a backend on this host, whose port may outlast its container.
+Neither is a feature's use of it, while that backend's container has ended.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from contextlib import contextmanager, suppress
 from plait.agent.frontend import Site
 from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Container
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.labels import ContainerSettings, feature_label
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, Stale, domain_groups
 from plait.intent.commit.transactions import Failed, Plan, carry_out
@@ -49,10 +50,15 @@ def groups_needed(settings: ContainerSettings, project: str) -> Iterator[LabelNe
     return (LabelNeed(project, name) for name in names)
 
 
-def needs_in(settings: ContainerSettings, project: str, network: str) -> Iterator[LabelNeed]:
+def needs_in(
+    settings: ContainerSettings, project: str, network: str, workload: str | None = None
+) -> Iterator[LabelNeed]:
     """Yield the needs of a container in a network (an id)."""
     yield from groups_needed(settings, project)
     yield from (LabelNeed(project, name, network) for name in service_names(settings))
+    for label, text in settings.of_features:
+        for use in feature_label(label).uses(text, settings):
+            yield LabelNeed(project, use.service, network, use.name, workload or "", use.digest)
 
 
 class LabelNeeds:
@@ -65,6 +71,8 @@ class LabelNeeds:
         self._held: dict[str, frozenset[LabelNeed]] = {}
         self._attached: dict[str, str] = {}
         """For each holder of rule 4, podman's id or `_OF_CNI`."""
+        self._running: dict[str, set[str]] = {}
+        """The ids of the ports of each running container with needs."""
         self._counts = Counter[LabelNeed]()
         self._leaving, self._expiring, self._released = set[LabelNeed](), set[LabelNeed](), set[LabelNeed]()
         self._projects = set[str]()
@@ -120,6 +128,9 @@ class LabelNeeds:
     def put_running(self, id: str, before: Container | None, after: Container | None) -> None:
         """Replace the record of a running container; None: it has none."""
         needs = _needs_of(after)
+        self._running.pop(id, None)
+        if after is not None and needs:
+            self._running[id] = {endpoint.port for endpoint in after.endpoints}
         if (holder := _attached_as(before)) and (ended := _needs_of(before) - needs):
             self._hold_stopped(holder, ended.union(self._held.get(f"stopped {holder}", ())))
         self.put(f"running {id}", needs, attached=_attached_as(after))
@@ -234,14 +245,15 @@ class LabelNeeds:
     # -- rule 5
 
     def _with_backends(self, needs: Collection[LabelNeed]) -> set[LabelNeed]:
-        def has_backend(service: str) -> bool:
-            ports = self._records.values(keys.backend.prefix(service))
-            return any(map(self._records.port, ports))
-
         services = {project: self._services_in(project) for project in {need.project for need in needs}}
-        return {
-            need for need in needs if any(map(has_backend, services_named([need], services[need.project])))
-        }
+        running = set[str]().union(*self._running.values())
+
+        def has_backend(need: LabelNeed) -> bool:
+            ids = services_named([need], services[need.project])
+            ports = {port for id in ids for port in self._records.values(keys.backend.prefix(id))}
+            return any(map(self._records.port, ports - running if need.use else ports))
+
+        return set(filter(has_backend, needs))
 
     async def _follow_backends(self, _: str) -> bool:
         self.put(_BACKENDS, self._with_backends(self._held.get(_BACKENDS, ())))
@@ -296,5 +308,5 @@ def _needs_of(container: Container | None) -> frozenset[LabelNeed]:
         need
         for endpoint in container.endpoints
         for settings in (endpoint.options, *(member.settings for member in container.members))
-        for need in needs_in(settings, endpoint.project, endpoint.network)
+        for need in needs_in(settings, endpoint.project, endpoint.network, container.workload)
     )

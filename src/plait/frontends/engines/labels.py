@@ -17,7 +17,7 @@ import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
-from typing import Protocol, cast
+from typing import NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -94,6 +94,14 @@ Join = Callable[[Port, ContainerSettings], Awaitable[Service]]
 """Makes a container's port a backend of the service of some settings, if it is none yet, and returns that."""
 
 
+class ServiceUse(NamedTuple):
+    """An object that a feature's label asks for, with its service's name: see `LabelNeed`."""
+
+    service: str
+    name: str
+    digest: str
+
+
 class FeatureLabel(Protocol):
     """A feature's label, which gives the services of a container a further use."""
 
@@ -105,6 +113,9 @@ class FeatureLabel(Protocol):
 
     def services(self, text: str, settings: ContainerSettings) -> Sequence[ContainerSettings]:
         """Return the further services that `apply` makes a container join. Raises Invalid."""
+
+    def uses(self, text: str, settings: ContainerSettings) -> Iterator[ServiceUse]:
+        """Yield the objects that the container keeps until it is removed."""
 
     async def apply(
         self, intent: Intent, text: str, settings: ContainerSettings, ports: Sequence[Port], join: Join

@@ -44,11 +44,11 @@ from plait.intent.ports.port_spec import PortSettings
 from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
-from plait.model.entities import AddressPair, Network, Port
+from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, Group
 from plait.model.services import Service
-from plait.model.view.records import Change
+from plait.model.view.records import Change, Key
 from plait.net.threads import to_its_end
 from plait.store import keys
 from plait.store.api import Store, StoreError
@@ -93,6 +93,9 @@ class ContainerReconciler(Part):
         """The ids of the containers by those of their ports."""
         self.listing = AttachedListing(site, self.containers.values())
         self._records.watchers.append(self._records_changed)
+        self._older_hosts = set[str]()
+        site.engine.on_dirty(self._view_changed, endpoints=False)
+        self._view_changed({Key("host", host.name) for host in site.engine.view.all(LiveHost)})
         for id, tracked in self._tracked.items():
             self._note_servers(id)
             self.needs.put_running(id, None, tracked.container)
@@ -478,6 +481,18 @@ class ContainerReconciler(Part):
             self._report_kept_groups(container)
         for container in self.at_ports(ports):
             self.queue.add(container.id, self._apply)
+
+    def _view_changed(self, dirty: set[Key]) -> None:
+        """Store the features' labels again after a host's upgrade, for which their new fields may wait."""
+        for name in (key.id for key in dirty if key.kind == "host"):
+            host = self._site.engine.view.get(LiveHost, name)
+            if host is not None and SAFE_DEFAULTS not in host.abilities:
+                self._older_hosts.add(name)
+            elif name in self._older_hosts:
+                self._older_hosts.remove(name)
+                for id, tracked in self._tracked.items():
+                    if any(backend.settings.of_features for backend in tracked.plan.backends):
+                        self.queue.add(id, self._share)
 
     def _task_ports(self, service: Service | None) -> Iterator[str]:
         """Yield the ports of the tasks behind a swarm's service, which may have started before it."""

@@ -23,7 +23,7 @@ from tests.unit.cluster.confinement.scene import (
 )
 
 from plait.cluster.confinement import shared_objects
-from plait.features.https.model import HttpRoute, RouteOptions
+from plait.features.https.model import PLAIN, HttpRoute, RouteOptions, deployed_at
 from plait.intent.services.declarations import publication_name
 from plait.model.applications import Application, ApplicationService, DataCopy, DataMount
 from plait.model.policy import Protocol
@@ -221,6 +221,19 @@ async def test_a_site_is_granted_and_leads_to_the_hosts_container_in_a_granted_s
         assert "--site bank.example.com" in await verdict(site, given=[API])
     assert "in this way" in await verdict(SITE, given=[SQL])
     assert "in this way" in await verdict(replace(SITE, containers=(PEER.id,)), given=[API])
+
+
+async def test_a_host_holds_a_site_only_as_itself_and_leaves_the_holds_of_others():
+    held = SITE.held_by(deployed_at(OWN.workload, OWN.host), PLAIN).nested_since(None)
+    assert await verdict(held, given=[API]) == ACCEPTED
+    assert await verdict(Removed(held), given=[API, held]) == ACCEPTED
+    assert "in this way" in await verdict(replace(held, workloads=("shop/web@other",)), given=[API])
+    shared = held.held_by("shop/web@other", RouteOptions(allow=("192.0.2.0/24",)))
+    assert "remove a site" in await verdict(Removed(shared), given=[API, shared])
+    assert "in this way" in await verdict(held, given=[API, shared])
+    wider = RouteOptions(allow=("0.0.0.0/1",))
+    opened = shared.with_label(OWN.id, wider).held_by(held.workloads[0], wider)
+    assert "options of site" in await verdict(opened, given=[API, shared])
 
 
 async def test_a_site_shares_its_host_name_only_within_its_project():

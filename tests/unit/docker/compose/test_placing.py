@@ -8,7 +8,7 @@ import pytest
 from plait.docker.compose.client import Config
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Choice
-from plait.model.applications import Application, Machine
+from plait.model.applications import Application, DataCopy, Machine
 from plait.model.volume_files import VolumeFacts
 
 BLANK = Application(id="a", name="shop")
@@ -68,3 +68,14 @@ def test_only_a_service_that_restarts_or_has_clients_has_to_run() -> None:
         "unseen": {"restart": "always", "networks": {}},
     }
     assert all(service.mode == service.name for service in move("h1", services=services)(BLANK).services)
+
+
+def test_a_service_keeps_its_site_without_a_host_but_not_without_the_files() -> None:
+    services = {"app": {"labels": {"plait.http": "shop.example.com"}}, "db": {}}
+    placed = move("h1", services=services)(BLANK)
+    removed = move("h1", Choice.REMOVE, "app", services=services)(placed)
+    assert removed.service_named("app").grant.sites == ("shop.example.com",)
+    with_data = msgspec.structs.replace(
+        placed, data_copies=(DataCopy(service="app", host="h1", machine_id="m"),)
+    )
+    assert move("h1", services="db")(with_data).service_named("app").grant is None

@@ -7,15 +7,19 @@ import re
 import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from plait.diagnose.bundle.redaction import Redactor
 from plait.diagnose.status import HostOverview, Overview
 from plait.features.https import faults, label
 from plait.features.https.model import PLAIN, HttpRoute, RouteOptions
+from plait.features.https.nesting import all_as_served
+from plait.features.https.paths import sites_of
 from plait.features.https.proxy import caddy, proxy
 from plait.features.https.proxy.addresses import dialled_ports
 from plait.features.https.proxy.caddy_config import Target
 from plait.features.https.proxy.reloads import LINGERS_S, ORDER_TAKES_S, Reloads
+from plait.features.https.records import ROUTE
 from plait.features.https.settings import ProxySettings
 from plait.features.https.syntax import MAX_NAME, host_name, route_name
 from plait.frontends.engines.labels import OPTIONS
@@ -23,8 +27,10 @@ from plait.intent import Intent, Taken
 from plait.intent.cluster.host_states import HostState
 from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
-from plait.model.codec import decode
+from plait.model.codec import decode, encode
 from plait.model.entities import Health, Host, LiveHost
+from plait.model.services import Service
+from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 NAME = "shop.example.com"
@@ -184,6 +190,34 @@ def test_the_newest_options_count_but_a_restriction_stays_while_a_container_asks
     assert [route.with_containers(dict.fromkeys(ids)).options for ids in left] == [new, old, sticky, PLAIN]
 
 
+def test_a_path_inherits_from_the_nearest_route_that_names_its_clients() -> None:
+    office, login = RouteOptions(allow=("192.0.2.0/24",)), RouteOptions(users=(USER,))
+    own = {"": office, "/a": PLAIN, "/a/b": login, "/a/b/c": PLAIN, "/a/bc": PLAIN, "/p/q": PLAIN}
+    own["/p"] = RouteOptions(allow=("all",))
+    routes = [
+        HttpRoute(id="r", name=NAME + path, service="s", own_options=options, is_nested=True)
+        for path, options in own.items()
+    ]
+    served = {route.name.removeprefix(NAME): route.options for route in all_as_served(routes)}
+    assert served == own | {"/a": office, "/a/b/c": login, "/a/bc": office}
+    service = Service(id="s", name="s", network="n", mac="02:00:00:00:00:01", ports=(parse_port("80"),))
+    assert [site.clients for site in sites_of(routes[:2], [service])] == [office.allow] * 2
+
+
+def test_a_command_that_restricts_a_site_of_an_earlier_version_restricts_its_paths() -> None:
+    async def restricted_paths() -> list[bool]:
+        intent = Intent(MemoryStore())
+        await intent.networks.create("web", subnets=["10.0.0.0/24"])
+        await intent.services.create(ServiceSpec(name="shop", network="web", ports=(parse_port("80"),)))
+        for name in (NAME, f"{NAME}/api"):
+            route = replace(await intent.http_routes.create(name, service="shop"), is_nested=False)
+            await intent.store.commit([], [Put(ROUTE.key(route.id), encode(route))])
+        await intent.http_routes.set(NAME, allow=("192.0.2.0/24",))
+        return [route.options.is_restricted for route in all_as_served(await intent.http_routes.list())]
+
+    assert asyncio.run(restricted_paths()) == [True, True]
+
+
 def test_paths_and_redirects_belong_to_one_project_and_outlast_an_export(plait, refused, tmp_path) -> None:
     for project in ("default", "other"):
         plait.ok("network", "create", "web", "--subnet", "10.0.0.0/24", "--project", project)
@@ -198,7 +232,8 @@ def test_paths_and_redirects_belong_to_one_project_and_outlast_an_export(plait, 
         refused(*create, name, says="redirects to")
     refused(*create, f"{NAME}/../x", says="can't be routed")
     refused("http", "set", NAME, f"--name={NAME}/api", says="already")
-    assert "site-path-open" in [each["code"] for each in plait("status", "-o", "json").json["problems"]]
+    path = plait.ok("http", "show", f"{NAME}/api", "-o", "json").json
+    assert (path["allow"], path["users"], path["strip"]) == (["192.0.2.7/32"], ["ana"], True)
     assert (
         USER
         not in str(Redactor(()).records({key: item.value for key, item in plait.stored().items()}))

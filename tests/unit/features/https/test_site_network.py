@@ -45,3 +45,11 @@ async def test_a_site_leaves_an_internal_network_when_all_its_containers_have_an
     assert len(await server.intent.services.list(network="back")) == ("plait.service" in labels)
     await server.docker.stop(first, remove=True)
     assert await served(server) == ("front", 1)
+
+
+@on_server
+async def test_a_stopped_site_leaves_an_internal_network_with_its_next_container(server):
+    await add_networks(server)
+    await server.docker.stop(await server.run("app-1", "back", labels=SITE))
+    await server.run("app-2", "back", "front", labels=SITE)
+    assert await served(server) == ("front", 1)

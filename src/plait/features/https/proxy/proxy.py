@@ -21,7 +21,7 @@ from plait.agent.frontend import Site
 from plait.features.devices.model import Device
 from plait.features.devices.records import DEVICE
 from plait.features.https import faults
-from plait.features.https.model import HttpRoute, ProxyReport
+from plait.features.https.model import ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
 from plait.features.https.proxy.caddy_config import Configuration, OwnCertificate, host_names
@@ -30,7 +30,7 @@ from plait.features.https.proxy.checks import BackendChecks, ReportWriter
 from plait.features.https.proxy.namespace import PUBLIC_INTERFACE, Wiring
 from plait.features.https.proxy.ports import ProxyPorts, interface_in
 from plait.features.https.proxy.reloads import Reloads
-from plait.features.https.proxy.sites import SitePlan
+from plait.features.https.proxy.sites import SitePlan, routes_to_serve
 from plait.features.https.records import ROUTE
 from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of
 from plait.features.https.syntax import DEVICES, split_name
@@ -199,12 +199,7 @@ class Proxy:
         public = await self._ports.public(settings)
         ends = {PUBLIC_INTERFACE: public.config.end}
         await self._site.own.loaded()
-        # A record may have its id in place of a name, which is no host name.
-        routes = [
-            each
-            for each in readable(HttpRoute, (await store.snapshot(ROUTE.prefix)).items)
-            if each.name != each.id
-        ]
+        routes = routes_to_serve((await store.snapshot(ROUTE.prefix)).items)
         ids = {each.service for each in routes}
         watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}
         self._watched |= watched

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from plait.apps.balance import is_healthy, is_local_backend
+from plait.features.https import nesting
 from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
@@ -17,6 +18,12 @@ from plait.model.entities import Port
 from plait.model.host_uplink import version_of
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
+from plait.store.reads import Items, readable
+
+
+def routes_to_serve(stored: Items) -> list[HttpRoute]:
+    """Return the routes with all their restrictions. A record with its id for a name has no host name."""
+    return nesting.all_as_served(route for route in readable(HttpRoute, stored) if route.name != route.id)
 
 
 class Probe(NamedTuple):
