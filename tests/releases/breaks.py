@@ -16,6 +16,14 @@ that does not open. Empty the list when you record the next release.
 
 BREAKS: dict[str, tuple[str, ...]] = {
     # One entry for each break, in any order.
+    "Give a new Compose service its security groups first": (),
+    "Move `plait.groups` from a service's `driver_opts` to its labels": (),
+    "Add `--uses N` or `--lasts 1d` to a script that uses one token": (),
+    "If users other than root run `plait` on a host whose `plait.toml` has a": (),
+    "If a host has the name of one that you revoked in the last 90 days": (),
+    "In a Python program, replace `Application.ended_at_on(host)`": (
+        "surface: python plait.intent.Application.ended_at_on",
+    ),
     "Install Compose 2.24.4 or newer where you run `plait docker override`": (),
     "Run `plait application end` only while all hosts have one version": (),
     "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),
