@@ -173,7 +173,15 @@ def test_a_request_adds_a_rule_for_each_domain(served):
 def test_a_request_gets_a_warning_for_a_rule_that_names_nothing(served):
     member = served.client("member")
     member.ok("POST", "groups", {"name": "listed"})
-    assert "allows all traffic" in member("POST", "groups/listed/rules").headers["Plait-Warning"]
+    for body, says in (
+        ({"name": "admins"}, "may be meant for all traffic from anywhere, or lack its port or peer"),
+        ({"protocol": "tcp", "port": "80:8080"}, "may be a range of 8,001 ports or a mapping"),
+    ):
+        file = {"groups": {"listed": {"rules": [body]}}}
+        answers = member("POST", "groups/listed/rules", body), member("POST", "apply", {"files": [file]})
+        assert [answer.status_code // 100 for answer in answers] == [4, 4]
+        assert says in answers[0].text
+        assert says[-20:] in answers[1].text
     made = member.ok("POST", "groups/listed/rules", {"protocol": "tcp", "port": "80,443"})
     assert [each["ports"] for each in made] == ["80", "443"]
 

@@ -280,7 +280,7 @@ def test_filtered_pages_follow_the_order_of_names_on_request(served):
 @pytest.mark.parametrize(
     ("text", "remedy"),
     [
-        ("groups: {g: {rules: [{name: a}, {port: 1/tcp}]}}", "write 'protocol: any' if that is meant, or"),
+        ("groups: {g: {rules: [{name: a}, {port: 1/tcp}]}}", "write 'protocol: any' for all traffic, or"),
         ("groups: {g: {rules: [{deny: true}]}}", "write 'action: deny'"),
         ("connections: [{connect: a}]", "write 'connect: [A, B]' or 'disconnect: [A, B]'"),
     ],

@@ -150,6 +150,25 @@ def packets(protocols: str | None, ports: str | None, *, of_domain: bool = False
     return list(dict.fromkeys(found))
 
 
+def rule_ports(text: str) -> list[Packets]:
+    """Return the ports of a rule. `80:90` is refused: iptables reads a range, and Docker a mapping."""
+    listed = packets(None, text)
+    for item in text.split(","):
+        first, last = port_range(item.partition("/")[0])
+        if ":" in item and first != last:
+            raise range_or_mapping(first, last)
+    return listed
+
+
+def range_or_mapping(first: int, last: int) -> Invalid:
+    """Return the error for two ports with a colon between them, with both readings."""
+    low, high = sorted((first, last))
+    return Invalid(
+        f"ports '{first}:{last}' may be a range of {high - low + 1:,} ports or a mapping",
+        f"write {low}-{high} for the range, or {last} for the port that {first} is mapped to",
+    )
+
+
 _ICMP = {
     "echo-request": (8, 128),
     "echo-reply": (0, 129),

@@ -6,7 +6,6 @@ with its request, and no file on the server is read.
 
 from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
-from functools import partial
 from typing import Any, NamedTuple
 
 import click
@@ -58,7 +57,7 @@ class Written(click.ParamType[Any]):
 
 SECONDS = Written("time", spelling.seconds)
 PORTS = Written("ports", spelling.port_range)
-PORT_LIST = Written("ports", partial(spelling.packets, None))
+PORT_LIST = Written("ports", spelling.rule_ports)
 
 
 class CommaList(click.Option):

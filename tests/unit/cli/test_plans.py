@@ -83,12 +83,13 @@ def test_a_blank_object_is_refused_where_it_would_be_reset(plait: Cli, refused: 
 @pytest.mark.parametrize(
     ("items", "says"),
     [
-        ("- name: sql\n    - {protocol: tcp, port: 5432}", "write 'protocol: any' if that is meant"),
-        (
-            "- {protocol: tcp, port: 80:8080}\npublished: [{number: 80:8080/tcp, port: a}]",
-            "write 80-8080 for the range, or 8080 for the port that 80",
-        ),
-        ("- {protocol: tcp, port: 8080:80}", "may be a range or a mapping"),
+        ("- name: sql\n    - {protocol: tcp, port: 5432}", "or else remove the dash"),
+        ("- {name: out, direction: egress}\n    - {port: 443/tcp}", "or else remove the dash"),
+        ("- {}", "for every protocol and everybody, or lack its port or peer: write 'protocol: any'"),
+        ("- {name: admins}", "or else add 'port', 'group' or 'cidr'"),
+        ("- {protocol: udp, port: [53, '60000:61000']}", "a range of 1,001 ports or a mapping"),
+        ("- {port: 80:8080/tcp}", "write 80-8080 for the range, or 8080 for the port that 80"),
+        ("- {protocol: tcp, port: 8080:80}", "may be a range of 8,001 ports or a mapping"),
         ("- {protocol: tcp, port: []}", "port: the list is empty"),
         ("- {protocol: tcp, cidr: []}", "cidr: the list is empty"),
         ("- {protocol: tcp, port: 80,443}", "write a list like [80, 443]"),
@@ -107,25 +108,18 @@ def test_an_ambiguous_rule_is_refused(refused: Refused, items: str, says: str) -
     refused("apply", "-f", file(f"groups:\n  g:\n    rules:\n    {items}\n"), says=says)
 
 
-@pytest.mark.parametrize(
-    ("rule", "says"),
-    [
-        ("{}", "allows every protocol for everybody"),
-        ("{name: all}", "allows every protocol for everybody"),
-        ("{name: out, direction: egress}, {port: 443/tcp}", "allows every protocol for everybody"),
-        ("{protocol: udp, port: [53, '60000:61000']}", "a range of 1,001 ports: write 60000-61000"),
-    ],
-)
-def test_a_doubtful_rule_gets_a_warning_that_strict_makes_an_error(
-    plait: Cli, refused: Refused, rule: str, says: str
-) -> None:
-    name = file(f"groups: {{g: {{rules: [{rule}]}}}}")
+def test_a_colon_in_a_chain_gets_a_warning_that_strict_makes_an_error(plait: Cli, refused: Refused) -> None:
+    name = file(
+        f"{WEB}groups: {{a: {{}}, b: {{}}}}\nports: {{in: {{network: web}}, out: {{network: web}}}}\n"
+        "functions: {f: {members: ['in:out']}}\n"
+        "chains: {c: {from: a, to: b, through: f, ports: ['60000:61000/udp']}}"
+    )
+    says = "a range of 1,001 ports: write 60000-61000"
     for command in (["validate"], ["apply", "--dry-run"], ["apply"]):
         refused(*command, "-f", name, "--strict", says=says)
         answer = plait(*command, "-f", name, "-o", "json")
         (warning,) = answer.json["warnings"]
         assert (answer.code, answer.err, says in warning) == (0, f"warning: {warning}\n", True)
-    assert answer.json["changes"][1]["opens"]
 
 
 def test_a_direction_or_an_action_makes_a_rule_for_everything_deliberate(plait: Cli) -> None:
@@ -141,7 +135,7 @@ def test_strict_refuses_the_warnings_of_the_plan_too(refused: Refused) -> None:
 def test_a_range_of_a_chain_is_refused_if_a_service_has_it_as_a_mapping(refused: Refused) -> None:
     text = "chains: {c: {from: a, to: b, through: f, ports: ['80:8080']}}\n"
     text += "services: {s: {network: web, ports: ['80:8080']}}"
-    refused("apply", "-f", file(text), says="may be a range or a mapping")
+    refused("apply", "-f", file(text), says="may be a range of 8,001 ports or a mapping")
 
 
 def test_a_rule_for_everything_is_exported_as_files_must_write_it(plait: Cli) -> None:
@@ -152,11 +146,24 @@ def test_a_rule_for_everything_is_exported_as_files_must_write_it(plait: Cli) ->
     assert plait.ok("diff", "--prune", "-f", file(plait.ok("export").out)).out == ""
 
 
-def test_rule_add_prints_what_the_rule_matches_and_warns_of_one_that_names_nothing(plait: Cli) -> None:
+@pytest.mark.parametrize(
+    ("options", "says"),
+    [
+        ("--name admins", "rule 'admins' may be meant for all traffic from anywhere, or lack its port"),
+        ("--log --priority 5 --family 4", "add --protocol any for all traffic, or else --port, --group"),
+        ("--protocol tcp --port 80:8080", "write 80-8080 for the range, or 8080 for the port that 80"),
+        ("--port 22/tcp --port 80:8080/tcp", "may be a range of 8,001 ports or a mapping"),
+    ],
+)
+def test_rule_add_refuses_an_ambiguous_rule(plait: Cli, refused: Refused, options: str, says: str) -> None:
     plait.ok("group", "create", "g")
-    bare = plait("rule", "add", "g", "--name", "sql")
-    assert (bare.code, bare.out) == (0, "sql\n")
-    assert bare.err.startswith("warning: this rule allows all traffic from anywhere")
+    refused("rule", "add", "g", *options.split(), code=2, says=says)
+
+
+def test_rule_add_prints_what_the_rule_matches(plait: Cli) -> None:
+    plait.ok("group", "create", "g")
+    for options in ("--protocol any", "--port 80-8080/tcp", "--port 80:80/tcp", "--group g", "--deny"):
+        plait.ok("rule", "add", "g", *options.split())
     added = plait("rule", "add", "g", "--name", "out", "--egress")
     assert (added.out, added.err) == ("out\n", "rule out of g allows every protocol to everybody\n")
 

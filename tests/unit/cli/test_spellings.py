@@ -16,8 +16,8 @@ def things(plait: Cli) -> None:
     plait.ok("port", "create", "web-a", "--network", "web")
 
 
-def test_a_rule_is_written_as_iptables_and_nft_write_it(plait: Cli) -> None:
-    rule = plait.ok("rule", "add", "servers", "--protocol", "TCP", "--port", "80:90", "-o", "JSON").json
+def test_a_rule_is_written_as_nft_writes_it(plait: Cli) -> None:
+    rule = plait.ok("rule", "add", "servers", "--protocol", "TCP", "--port", "80-90", "-o", "JSON").json
     assert (rule["protocol"], rule["ports"]) == ("tcp", "80-90")
     ping = plait.ok(
         "rule", "add", "servers", "--protocol", "icmpv6", "--icmp-type", "echo-request", "-o", "json"

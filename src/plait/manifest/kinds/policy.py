@@ -110,7 +110,7 @@ def _family(text: str) -> int:
 
 
 def _ports(text: str) -> str:
-    spelling.packets(None, text)
+    spelling.rule_ports(text)
     return text
 
 
@@ -134,9 +134,7 @@ class RuleObject(ManifestObject):
     protocol: str | None = option(
         None, "tcp, udp, sctp, icmp, any, or another by name or number [any].", is_joined=True
     )
-    port: str | None = option(
-        None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True, colon="range"
-    )
+    port: str | None = option(None, "Destination PORT[-LAST][/PROTOCOL].", _ports, is_joined=True)
     icmp_type: str | None = option(None, "A name like echo-request, or with a family a number.")
     icmp_code: int | None = option(None, "Code of that ICMP type.")
     cidr: str | None = option(None, "Prefix that contains the other side.", table.prefix, is_joined=True)

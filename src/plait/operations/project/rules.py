@@ -135,6 +135,14 @@ async def add(
     resolve only Plait's names and the domains of their rules. A domain opens public addresses, or with
     --cidr those in that prefix.
     """
+    # A direction or an action makes a rule for all packets deliberate.
+    selectors = protocol, ports, icmp_type, icmp_code, cidr, remote, addresses, domain
+    if all(given is None for given in (direction, is_allowed, *selectors)):
+        rule = "this rule" if name is None else f"rule {name!r}"
+        raise UsageError(
+            f"{rule} may be meant for all traffic from anywhere, or lack its port or peer",
+            "add --protocol any for all traffic, or else --port, --group or --cidr",
+        )
     shared = RuleSettings(
         action=Action.DENY if is_allowed is False else Action.ALLOW,
         priority=priority,
@@ -151,10 +159,6 @@ async def add(
     ]
     intent = context.intent
     made = await intent.rules.add_all(group, Direction(direction or Direction.INGRESS), wanted, name=name)
-    # A direction or an action makes a rule for all packets deliberate.
-    sides = cidr, remote, addresses, domain
-    if is_allowed is None and not any((direction, protocol, ports, icmp_type, *sides)):
-        context.warn("this rule allows all traffic from anywhere: write protocol 'any' if that is meant")
     if wait:
         await wait_in_force(intent.store, context.project, group, timeout_s=timeout_s)
     names = await labels(intent.store, filter(None, (each.remote_set for each in made)))
