@@ -18,6 +18,8 @@ from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
 from plait.intent.label_objects import reports_among, without_reports
+from plait.intent.lookup.known_hosts import older_agents
+from plait.intent.policy.dns_restriction import undecided_groups
 from plait.intent.ports.port_status import not_ready, read_statuses
 from plait.intent.services.service_state import UNCHECKED, ServiceState, state_of
 from plait.model import causes, fault_kinds
@@ -28,6 +30,7 @@ from plait.model.containers import lasting_name
 from plait.model.entities import (
     DEFAULT_PROJECT,
     NO_INTERFACE,
+    SAFE_DEFAULTS,
     Contact,
     Network,
     Port,
@@ -434,6 +437,22 @@ async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Probl
     groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
     fault = fault_kinds.GROUP_IGNORED(hosts=some("host", older))
     return [fault.of("group", group.name, group.project) for group in groups]
+
+
+async def open_dns_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
+    """Return a problem for each group that denies egress and leaves DNS open, without its owner's choice."""
+    if not any(host.live and SAFE_DEFAULTS in host.live.abilities for host in hosts):
+        return []
+    groups = await undecided_groups(store)
+    if not groups or await older_agents(store, SAFE_DEFAULTS):
+        return []
+    return [
+        fault_kinds.GROUP_DNS_OPEN(
+            group=group.name,
+            options="" if group.project == DEFAULT_PROJECT else f" --project {group.project}",
+        ).of(Group.kind, group.name, group.project)
+        for group in groups
+    ]
 
 
 async def admission_problems(store: Store) -> list[Problem]:

@@ -34,6 +34,7 @@ from plait.diagnose.problems import (
     explained,
     group_problems,
     line_of,
+    open_dns_problems,
     pairs_of,
     publication_problems,
     reported_problems,
@@ -336,6 +337,7 @@ async def overview(store: Store) -> Overview:
     ports, containers = await bound_ports(store), containers_among(records, known)
     of_objects = (
         *await group_problems(store, known),
+        *await open_dns_problems(store, known),
         *await application_problems(store, applications.items, known, containers, held.keys()),
         *await service_problems(store, services.items, known, ports, held.keys()),
         *await floating_problems(store, floating.items, known, held.keys()),

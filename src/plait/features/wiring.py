@@ -21,6 +21,7 @@ from plait.features.on_demand.agent import OnDemandLookup
 from plait.features.port_limits.agent import ConnectionLimits
 from plait.features.port_limits.frames import FrameGuards
 from plait.features.port_limits.throttling import FloodDetector, ThrottledPorts, ThrottlingReport
+from plait.features.suggest.agent import DropReport
 from plait.model.direct import DirectConnection
 from plait.model.view.records import DirectHere
 
@@ -43,6 +44,8 @@ def core_parts(driver: Driver) -> Iterator[Part]:
     driver.parts.get(Learning).ask_first = lookup.inquiries.ask_first
     yield (dns := Dns(driver, services, lookup.inquiries))
     yield DomainRules(driver, dns)
+    if (drops := driver.parts.find(DropReport)) is not None:
+        dns.hooks.on_refused.append(drops.receive_refusal)
 
     throttled, guards = ThrottledPorts(engine), None
     if sockets is not None:

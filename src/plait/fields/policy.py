@@ -7,10 +7,12 @@ from typing import NotRequired, TypedDict
 from plait.fields import table
 from plait.fields.table import Flag, option, row_of
 from plait.intent import Intent
+from plait.intent.policy.dns_restriction import rules_by_group
 from plait.intent.policy.isolation import isolated_among
 from plait.intent.policy.labels import labels, other_side_text, ports_text
 from plait.model import checks, spelling
 from plait.model.policy import Action, AddressGroup, Group, Logged, Rule
+from plait.model.verdict import dns_restricted_by
 
 
 def _logged(text: str) -> Logged | None:
@@ -75,14 +77,17 @@ class GroupFields:
             clear=("--no-log", "Log only the packets that match a rule with --log."),
         ),
     )
-    restrict_dns: bool = option(
-        False,
-        "Whether its ports resolve only Plait's names and the domains of their rules, if any.",
+    restrict_dns: bool | None = option(
+        None,
+        "Whether its ports resolve only Plait's names, their lookups and the domains of their rules [if it "
+        "denies egress, and no rule allows egress to all addresses].",
         Flag(
             "--restrict-dns/--no-restrict-dns",
             "Let the members resolve only Plait's names and the domains that their rules allow. A rule with "
-            "--domain implies this.",
+            "--domain implies this. So does --egress deny, unless a rule allows egress to all addresses.",
         ),
+        stored="dns_choice",
+        setting="restrict_dns",
     )
     lookups: tuple[str, ...] = option(
         (),
@@ -115,7 +120,14 @@ class GroupRow(TypedDict):
 
 async def group_rows(intent: Intent, groups: Sequence[Group]) -> list[GroupRow]:
     isolated = await isolated_among(intent.store, groups)
-    return [row_of(GroupRow, GroupFields, each) | {"isolated": each.id in isolated} for each in groups]
+    following = [group for group in groups if group.may_restrict_dns]
+    rules = await rules_by_group(intent.store, following)
+    restricting = {group.id for group in following if dns_restricted_by([group], rules[group.id])}
+    return [
+        row_of(GroupRow, GroupFields, each)
+        | {"isolated": each.id in isolated, "restrict_dns": each.restrict_dns or each.id in restricting}
+        for each in groups
+    ]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -31,7 +31,8 @@ async def close(intent: Intent, port: Port, *, restored: Collection[str] = ()) -
 async def closed_group(intent: Intent) -> str:
     """Return the id of the group that closes ports; it is made if there is none. Raises StoreError."""
     with suppress(Taken):
-        await intent.groups.create(CLOSED, isolated=True, egress=Action.DENY)
+        # A port is often closed only for a moment, and a program that gets NXDOMAIN then may give up.
+        await intent.groups.create(CLOSED, isolated=True, egress=Action.DENY, restrict_dns=False)
     group = await intent.groups.get(CLOSED)
     has = {rule.name for rule in await intent.rules.list(group.id)}
     for direction in Direction:

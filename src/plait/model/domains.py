@@ -60,6 +60,14 @@ def check_canonical(text: str) -> None:
         raise Invalid(f"domain {text!r} is not in canonical form", f"write {domain(text)}")
 
 
+def is_host_name(text: str) -> bool:
+    """Whether a name from the wire means only itself in a rule: a query may be for `*.a.example` or `a`."""
+    try:
+        return "*" not in text and text == domain(text)
+    except Invalid:
+        return False
+
+
 def covering(name: str) -> Iterator[str]:
     """Yield the domains that cover a name, or all names of a domain; the narrowest comes first."""
     yield name

@@ -847,6 +847,13 @@ SERVICE_SUPERSEDED = FaultKind(
     "(docs/how-to/replace-server.md)",
     subject="{workload}",
 )
+GROUP_DNS_OPEN = FaultKind(
+    "group-dns-open",
+    "it denies egress, but its members resolve any name, so DNS queries can carry data out",
+    "run 'plait group set {group} --egress deny{options}' to restrict DNS, with --lookup DOMAIN for each "
+    "outside name that they need; or keep DNS open by 'plait group set {group} --no-restrict-dns{options}'",
+    is_warning=True,
+)
 GROUP_IGNORED = FaultKind(
     "group-ignored",
     "the containers that it names start unfiltered on {hosts} with an older agent",

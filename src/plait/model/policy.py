@@ -7,6 +7,7 @@
 A port without a security group is not filtered at all.
 """
 
+import re
 from enum import StrEnum
 from typing import ClassVar, cast
 
@@ -22,6 +23,8 @@ PERSONAL = "port-"
 """Prefix of the id of a port's own security group; the port's id follows."""
 KUBERNETES = "k8s."
 """Prefix of the names of the groups and published ports that plait-kubernetes owns."""
+NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+"""The beginning of the names of Neutron's objects, which is their id there."""
 CLOSED = "plait-closed"
 """The name of the security group that closes ports until their filter is known."""
 
@@ -144,6 +147,9 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     A rule with a domain has the same effect. `lookups`: further domains that they resolve then, and whose
     addresses are not opened, such as those of SRV and MX records.
 
+    `dns_follows_egress`: it also restricts DNS while it denies egress by default, unless its owner has chosen
+    `is_dns_open` or a rule allows egress to all addresses (`verdict.py`). Versions before 0.6.0 set neither.
+
     `containers`: the workloads (`Port.workload`) whose ports are its members, sorted.
 
     `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py). `awaited`:
@@ -168,6 +174,18 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     lookups: tuple[str, ...] = ()
     is_kept: bool = False
     """A label has created it, and it outlasts its containers, because a file describes it."""
+    dns_follows_egress: bool = False
+    is_dns_open: bool = False
+
+    @property
+    def dns_choice(self) -> bool | None:
+        """Whether its owner has turned the restriction of DNS on or off; None if neither."""
+        return True if self.restrict_dns else False if self.is_dns_open else None
+
+    @property
+    def may_restrict_dns(self) -> bool:
+        """Whether its default for egress restricts DNS, if no rule allows egress to all addresses."""
+        return self.egress is Action.DENY and self.dns_choice is None and self.dns_follows_egress
 
     @property
     def needs_schema(self) -> int:
@@ -266,6 +284,11 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     def remote_set(self) -> str | None:
         """The security group or address group that the remote side must be in."""
         return self.remote_group or self.address_group
+
+    @property
+    def is_for_all_addresses(self) -> bool:
+        """Whether the remote side is every address of its `families`."""
+        return self.address_set is None and (self.cidr is None or self.cidr.endswith("/0"))
 
     @property
     def address_set(self) -> str | None:

@@ -4,7 +4,7 @@ An attempt is the first packet of a connection. All later packets follow its ver
 directions: a reply passes if its attempt would pass.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from ipaddress import ip_network
 
@@ -163,11 +163,39 @@ def default_of(group: Group, direction: Direction) -> Action:
     return group.ingress if direction is Direction.INGRESS else group.egress
 
 
-def dns_restricted_by(groups: Iterable[Group], rules: Iterable[Rule]) -> Group | None:
+def dns_restricted_by(groups: Iterable[Group], rules: Collection[Rule]) -> Group | None:
     """Return the first of a port's security groups that limits it to the domains of its rules, if any."""
     with_domains = {rule.group for rule in rules if rule.domain is not None}
-    restricting = (each for each in groups if each.restrict_dns or each.id in with_domains)
+    is_enclosed = not allows_egress_to_all(rules)
+    restricting = (
+        group
+        for group in groups
+        if group.restrict_dns or group.id in with_domains or (group.may_restrict_dns and is_enclosed)
+    )
     return min(restricting, key=lambda each: each.id, default=None)
+
+
+def allows_egress_to_all(rules: Iterable[Rule]) -> bool:
+    """Whether rules let some packets go to every address, so that restricting DNS would close nothing."""
+    to_all = [rule for rule in rules if rule.direction is Direction.EGRESS and rule.is_for_all_addresses]
+    return any(
+        not any(_covers(denial, rule, family) for denial in to_all if denial.action is Action.DENY)
+        for rule in to_all
+        if rule.action is Action.ALLOW
+        for family in rule.families
+    )
+
+
+def _covers(denial: Rule, rule: Rule, family: int) -> bool:
+    """Whether a denial takes all packets of one IP version from a rule with the same remote side."""
+    (low, high), (first, last) = (each.ports or (0, 0xFFFF) for each in (denial, rule))
+    return (
+        denial.rank > rule.rank
+        and family in denial.families
+        and denial.exact_protocol in (Protocol.ANY, rule.exact_protocol)
+        and denial.icmp_type_of(family) in (None, rule.icmp_type_of(family))
+        and low <= first <= last <= high
+    )
 
 
 def resolvable(groups: Iterable[Group], rules: Iterable[Rule]) -> frozenset[str]:

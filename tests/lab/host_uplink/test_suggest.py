@@ -168,16 +168,7 @@ def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_pat
         one, two = start_engines([h1, lab.host("h2")], AS_INSTALLED).values()
         for engine in (one, two):
             create_network("web", engine)
-        plait(
-            h1,
-            "group",
-            "create",
-            "db",
-            "--isolated",
-            "--egress=deny",
-            "--restrict-dns",
-            "--container=shop/db",
-        )
+        plait(h1, "group", "create", "db", "--isolated", "--egress=deny", "--container=shop/db")
 
         def run(engine, project: str, service: str) -> Path:
             labels = (
@@ -217,6 +208,10 @@ def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_pat
         assert not ask(job, at, 22, patience_s=MOMENT_S)
         assert not ask(stranger, at, 5432, patience_s=MOMENT_S)
 
+        assert resolve(SimpleNamespace(namespace=db), API) == "NXDOMAIN"
+        wait_until(
+            lambda: drops() == [f"shop/db -> DNS query for {API}"], "the status has the name", timeout_s=60
+        )
         traffic = tmp_path / "shop.traffic"
 
         def is_refusal_recorded() -> bool:

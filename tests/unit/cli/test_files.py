@@ -74,6 +74,7 @@ port create switch --network web --no-port-security --unknown-addresses
 subnet create 10.8.0.0/24 --network vault --gateway-port
 metadata set a --user-data {folder}/data --ssh-key {folder}/key --instance i-1 --tenant t-1
 group create named --container shop/web --restrict-dns --lookup _db._tcp.example.com --egress deny
+group create resolving --egress deny --no-restrict-dns
 rule add named --egress --domain *.example.com --protocol tcp --port 443
 connect a plain
 disconnect web bare

@@ -104,7 +104,7 @@ def test_a_service_that_does_not_run_is_judged_towards_the_outside(closed) -> No
     assert ask(closed, "why shop/migrate pay.example.net:443")["passes"]
     ask(closed, "group create jobs --isolated --egress deny --container shop/migrate --container shop/cron")
     for service in ("migrate", "cron"):
-        assert "'jobs' denies" in ask(closed, f"why shop/{service} pay.example.net:443")["reason"]
+        assert "'jobs' restricts DNS" in ask(closed, f"why shop/{service} pay.example.net:443")["reason"]
     assert "for all members of jobs" in ask(closed, "why shop/cron shop/sql:1")["way_out"]
     assert "there is no container 'shop/typo'" in closed("why", "shop/typo", "shop/sql").err
 

@@ -90,7 +90,7 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
         of_addresses = await neutron_ids(plait, AddressGroup, (each.address_group for each in everything))
         return {
             group.name: SecurityGroupSpec(
-                spec_of(group),
+                spec_of(group, is_dns_open=False, dns_follows_egress=False),
                 frozenset(
                     msgspec.structs.replace(
                         rule,
@@ -108,7 +108,8 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
     async def create(self, plait: Intent, specs: Mapping[str, SecurityGroupSpec]) -> None:
         for id, spec in specs.items():
             settings = {name: getattr(spec.group, name) for name in _SETTINGS}
-            await plait.groups.create(id, isolated=True, **settings)
+            # Every group of Neutron denies egress by default, and none filters DNS names.
+            await plait.groups.create(id, isolated=True, restrict_dns=False, **settings)
             await self.change(plait, id, SecurityGroupSpec(spec.group, frozenset()), spec)
 
     async def change(

@@ -288,12 +288,11 @@ def _egress(lens: Lens, network: Network) -> Egress:
 
 def _restriction(lens: Lens, groups: list[Group]) -> Restriction | None:
     ids = [each.id for each in groups]
-    rules = [
-        rule for id in ids for rule in lens.members("domain rules", id).values() if isinstance(rule, Rule)
-    ]
+    kind: KeyKind = "rules" if any(group.may_restrict_dns for group in groups) else "domain rules"
+    rules = [rule for id in ids for rule in lens.members(kind, id).values() if isinstance(rule, Rule)]
     if (restricting := dns_restricted_by(groups, rules)) is None:
         return None
-    sets = frozenset(rule.address_set for rule in rules if rule.address_set is not None)
+    sets = frozenset(rule.address_set for rule in rules if rule.domain and rule.address_set)
     return Restriction(
         sets, restricting.id, resolvable(groups, rules), is_verdict_logged(lens, ids, Action.DENY)
     )

@@ -13,12 +13,13 @@ class NameHooks:
     """The resolver parses untrusted packets, so a hook has to check what it gets.
 
     `open` returns when the switch allows an answer's addresses; None if it does not in time.
-    `on_refused` gets at least the logged refusals. `on_watch` is called when `is_watched` has changed.
+    `on_refused` get the logged refusals, and samples of the others. `on_watch` is called when `is_watched`
+    has changed.
     """
 
     def __init__(self) -> None:
         self.open: Callable[[OpenAddresses], Awaitable[OpenResult | None]] = _no_result
-        self.on_refused: Callable[[RefusedName], None] = lambda refused: None
+        self.on_refused: list[Callable[[RefusedName], None]] = []
         self.on_watch: Callable[[], None] = lambda: None
         self._watcher: Callable[[NameEvent], None] | None = None
 
@@ -35,6 +36,7 @@ class NameHooks:
     def notify(self, event: NameEvent) -> None:
         """Pass on an event from the resolver."""
         if isinstance(event, RefusedName):
-            self.on_refused(event)
+            for receive in self.on_refused:
+                receive(event)
         if self._watcher is not None:
             self._watcher(event)

@@ -96,7 +96,8 @@ class DomainRules(Part):
         self._confirmed, self._has_addresses = asyncio.Event(), asyncio.Event()
         self._evicting = asyncio.Lock()
         self._logs = TokenBuckets(LOGGED_PER_S, 1 / LOGGED_PER_S)
-        dns.hooks.open, dns.hooks.on_refused = self._open, self._log_refusal
+        dns.hooks.open = self._open
+        dns.hooks.on_refused.append(self._log_refusal)
         self._has_resolver = dns.resolver is not None
         self._engine.on_dirty(self._on_dirty, endpoints=False)
         self._report_unused_rules()

@@ -6,5 +6,5 @@ recording.py   a recording: its bounds, and how parts merge
 edges.py       flows folded into edges between groups, services and names; the rules that allow an edge
 rules.py       a recording as a manifest with comments
 replay.py      the recorded connections that a change would cut
-agent.py       a host reports drops within applications (records.py); states.py judges them by today's rules
+agent.py       a host reports drops and refused names (records.py); states.py judges them by today's rules
 """

@@ -277,16 +277,8 @@ def _peer(node: Node) -> dict[str, str]:
         case Kind.ADDRESS:
             return {"cidr": node.name} if _is_address(node.name.partition("/")[0]) else {}
         case Kind.DOMAIN:
-            return {"domain": node.name} if is_host_name(node.name) else {}
+            return {"domain": node.name} if domains.is_host_name(node.name) else {}
     return {"group": node.group} if node.group else {}
-
-
-def is_host_name(text: str) -> bool:
-    """Whether a name from the wire means only itself in a rule: a query may be for `*.a.example` or `a`."""
-    try:
-        return "*" not in text and text == domains.domain(text)
-    except Invalid:
-        return False
 
 
 def _is_address(text: str) -> bool:

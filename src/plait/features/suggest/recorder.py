@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from plait.features.https.paths import SiteBackend, read_backends
 from plait.features.https.proxy.addresses import address_of
 from plait.features.observe.inquiry import Inquiry, inquire
-from plait.features.suggest.edges import Edge, Kind, Node, is_host_name, members_of, node_of
+from plait.features.suggest.edges import Edge, Kind, Node, members_of, node_of
 from plait.features.suggest.recording import EPHEMERAL, UNSEEN, Connection, Endpoint, Recording
 from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent
@@ -314,7 +314,7 @@ class Recorder:
 def _lacks_rule(sample: Sample) -> bool:
     """A refused name that no rule can have would get a rule for its made-up address."""
     if sample.cause.reason is Reason.NAME_REFUSED:
-        return is_host_name(sample.destination.domain or "")
+        return domains.is_host_name(sample.destination.domain or "")
     return sample.cause.reason is Reason.DEFAULT
 
 
@@ -370,5 +370,5 @@ def _outside(end: End, protocol: Protocol, own: OwnAddresses) -> Iterator[Node]:
     names = [name for name in (end.domain, *end.other_domains) if name is not None]
     yield from (Node(Kind.DOMAIN, name) for name in names)
     is_opened = opening(end.address, None, own).admits(end.number if protocol is Protocol.TCP else None)
-    if not is_opened or not any(map(is_host_name, names)):
+    if not is_opened or not any(map(domains.is_host_name, names)):
         yield Node(Kind.ADDRESS, end.address)

@@ -1,12 +1,13 @@
-"""`report/<host>/drops`: the connections within applications that a host has dropped lately."""
+"""`report/<host>/drops`: the connections within applications, and the DNS names, that a host has refused."""
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, TypeVar
 
 import msgspec
 
-from plait.model import checks
+from plait.model import checks, domains
+from plait.model.checks import Invalid
 from plait.model.entities import Entity
 from plait.model.grants import Confinement
 from plait.model.policy import Protocol
@@ -52,18 +53,40 @@ class Drop(msgspec.Struct, frozen=True, kw_only=True):
         return self.project, self.source.workload, self.destination.workload, self.protocol, self.number
 
 
+class Refusal(msgspec.Struct, frozen=True, kw_only=True):
+    """An outside name that a container was not allowed to resolve. `last`: seconds since 1970."""
+
+    project: str
+    source: DropEnd
+    name: str
+    last: Annotated[float, msgspec.Meta(ge=0, le=1e11)]
+
+    def __post_init__(self) -> None:
+        if not domains.is_host_name(self.name):
+            raise Invalid(f"{self.name[:300]!r} is not the name of a host")
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """Equal for the queries that one lookup would allow."""
+        return self.project, self.source.workload, self.name
+
+
+D = TypeVar("D", Drop, Refusal)
+
+
 class HostDrops(Entity, frozen=True, kw_only=True, gc=False):
-    """A host's recent drops, the latest first."""
+    """A host's recent drops and refusals, the latest first."""
 
     kind: ClassVar[str] = "report of drops"
 
     host: str
     drops: tuple[Drop, ...] = ()
+    refusals: tuple[Refusal, ...] = ()
 
 
-def latest(drops: Iterable[Drop], now: float) -> tuple[Drop, ...]:
+def latest(drops: Iterable[D], now: float) -> tuple[D, ...]:
     """Return the latest drop of each key, within the limits."""
-    kept: dict[object, Drop] = {}
+    kept: dict[object, D] = {}
     senders = Counter[object]()
     for drop in sorted(drops, key=lambda drop: -drop.last):
         sender = drop.project, drop.source.workload
@@ -74,15 +97,19 @@ def latest(drops: Iterable[Drop], now: float) -> tuple[Drop, ...]:
 
 
 def _to_own_ports(report: HostDrops, confinement: Confinement) -> HostDrops:
-    """A drop becomes a rule that opens its receiver, so that must be one of the confined host's services."""
+    """A drop becomes a rule for its receiver, and a refusal one for its sender. These must be the host's."""
 
-    def is_own(drop: Drop) -> bool:
-        grant, receiver = confinement.networks.get(drop.destination.network), drop.destination
-        if grant is None or grant.project != drop.project:
+    def is_own(end: DropEnd, project: str) -> bool:
+        grant = confinement.networks.get(end.network)
+        if grant is None or grant.project != project:
             return False
-        return receiver.workload in grant.workloads and all(map(grant.has_group, receiver.labelled))
+        return end.workload in grant.workloads and all(map(grant.has_group, end.labelled))
 
-    return HostDrops(host=confinement.host, drops=tuple(filter(is_own, report.drops)))
+    return HostDrops(
+        host=confinement.host,
+        drops=tuple(drop for drop in report.drops if is_own(drop.destination, drop.project)),
+        refusals=tuple(refusal for refusal in report.refusals if is_own(refusal.source, refusal.project)),
+    )
 
 
 REPORT = RecordKind(

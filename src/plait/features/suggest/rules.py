@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, is_host_name, nodes_of
+from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
 from plait.features.suggest.recording import (
     UNSEEN,
     Connection,
@@ -109,18 +109,19 @@ class Suggestion:
                     self.document.setdefault("addresses", {INTERNET.name: _public_prefixes()})
 
     def _add_lookups(self) -> None:
-        """A rule with a domain restricts DNS, so its group has to allow its members' other names."""
+        """A group that denies egress or has a domain restricts DNS, so it lists its members' other names."""
         resolved = defaultdict[str, set[str]](set)
         for node, name in self._recording.lookups:
             resolved[self._folded(node).group].add(name)
         for group, fields in self.document["groups"].items():
-            if not (ruled := {rule["domain"] for rule in fields.get("rules", ()) if "domain" in rule}):
+            ruled = {rule["domain"] for rule in fields.get("rules", ()) if "domain" in rule}
+            if not ruled and fields.get("egress") != "deny":
                 continue
             allowed = self._recording.allowed_lookups.get(group, ())
             missing = sorted(
                 name for name in resolved[group] - ruled if set(allowed).isdisjoint(domains.covering(name))
             )
-            if lookups := [*allowed, *filter(is_host_name, missing)][: domains.MAX_LOOKUPS]:
+            if lookups := [*allowed, *filter(domains.is_host_name, missing)][: domains.MAX_LOOKUPS]:
                 fields["lookups"] = lookups
             if refused := [name for name in missing if name not in lookups]:
                 self._notes.append(f"group {group} can't list {some('lookup', refused)}: add a wildcard")

@@ -1,10 +1,13 @@
 """The hosts' recent drops that today's rules would repeat, for `plait status` and `plait suggest --drops`.
 
 They are no problems of the verdict, because a group that drops a packet is in force. But a drop may break
-a nightly job, so it is sent once, unless a deny rule or an expectation intends it.
+a nightly job, so it is sent once, unless a deny rule or an expectation intends it. A refused DNS
+name is not sent, because the notification would carry the container's text out.
 """
 
+import shlex
 import time
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -12,7 +15,8 @@ from typing import NamedTuple
 from plait.diagnose.connection import ConnectionCheck, first_packet
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.stand_ins import stand_in
-from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops, latest
+from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops, Refusal, latest
+from plait.intent import domain_groups
 from plait.intent.lookup.containers import PortLookup
 from plait.intent.lookup.reading import ViewReader
 from plait.intent.policy.expected_drops import read_expected
@@ -21,7 +25,8 @@ from plait.model.applications import Application
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.expected_drops import SeenEnd
 from plait.model.faults import Fault, FaultKind
-from plait.model.policy import Protocol
+from plait.model.policy import Group, Protocol
+from plait.model.verdict import name_refused_by
 from plait.store import keys, screened
 from plait.store.api import Store
 from plait.store.reads import readable
@@ -32,6 +37,15 @@ CONNECTION_DROPPED = FaultKind(
     "if it should pass, 'plait suggest --drops{options}' writes the rules",
     is_warning=True,
     is_notice=True,
+)
+NAME_REFUSED = FaultKind(
+    "group-refuses-name",
+    "dropped at {time} UTC: {sender} -> DNS query for {name}",
+    "if it should resolve, run 'plait group set {group} {lookups}{options}'; 'plait rule add {group} "
+    "--egress --domain {name} --port 443{options}' also opens its addresses",
+    is_warning=True,
+    is_notice=True,
+    subject="{name}",
 )
 
 
@@ -44,27 +58,46 @@ class LastingDrop(NamedTuple):
     is_intended: bool = False
 
 
-async def lasting_drops(store: Store, project: str | None = None) -> list[LastingDrop]:
-    """Return the drops of one project, or of all, the latest first. Raises StoreError."""
+class _ReportedPorts:
+    """The present ports of the containers in reports, or stand-ins."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._projects: dict[str, tuple[PortLookup, Mapping[str, Collection[str]]]] = {}
+
+    async def of(self, end: DropEnd, project: str) -> Port:
+        if project not in self._projects:
+            self._projects[project] = (
+                PortLookup(self._store, project),
+                await groups_by_workload(self._store, project),
+            )
+        lookup, naming = self._projects[project]
+        running = await lookup.of_containers(end.workload)
+        absent = stand_in(end.workload, end.network, (*end.labelled, *naming.get(end.workload, ())), project)
+        return next((port for port in running if port.network == end.network), absent)
+
+
+async def _reports(store: Store) -> list[HostDrops]:
     items = await screened.below(store, keys.HOST_REPORTS)
     of_drops = {
         key: item
         for key, item in items.items()
         if key == REPORT.key(key.removeprefix(keys.HOST_REPORTS).partition("/")[0])
     }
-    reported = (drop for report in readable(HostDrops, of_drops) for drop in report.drops)
+    return list(readable(HostDrops, of_drops))
+
+
+async def lasting_drops(store: Store, project: str | None = None) -> list[LastingDrop]:
+    """Return the drops of one project, or of all, the latest first. Raises StoreError."""
+    return await _lasting(store, await _reports(store), project)
+
+
+async def _lasting(store: Store, reports: Iterable[HostDrops], project: str | None) -> list[LastingDrop]:
+    reported = (drop for report in reports for drop in report.drops)
     drops = latest((drop for drop in reported if project in (None, drop.project)), time.time())
     if not drops:
         return []
-    lookups = {drop.project: PortLookup(store, drop.project) for drop in drops}
-    naming = {name: await groups_by_workload(store, name) for name in lookups}
-
-    async def port_of(end: DropEnd, project: str) -> Port:
-        running = await lookups[project].of_containers(end.workload)
-        groups = (*end.labelled, *naming[project].get(end.workload, ()))
-        absent = stand_in(end.workload, end.network, groups, project)
-        return next((port for port in running if port.network == end.network), absent)
-
+    port_of = _ReportedPorts(store).of
     candidates = [
         LastingDrop(
             drop, await port_of(drop.source, drop.project), await port_of(drop.destination, drop.project)
@@ -75,7 +108,7 @@ async def lasting_drops(store: Store, project: str | None = None) -> list[Lastin
     await reading.groups({id for one in candidates for id in (*one.sender.groups, *one.receiver.groups)})
     check = ConnectionCheck(reading.stored, {})
 
-    expected = {name: await read_expected(store, name) for name in lookups}
+    expected = {name: await read_expected(store, name) for name in {drop.project for drop in drops}}
 
     def seen(end: DropEnd, port: Port) -> SeenEnd:
         groups = (reading.stored.groups.get(id) for id in port.groups)
@@ -94,8 +127,9 @@ async def lasting_drops(store: Store, project: str | None = None) -> list[Lastin
 
 
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
-    """Return a notice for each drop."""
-    return tuple(
+    """Return a notice for each drop, and for each refused name."""
+    reports = await _reports(store)
+    of_drops = (
         ObjectOverview(
             Application.kind,
             lasting.drop.source.workload.partition("/")[0],
@@ -103,18 +137,61 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             "dropped",
             (replace(_notice(lasting.drop), is_news=not lasting.is_intended),),
         )
-        for lasting in await lasting_drops(store)
+        for lasting in await _lasting(store, reports, None)
     )
+    return (*of_drops, *await _refused_names(store, reports))
+
+
+async def _refused_names(store: Store, reports: Iterable[HostDrops]) -> list[ObjectOverview]:
+    """Return a notice for each name that a group still refuses."""
+    refusals = latest((refusal for report in reports for refusal in report.refusals), time.time())
+    if not refusals:
+        return []
+    ports, reading = _ReportedPorts(store), ViewReader(store)
+    senders = [await ports.of(refusal.source, refusal.project) for refusal in refusals]
+    await reading.groups({id for sender in senders for id in sender.groups})
+    groups, rules = reading.stored.groups.values(), reading.stored.rules.values()
+    notices: dict[tuple[str, str], ObjectOverview] = {}
+    for refusal, sender in zip(refusals, senders, strict=True):
+        if group := name_refused_by(sender, refusal.name, groups=groups, rules=rules):
+            overview = ObjectOverview(
+                Group.kind, group.name, group.project, "dropped", (_name_notice(refusal, group),)
+            )
+            notices.setdefault((group.id, refusal.name), overview)
+    return list(notices.values())
+
+
+def _name_notice(refusal: Refusal, group: Group) -> Fault:
+    fault = NAME_REFUSED(
+        time=_clock(refusal.last),
+        sender=refusal.source.workload,
+        name=refusal.name,
+        group=group.name,
+        # The option replaces the whole list.
+        lookups=shlex.join(f"--lookup={name}" for name in (*group.lookups, refusal.name)),
+        options=_options(group.project),
+    )
+    if group.name.startswith(domain_groups.PREFIX):
+        return fault.with_remedy("if it should resolve, add it to the container's label plait.domains")
+    return fault
+
+
+def _clock(seconds: float) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%H:%M}"
+
+
+def _options(project: str) -> str:
+    return "" if project == DEFAULT_PROJECT else f" -p {project}"
 
 
 def _notice(drop: Drop) -> Fault:
     sender, receiver = (end.workload.partition("/")[2] for end in (drop.source, drop.destination))
     fault = CONNECTION_DROPPED(
-        time=f"{datetime.fromtimestamp(drop.last, UTC):%H:%M}",
+        time=_clock(drop.last),
         sender=drop.source.workload,
         receiver=drop.destination.workload,
         traffic=f"{drop.protocol} {drop.number or ''}".strip(),
-        options="" if drop.project == DEFAULT_PROJECT else f" -p {drop.project}",
+        options=_options(drop.project),
     )
     number = f"{drop.number}/" if drop.number else ""
     return replace(fault, subject=f"{sender},{receiver}:{number}{drop.protocol}")

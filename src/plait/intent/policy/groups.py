@@ -73,13 +73,14 @@ class Groups(NamedObjects[Group]):
         title: str = "",
         stateful: bool = True,
         log: Logged | None = None,
-        restrict_dns: bool = False,
+        restrict_dns: bool | None = None,
         containers: Sequence[str] = (),
         lookups: Sequence[str] = (),
     ) -> Group:
         """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid.
 
-        `containers` join it when they start; `Members.follow` adds those that run.
+        `containers` join it when they start; `Members.follow` adds those that run. Without
+        `restrict_dns`, a group that denies egress restricts DNS, unless a rule allows egress to anywhere.
         """
         check_group_name(name)
         if restrict_dns:
@@ -97,7 +98,9 @@ class Groups(NamedObjects[Group]):
                 title=title,
                 stateful=stateful,
                 log=log,
-                restrict_dns=restrict_dns,
+                restrict_dns=restrict_dns is True,
+                is_dns_open=restrict_dns is False,
+                dns_follows_egress=restrict_dns is None and egress is Action.DENY,
                 containers=named,
                 lookups=await self._lookups(lookups),
             )
@@ -128,7 +131,7 @@ class Groups(NamedObjects[Group]):
         title: str | UnsetType = UNSET,
         stateful: bool | UnsetType = UNSET,
         log: Logged | UnsetType | None = UNSET,
-        restrict_dns: bool | UnsetType = UNSET,
+        restrict_dns: bool | UnsetType | None = UNSET,
         containers: Sequence[str] | UnsetType = UNSET,
         lookups: Sequence[str] | UnsetType = UNSET,
     ) -> Group:
@@ -140,8 +143,11 @@ class Groups(NamedObjects[Group]):
             "egress": egress,
             "title": title,
             "log": log,
-            "restrict_dns": restrict_dns,
         }
+        if restrict_dns is not UNSET:
+            wanted |= {"restrict_dns": restrict_dns is True, "is_dns_open": restrict_dns is False}
+        if egress is Action.DENY or restrict_dns is None:
+            wanted["dns_follows_egress"] = True
         if name is not UNSET:
             check_group_name(name)
         if restrict_dns is True:

@@ -87,6 +87,11 @@ class GroupObject(GroupFields, NamedObject):
             if not each.is_personal:
                 yield cls.of(each, entities, isolated=each.id not in joining)
 
+    @property
+    def may_restrict_dns(self) -> bool:
+        """Whether it restricts DNS, apart from its rules. A group of an earlier version may not yet."""
+        return self.egress is Action.DENY if self.restrict_dns is None else self.restrict_dns
+
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(
             self, containers=tuple(sorted(set(self.containers))), lookups=tuple(sorted(set(self.lookups)))

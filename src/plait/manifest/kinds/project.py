@@ -33,7 +33,7 @@ from plait.manifest.kinds.topology import (
 )
 from plait.model.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network, Port
-from plait.model.policy import Group
+from plait.model.policy import NEUTRON_NAME, Group
 from plait.model.services import Service
 
 _CORE: tuple[type[ManifestObject], ...] = (
@@ -71,7 +71,6 @@ PARTS: dict[str, dict[str, type[ManifestObject]]] = {
 
 _KUBERNETES_NAME = re.compile(r"k8s\..+|.+[._].+\.svc")
 """The names of the groups, NodePorts and services of plait-kubernetes."""
-_NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
 _OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+|domains-.+)")
 
@@ -163,7 +162,7 @@ class StoredProject:
 
     def _is_managed(self, thing: ManifestObject) -> bool:
         called = getattr(thing, "name", None) or "", thing.owner
-        if any(_NEUTRON_NAME.match(each) or _KUBERNETES_NAME.fullmatch(each) for each in called):
+        if any(NEUTRON_NAME.match(each) or _KUBERNETES_NAME.fullmatch(each) for each in called):
             return True
         if isinstance(thing, GroupObject):
             return _OWN_GROUP.fullmatch(thing.name) is not None

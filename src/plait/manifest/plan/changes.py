@@ -28,6 +28,7 @@ from plait.manifest.text.reading import BlankKey, Statement
 from plait.model.checks import Invalid
 from plait.model.policy import Action
 from plait.model.topology import span
+from plait.model.verdict import allows_egress_to_all
 
 _BARRIERS = (RuleObject, PrefixObject, ConnectionObject)
 """The kinds that close by their existence. Closing facts of other kinds only restrict their own packets."""
@@ -324,6 +325,7 @@ class _PolicyState:
     """The objects before or after the change. `allowing` and `denying`: those that such rules refer to."""
 
     def __init__(self, world: ObjectIndex) -> None:
+        self._world = world
         self.groups = world.section(GroupObject)
         self.allowing: set[ObjectKey] = set()
         self.denying: set[ObjectKey] = set()
@@ -353,7 +355,7 @@ class _PolicyState:
                 if thing.egress is Action.DENY:
                     yield _TrafficFact(False, "denies outgoing packets that no rule matches")
                 yield from (_TrafficFact(True, f"lets its members resolve {name}") for name in thing.lookups)
-                if thing.restrict_dns:
+                if thing.restrict_dns or (thing.may_restrict_dns and self._is_enclosed(thing)):
                     yield _TrafficFact(False, "refuses DNS names that no rule allows")
                 yield from (_TrafficFact(False, f"filters container {each}") for each in thing.containers)
                 if thing.isolated:
@@ -378,6 +380,10 @@ class _PolicyState:
                 yield _TrafficFact(False, "filters packets")
             case NetworkObject(internal=True):
                 yield _TrafficFact(False, "keeps all packets inside")
+
+    def _is_enclosed(self, group: GroupObject) -> bool:
+        rules = self._world.section(RuleObject, group.name).values()
+        return not allows_egress_to_all(rule.record for rule in rules)
 
     def _way(self, thing: ManifestObject) -> str | None:
         match thing:

@@ -146,7 +146,7 @@ def _stage(key: ObjectKey, actual: Objects, wanted: Objects, denied: set[str | N
 
 
 def _strictness(group: GroupObject) -> int:
-    return group.isolated + group.restrict_dns + (group.ingress, group.egress).count(Action.DENY)
+    return group.isolated + group.may_restrict_dns + (group.ingress, group.egress).count(Action.DENY)
 
 
 def _structural_stage(

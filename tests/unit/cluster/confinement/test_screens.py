@@ -22,7 +22,7 @@ import plait
 from plait.cluster.etcd import roles
 from plait.cluster.etcd.key_ranges import is_own
 from plait.features.observe.inquiry import inquire
-from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops
+from plait.features.suggest.records import REPORT, Drop, DropEnd, HostDrops, Refusal
 from plait.features.suggest.states import lasting_drops
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.acceptance import held_hosts
@@ -159,6 +159,16 @@ async def test_its_drops_count_only_at_its_own_services(host, receivers):
     closed = replace(DB_GROUP, containers=("shop/api", "shop/db"))
     store = await store_with(closed, {REPORT.key(host): encode(HostDrops(host=host, drops=drops))})
     assert {lasting.drop.destination.workload for lasting in await lasting_drops(store)} == receivers
+
+
+async def test_it_reports_refused_names_only_of_its_own_containers():
+    refusals = tuple(
+        Refusal(project="default", source=DropEnd(workload, WEB.id, "10.0.0.4"), name="a.example", last=1)
+        for workload in ("shop/api", "shop/db")
+    )
+    key = REPORT.key("h2")
+    store = await store_with({key: encode(HostDrops(host="h2", refusals=refusals))})
+    assert decode(HostDrops, (await screened.read(store, [key]))[key].value).refusals == refusals[:1]
 
 
 async def test_its_samples_open_no_other_hosts_port():

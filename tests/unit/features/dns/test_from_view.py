@@ -7,7 +7,14 @@ from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.features.dns.feed import EntryFeed
-from plait.features.dns.resolver.entries import Client, EntryKey, NamedEndpoint, NamedNetwork, NamedService
+from plait.features.dns.resolver.entries import (
+    Client,
+    EntryKey,
+    NamedEndpoint,
+    NamedNetwork,
+    NamedService,
+    Restriction,
+)
 from plait.model.container_dns import ContainerDns, JoinedNetwork
 from plait.model.entities import (
     AddressPair,
@@ -231,6 +238,18 @@ def test_an_internal_nic_does_not_lift_the_restriction_of_a_machines_other_one(f
     for id, ofport in (("p", 7), ("q", 8)):
         fed.change(Attachment, id, Attachment(id, ofport, "machine"))
     assert fed.entries[EntryKey("client", "7")].restriction.group == "g"
+
+
+def test_a_denial_of_egress_restricts_a_client_while_no_group_of_it_allows_all_addresses(fed: Feed) -> None:
+    fed.change(Group, "g", Group(id="g", name="g", egress=Action.DENY, dns_follows_egress=True))
+    fed.change(Group, "web", Group(id="web", name="web"))
+    fed.change(Port, "p", replace(fed.engine.view.get(Port, "p"), groups=("g", "web")))
+    fed.change(Attachment, "p", Attachment("p", 7, "machine"))
+    rule = Rule(id="r", name="r", group="web", direction=Direction.EGRESS)
+    for record, is_restricted in ((rule, False), (replace(rule, remote_group="g"), True), (None, True)):
+        fed.change(Rule, "r", record)
+        restriction = fed.entries[EntryKey("client", "7")].restriction
+        assert restriction == (Restriction(frozenset(), "g", frozenset()) if is_restricted else None)
 
 
 def test_physical_networks_have_names(fed: Feed) -> None:

@@ -15,6 +15,7 @@ from plait.features.dns.resolver.outside_answers import (
     MAX_HELD_OF_CLIENT,
     MAX_KEPT_OF_CLIENT,
     PATIENCE_S,
+    SAMPLED_REFUSALS,
     OpenAddresses,
     OpenResult,
     RefusedName,
@@ -209,13 +210,22 @@ def test_an_answer_of_the_client_s_own_server_opens_nothing(host: Host) -> None:
     assert host.received == [f"{ADDRESS} {Settings().ttl_s}"]
 
 
+def test_the_agent_gets_samples_of_refusals_without_an_observer(host: Host) -> None:
+    for pause_s, samples in ((0, SAMPLED_REFUSALS), (1, 1)):
+        host.wait(pause_s)
+        for _ in range(2 * SAMPLED_REFUSALS):
+            host.ask("leak.example")
+        assert (
+            host.outside.take_messages() == [RefusedName("p1", "leak.example", "g", by_tcp=False)] * samples
+        )
+
+
 @pytest.mark.ci
 def test_an_observer_gets_the_last_names_of_any_port_and_refused_names_as_text(host: Host) -> None:
     host.plug(DB, None)
     names = [f"n{number}.example" for number in range(MAX_KEPT_OF_CLIENT + 1)]
     for name in names:
         host.ask(name, DB)
-    host.ask("unobserved.example")
     assert host.outside.take_messages() == []
     host.outside.watch(is_on=True)
     host.wait(0)

@@ -75,6 +75,14 @@ async def test_a_lookup_without_a_connection_is_allowed_and_replayed() -> None:
         assert [each["destination"] for each in replay([whole], plan.before, plan.after())[0]] == cut
 
 
+def test_a_group_without_a_domain_lists_its_lookups_unless_it_stays_open() -> None:
+    whole = msgspec.structs.replace(SHOP, lookups=[(DB, "backup.corp.example"), (VISITOR, "a.example")])
+    whole.endpoints = [msgspec.structs.replace(e, can_close=e.member.node != VISITOR) for e in SHOP.endpoints]
+    groups = Suggestion(whole).document["groups"]
+    assert groups["shop-db"]["lookups"] == ["backup.corp.example"]
+    assert "lookups" not in groups["shop-visitor"]
+
+
 def test_only_the_chosen_compose_project_is_closed() -> None:
     peer, idle = (Node(Kind.CONTAINER, name) for name in ("blog/web", "wiki/web"))
     whole = recording(seen(peer, DB, 5432))

@@ -129,7 +129,7 @@ class FirstAnswers:
         elif scope.upstream in (Upstream.OWN, Upstream.DAEMON) or scope.may_be_dockers(query.labels):
             return self._relay(scope, held, query)
         if sandbox.is_restricted or sandbox.is_internal:
-            return self._refuse(scope, held, query)
+            return self._refuse(scope, held, query, now)
         if sandbox.prefers_docker:
             return self._relay(scope, held, query)
         if query.flags & RD and self._resolver.forwarding.has_room(held.client):
@@ -142,7 +142,7 @@ class FirstAnswers:
             held, Forward(query, isinstance(found, FoundName) or found.is_near), now
         )
 
-    def _refuse(self, scope: SandboxScope, held: HeldQuery, query: Query) -> bytes:
+    def _refuse(self, scope: SandboxScope, held: HeldQuery, query: Query, now: float) -> bytes:
         self._resolver.counts.answered += 1
         if (client := scope.client) is None or not scope.sandbox.is_inspected:
             return refusal(query, Code.SERVFAIL)
@@ -150,7 +150,7 @@ class FirstAnswers:
             return refusal(query, Code.NOERROR)  # It has records of other types.
         if client.restriction is None:
             return refusal(query, Code.NXDOMAIN)
-        return self._resolver.outside.refuse(client.port, client.restriction, query, by_tcp=held.by_tcp)
+        return self._resolver.outside.refuse(held.client, client, query, now, by_tcp=held.by_tcp)
 
     def _relay(
         self, scope: SandboxScope, held: HeldQuery, query: Query, fallback: bytes | None = None

@@ -1,7 +1,7 @@
 """Answers of other servers on their way to clients: held until the switch allows their addresses.
 
     an answer for a restricted client --> `OpenAddresses` --> the agent --> `OpenResult` --> the client
-    any answer or refusal, on request --> `ResolvedName`, `RefusedName` --> the agent
+    some refusals; on request all, and all answers --> `RefusedName`, `ResolvedName` --> the agent
 
 Rule 1: the switch decides. An answer that leaves too early or without an agent opens nothing.
 Rule 2: an answer that the agent has not confirmed in time leaves with a TTL of 0. Then no answer waits until
@@ -21,10 +21,13 @@ import msgspec
 from plait.features.dns.resolver.answer_addresses import ADDRESS_TYPES, AnswerAddresses, addresses_in
 from plait.features.dns.resolver.entries import Client, Restriction
 from plait.features.dns.resolver.upstream import MAX_TTL_S, Reply, with_answer_ttls
+from plait.protocols.token_buckets import TokenBuckets
 from plait.wire.dns import MAX_SIZE_BYTES, Code, Labels, Query, refusal, text_of
 
 PATIENCE_S = 2.0
 """How long an answer waits for the agent. Docker waits 4 s for an answer, glibc and musl 5 s."""
+SAMPLED_REFUSALS = 16
+"""Refusals of one client that the agent gets at once without having asked; then it gets one a second."""
 MAX_HELD_OF_CLIENT = 1024
 """As many as Docker's resolver forwards at once."""
 MAX_KEPT_OF_CLIENT = 128
@@ -127,6 +130,7 @@ class OutsideAnswers:
         self._requests: dict[int, _Request] = {}
         self._held = Counter[int]()
         self._numbers = count(1)
+        self._refusals = TokenBuckets(SAMPLED_REFUSALS, pause_s=1.0)
         self._to_open: dict[int, None] = {}
         self._to_report: dict[int, None] = {}
         self._is_connected = self._is_late = self._is_watched = False
@@ -159,6 +163,7 @@ class OutsideAnswers:
             if client is None or ofport not in self._kept or self._kept[ofport][0] != client.port:
                 self._kept.pop(ofport, None)
                 self._other_names.pop(ofport, None)
+                self._refusals.forget(str(ofport))
             elif client.restriction is not None:
                 self._to_open[ofport] = None
 
@@ -216,13 +221,16 @@ class OutsideAnswers:
         else:
             self._keep_name(ofport, query, data, now)
 
-    def refuse(self, port: str, restriction: Restriction, query: Query, *, by_tcp: bool) -> bytes:
+    def refuse(self, ofport: int, client: Client, query: Query, now: float, *, by_tcp: bool) -> bytes:
         """Return the answer for a name that no rule allows.
 
         It is NXDOMAIN, because Docker would send the name to its next server after REFUSED.
         """
-        if self._is_watched or restriction.is_logged:
-            self._messages.append(RefusedName(port, text_of(query.labels), restriction.group, by_tcp))
+        restriction = client.restriction
+        assert restriction is not None
+        is_sample = self._is_connected and self._refusals.take(str(ofport), now)
+        if is_sample or self._is_watched or restriction.is_logged:
+            self._messages.append(RefusedName(client.port, text_of(query.labels), restriction.group, by_tcp))
         return refusal(query, Code.NXDOMAIN)
 
     def _keep(self, ofport: int, client: Client, query: Query, answer: _Answer) -> _Answer | None:

@@ -258,7 +258,7 @@ class Resolver:
             return self.forward(query, other, now)
         if restriction is not None:
             self.counts.answered += 1
-            return self.outside.refuse(client.port, restriction, other.query, by_tcp=query.by_tcp)
+            return self.outside.refuse(query.client, client, other.query, now, by_tcp=query.by_tcp)
         if scope.other_names is OtherNames.REFUSE:
             self.counts.answered += 1
             return refusal(other.query, Code.REFUSED)
