@@ -10,7 +10,7 @@ routers:
     interfaces: [shop-front, shop-back]
 
 # Containers join these security groups with the label plait.groups.
-# A rule with a name is edited in place. To delete one, remove it here and apply with --prune-lists.
+# A rule with a name is edited in place. To delete one, remove it here and apply again.
 groups:
   shop-web:
     rules:

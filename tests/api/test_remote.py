@@ -161,6 +161,16 @@ def test_the_client_asks_before_the_server_deletes(served, plait, tmp_path, monk
         assert (answer[0], b"delete: group a" in answer[2], plait("group list -q")[1]) == (code, True, left)
 
 
+def test_the_server_knows_a_file_by_its_path_at_the_client(served, plait, tmp_path, monkeypatch):
+    (tmp_path / "d").mkdir()
+    for rules, folder, name in (("{port: 1/tcp}", ".", "d/edit.yaml"), ("", "d", "edit.yaml")):
+        (tmp_path / "d/edit.yaml").write_text(f"groups: {{edited: {{isolated: true, rules: [{rules}]}}}}")
+        monkeypatch.chdir(tmp_path / folder)
+        assert plait(f"apply -f {name}")[0] == 0
+        assert bool(plait("rule list edited -q")[1]) == bool(rules)
+    assert plait("group delete edited")[0] == 0
+
+
 def test_a_request_adds_a_rule_for_each_domain(served):
     member, path = served.client("member"), "groups/sandbox/rules"
     assert member.ok("POST", "groups", {"name": "sandbox", "restrict_dns": True})["restrict_dns"]
@@ -170,7 +180,7 @@ def test_a_request_adds_a_rule_for_each_domain(served):
         assert not member("POST", path, {"direction": "egress", "domain": domain}).ok, domain
 
 
-def test_a_request_gets_a_warning_for_a_rule_that_names_nothing(served):
+def test_a_request_for_an_ambiguous_rule_is_refused(served):
     member = served.client("member")
     member.ok("POST", "groups", {"name": "listed"})
     for body, says in (

@@ -11,6 +11,9 @@ PATH = "/api/v1/commands"
 HEARTBEAT_S = 15.0
 """The server sends an empty line after this much silence."""
 
+FOLDER = "<folder>"
+"""The key in `Call.files` of an empty file whose name is the client's working directory."""
+
 
 class Call(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A command line without `plait`, and the content of the files that it names.

@@ -16,6 +16,7 @@ from plait.fields.table import fields_of
 from plait.intent import Intent, IntentError, Stale, label_objects
 from plait.intent.policy.barriers import confirming_hosts, not_confirmed, wait_all_in_force, wait_for_members
 from plait.intent.policy.expected_drops import restate
+from plait.intent.policy.rules import record_sources
 from plait.manifest.kinds.endpoints import ServiceObject
 from plait.manifest.kinds.external import FloatingObject, PublishedObject
 from plait.manifest.kinds.objects import HOST_UPLINK, Entities, ManifestObject, ObjectKey
@@ -38,7 +39,7 @@ from plait.manifest.plan.orders import PAUSES, HostPause, Order, Regrouping, ord
 from plait.manifest.plan.rehearsal import Rehearsal, StoreCopy
 from plait.manifest.plan.verdicts import ProjectJudge
 from plait.manifest.plan.warnings import of_placements, of_reviews, other_ports
-from plait.manifest.text.reading import BlankKey, Statement
+from plait.manifest.text.reading import Entry, SourceFile, Statement
 from plait.model import host_uplink
 from plait.model.checks import Invalid
 from plait.model.entities import MAX_VNI, Port
@@ -74,7 +75,8 @@ class Unapproved(IntentError):
 class ApplyPlan(NamedTuple):
     """A difference, and the commits that remove it from the store as it was in `snapshot`, up to `pause`.
 
-    `before`: the project at that time. `rehearsed`: the commits of the whole change.
+    `before`: the project at that time. `rehearsed`: the commits of the whole change. `sources`: see
+    `DesiredState`; they are no difference, and are stored after the last commit.
     """
 
     report: Report
@@ -84,6 +86,7 @@ class ApplyPlan(NamedTuple):
     snapshot: Snapshot = Snapshot(ABSENT, {})
     pause: HostPause | None = None
     expected_drops: Mapping[str, Sequence[ExpectedDrop]] = {}
+    sources: Mapping[str, str] = {}
 
     def after(self) -> Entities:
         """Return the project as the whole change leaves it."""
@@ -125,7 +128,7 @@ class Applier:
     """
 
     intent: Intent
-    statements: Sequence[Statement | BlankKey]
+    statements: Sequence[Entry]
     prune: Prune = Prune.NOTHING
     guard: Callable[[Store], Store] = lambda store: store
     check: Callable[[Report], None] = lambda report: None
@@ -164,6 +167,7 @@ class Applier:
             if plan.pause is None:
                 first["warnings"] += await self._store_expected(expected_drops)
                 await self._keep_stated(plan.after())
+                await record_sources(self.intent.store, plan.sources)
                 if wait_s is not None:
                     await self._wait_in_force(before, wait_s)
                 return first
@@ -220,7 +224,7 @@ class Applier:
         if not growths(self.statements, project.objects):
             wanted = desired(self.statements, project, prune=self.prune)
             if wanted.objects == project.objects:
-                return ApplyPlan(report(project.objects, wanted), project.entities)
+                return ApplyPlan(report(project.objects, wanted), project.entities, sources=wanted.sources)
         # Only a rehearsal needs the claims and indexes, which are most of the store.
         snapshot = await store.snapshot(keys.ROOT)
         project = StoredProject(Entities(name, snapshot.items))
@@ -246,12 +250,13 @@ class Applier:
         add_growths(rest.report, grown)
         commits = [MergedCommit([each]) for each in copy.commits]
         pause = HostPause((), ()) if rest.commits else None
-        return ApplyPlan(rest.report, project.entities, (*commits, *rest.rehearsed), commits, snapshot, pause)
+        whole = (*commits, *rest.rehearsed)
+        return ApplyPlan(rest.report, project.entities, whole, commits, snapshot, pause, sources=rest.sources)
 
     async def _plan(self, snapshot: Snapshot, project: StoredProject) -> ApplyPlan:
         wanted = desired(self.statements, project, prune=self.prune)
         if wanted.objects == project.objects:
-            return ApplyPlan(report(project.objects, wanted), project.entities)
+            return ApplyPlan(report(project.objects, wanted), project.entities, sources=wanted.sources)
         if (paused := await self._until_pause(snapshot, project, wanted)) is not None:
             return paused
         found = await self._best(snapshot, project, wanted)
@@ -260,7 +265,9 @@ class Applier:
         # Another plan finds the containers that have started since the snapshot.
         names_containers = any(each["after"].get("containers") for each in result["changes"])
         pause = HostPause((), ()) if names_containers else None
-        return ApplyPlan(result, project.entities, found.commits, found.commits, snapshot, pause)
+        return ApplyPlan(
+            result, project.entities, found.commits, found.commits, snapshot, pause, sources=wanted.sources
+        )
 
     async def _wait(self, pause: HostPause) -> set[str]:
         if not pause.groups:
@@ -343,7 +350,7 @@ def _joined(first: Report, later: Report) -> Report:
     return first
 
 
-async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report:
+async def validate(read: Sequence[Entry], project: str) -> Report:
     """Return the report of creating the objects of files in an empty project in memory. Raises Misstated.
 
     The hosts that the files name and the host uplink are taken to exist. Other projects can't be known, so
@@ -373,7 +380,7 @@ async def validate(read: Sequence[Statement | BlankKey], project: str) -> Report
             has_foreign_address and isinstance(each.object, PublishedObject) and each.object.address
         )
         (unchecked if is_at_foreign or _is_foreign(each.object) else checked).append(each)
-    plan = await Applier(intent, checked).plan()
+    plan = await Applier(intent, [*checked, *(each for each in read if isinstance(each, SourceFile))]).plan()
     report = plan.report
     if any(map(is_expectation, read)):
         judge = ProjectJudge(plan.after(), knows_outside=not unchecked)

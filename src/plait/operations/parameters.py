@@ -4,7 +4,9 @@ An operation opens no file itself, because it may run on the API's server. The c
 with its request, and no file on the server is read.
 """
 
+import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from typing import Any, NamedTuple
 
@@ -113,6 +115,13 @@ class Files:
 
     def __init__(self) -> None:
         self.named: dict[str, Sequence[File]] = {}
+
+    @property
+    def folder(self) -> str | None:
+        """The caller's working directory, if it is known."""
+        with suppress(OSError):
+            return os.getcwd()
+        return None
 
     def get(self, value: str, load: Callable[[str], Sequence[File]]) -> Sequence[File]:
         """Return the files that `value` names; standard input is read only once."""

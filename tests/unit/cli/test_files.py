@@ -136,6 +136,7 @@ def records(plait: Cli) -> dict[type, list[dict]]:
         named = re.sub(r"\b([0-9a-f]{8}){1,2}\b", lambda id: names.get(id[0], ""), text)
         thing = json.loads(re.sub("file-[0-9a-f]{12}", "", named))
         thing.get("groups", []).sort()
+        thing.pop("source", None)  # The rules of the copy are from a file.
         if thing.get("lease_s") == 86400:  # msgspec writes a default that was computed
             del thing["lease_s"]
         found[kind].append(thing | ({"mac": "chosen"} if kind.kind == "service" else {}))
@@ -171,6 +172,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"tenant", "former_servers"}  # Of Neutron's ports and subnets.
+    of_plait |= {"source"}
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
     of_engines |= {
         "is_retired",
@@ -235,11 +237,12 @@ def test_diff_and_a_dry_run_show_the_change_that_apply_makes(plait: Cli, tmp_pat
     assert plait.ok("apply", "-f", file).out == "1 unchanged\n"
 
 
-def test_apply_and_diff_name_the_old_rule_that_an_edit_leaves_in_force(plait: Cli, tmp_path: Path) -> None:
+def test_apply_and_diff_name_the_rule_of_a_command_that_stays_in_force(plait: Cli, tmp_path: Path) -> None:
     plait.ok("network", "create", "other")
-    for port in (80, 443):
-        file = write(tmp_path / "net.yaml", f"groups:\n web:\n  rules: [{{protocol: tcp, port: {port}}}]")
-        applied = plait.ok("apply", "-f", file)
+    plait.ok("group", "create", "web")
+    plait.ok("rule", "add", "web", "--port", "80/tcp")
+    file = write(tmp_path / "net.yaml", "groups:\n web:\n  rules: [{protocol: tcp, port: 443}]")
+    applied = plait.ok("apply", "-f", file)
     old = "rule (ingress allow tcp port=80) of web"
     for shown in (applied, plait.ok("diff", "-f", file)):
         assert f"{old} kept: the files do not list it; --prune deletes it" in shown.out

@@ -147,6 +147,8 @@ def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) ->
     (file := tmp_path / "more.yaml").write_text(closed("suggest", "--drops", "--compose=shop").out)
     assert "shop/web" not in file.read_text()
     closed.ok("apply", "-f", str(file))
+    file.write_text(closed("suggest", "--drops").out)  # The next file lacks these rules.
+    closed.ok("apply", "-f", str(file))
     assert ask(closed, "status")["notices"] == []
     for question in (
         "migrate shop/sql:5432",

@@ -67,7 +67,7 @@ def rules(plait: Cli, group: str = "g") -> set[str]:
 def test_a_blank_is_refused_where_it_would_delete(
     plait: Cli, refused: Refused, text: str, option: str, says: str
 ) -> None:
-    apply(plait, SHOP)
+    apply(plait, f"x-plait-additive: true\n{SHOP}")
     refused("apply", "-f", file(text), option, says=says)
     assert not plait.ok("apply", "-f", file(text), "-o", "json").json["changes"]
 
@@ -258,7 +258,7 @@ def test_diff_and_apply_show_what_a_named_rule_matches(plait: Cli) -> None:
 
 
 def test_all_that_the_store_has_beyond_the_files_is_reported(plait: Cli) -> None:
-    apply(plait, SHOP)
+    apply(plait, f"x-plait-additive: true\n{SHOP}")
     edited = SHOP.replace("egress: deny, rules: [{name: sql, protocol: tcp, port: 5432}]", "")
     lines = apply(plait, edited.replace("number: 80", "number: 81"), "--prune-lists")
     kept = [

@@ -34,15 +34,21 @@ async def project(file: Document | str = "{}") -> Intent:
     intent = Intent(WatchedStore())
     for host in HOSTS:
         await intent.hosts.create(host)
-    await apply(intent, file)
+    await apply(intent, file, name="base.yaml")
     return intent
 
 
 async def apply(
-    intent: Intent, file: Document | str, *, prune: bool = False, lists: bool = False, force: bool = False
+    intent: Intent,
+    file: Document | str,
+    *,
+    prune: bool = False,
+    lists: bool = False,
+    force: bool = False,
+    name: str = "net.yaml",
 ) -> Report:
     text = file if isinstance(file, str) else json.dumps(file, indent=1)
-    statements = reading.read([("net.yaml", text)], intent.project)
+    statements = reading.read([(name, text)], intent.project)
     extent = Prune.PROJECT if prune else Prune.LISTS if lists else Prune.NOTHING
     return await Applier(intent, statements, prune=extent).apply(force=force)
 

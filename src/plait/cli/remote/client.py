@@ -14,10 +14,11 @@ from urllib.parse import SplitResult, urlsplit
 import click
 import msgspec
 
-from plait.api.protocol import HEARTBEAT_S, PATH, Call, Exit, Output
+from plait.api.protocol import FOLDER, HEARTBEAT_S, PATH, Call, Exit, Output
 from plait.cli.commands import OperationCommand, check_options
 from plait.cli.session import Session
 from plait.input_file import pem_file, read_text
+from plait.operations.parameters import File
 
 DEFAULT_PORT = 7951
 CONNECT_S = 10.0
@@ -68,10 +69,11 @@ def forward(root: click.Group, args: Sequence[str], session: Session) -> int | N
         return None
 
     def call(words: Sequence[str] = args, take: Callable[[Output], None] = _print) -> int:
+        files = dict(session.files.named)
+        if files and (folder := session.files.folder) is not None:
+            files[FOLDER] = [File(folder, b"")]
         with session.progress(ctx):
-            return _answer(
-                Call(list(words), session.files.named, session.chosen_project, session.width), take
-            )
+            return _answer(Call(list(words), files, session.chosen_project, session.width), take)
 
     return line.command.forward(ctx, call)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from plait.api.protocol import Call, Output
+from plait.api.protocol import FOLDER, Call, Output
 from plait.api.running.job import ParsedLine
 from plait.cli.commands import OperationCommand
 from plait.cli.main import cli, failure_of
@@ -20,6 +20,10 @@ from plait.operations.results import Remark, Result
 
 
 class _SentFiles(Files):
+    @property
+    def folder(self) -> str | None:
+        return next((file.name for file in self.named.get(FOLDER, ())), None)
+
     def get(self, value: str, load: Callable[[str], Sequence[File]]) -> Sequence[File]:
         if not self.named.get(value):
             raise click.UsageError(f"file {value!r} was not sent: add its content to `files`")

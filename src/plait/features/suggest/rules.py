@@ -21,6 +21,7 @@ from plait.features.suggest.recording import (
     without_drops,
 )
 from plait.intent.errors import counted, some
+from plait.manifest.text.reading import ADDITIVE
 from plait.model import domains
 from plait.model.checks import Invalid
 from plait.operations.yaml_text import to_yaml
@@ -33,7 +34,8 @@ class Suggestion:
     """`document`: the manifest. `lines`: the same with comments. Raises Invalid.
 
     `compose`: only these Compose projects are closed. Their peers get open groups, by which rules name them.
-    `drops`: the hosts' recent drops. With them, the recording's own drops get rules, too.
+    `drops`: the hosts' recent drops. With them, the recording's own drops get rules, too, and the
+    file only adds rules, because the next one will lack these.
     """
 
     def __init__(
@@ -49,7 +51,7 @@ class Suggestion:
         self._nodes = nodes_of([each.member for each in recording.endpoints], recording.groups)
         self._comments: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         self._notes = list(_unseen(recording, compose))
-        self.document: dict[str, Any] = {"groups": {}}
+        self.document: dict[str, Any] = {"groups": {}} if drops is None else {ADDITIVE: True, "groups": {}}
         self._add_groups()
         self._add_rules()
         self._add_lookups()
@@ -145,6 +147,7 @@ class Suggestion:
 
     def lines(self) -> Iterator[str]:
         yield from map(_comment, self.notes())
+        yield from [f"{ADDITIVE}: true"] if ADDITIVE in self.document else ()
         yield "groups:" if self.document["groups"] else "groups: {}"
         for name, group in self.document["groups"].items():
             yield from (f"  {_comment(each)}" for each in self._comments[name, ""])

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from plait.model.policy import Direction, Group, Rule
 from plait.store import keys
 from plait.store.api import Reader
@@ -22,7 +24,7 @@ async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
 
 def joins_members(rule: Rule) -> bool:
     """Return whether it is the rule that a group has unless it is isolated."""
-    return rule.name == MEMBERS_RULE and rule == members_rule(rule.id, rule.group)
+    return rule.name == MEMBERS_RULE and replace(rule, source=None) == members_rule(rule.id, rule.group)
 
 
 def members_rule(id: str, group: str) -> Rule:

@@ -4,9 +4,12 @@ Writing a rule compares its group and the group that it refers to, and leaves a 
 (`keys.reference`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TypedDict, Unpack
+
+from msgspec.structs import replace
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
 from plait.intent.errors import InUse, NotFound, SoughtName, Taken
@@ -17,13 +20,13 @@ from plait.intent.policy.connections import pair_policy
 from plait.intent.ports.known_groups import MAX_REMEMBERED, KnownGroup, KnownGroups, forget
 from plait.model import checks, domains
 from plait.model.checks import Invalid
-from plait.model.codec import decode
+from plait.model.codec import decode, encode
 from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, Revision, Store
+from plait.store.api import Compare, KeyAt, Put, Revision, Store
 from plait.store.kinds import records_of_all
-from plait.store.reads import as_read, read_below, read_item
+from plait.store.reads import as_read, portions, read_below, read_item
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -45,6 +48,7 @@ class RuleSettings(TypedDict, total=False):
     address_group: str | None
     domain: str | None
     log: bool
+    source: str | None
 
 
 def make_rule(settings: RuleSettings, *, id: str, name: str, group: str, direction: Direction) -> Rule:
@@ -219,6 +223,21 @@ async def rules_of(store: Store, group: str) -> list[Rule]:
     """Return all rules of the group with this id, in the order in which they decide."""
     rules = await read_below(store, Rule, keys.rule.prefix(group))
     return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
+
+
+async def record_sources(store: Store, sources: Mapping[str, str]) -> None:
+    """Give rules, which are named by their keys, another `source`. Those that are gone are skipped."""
+
+    async def make(portion: Sequence[str], failed: Failed) -> Plan[None]:
+        found = (await store.get(portion)).items
+        writes = [
+            Put(key, encode(replace(decode(Rule, item.value), source=sources[key])))
+            for key, item in found.items()
+        ]
+        return Plan(None, [as_read(found, key) for key in found], writes)
+
+    for portion in portions(list(sources)):
+        await carry_out(store, partial(make, portion), "the sources of rules")
 
 
 async def refuse_taken(store: Store, group: Group, name: str, failed: Failed) -> None:

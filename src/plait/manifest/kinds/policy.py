@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import product
 from math import prod
@@ -29,6 +29,7 @@ from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.policy import (
+    BY_COMMAND,
     PERSONAL,
     Action,
     AddressEntry,
@@ -168,6 +169,7 @@ class RuleObject(ManifestObject):
     log: bool = option(False, "Whether first packets and denied packets are logged.")
     twins: int = 0
     """The number of equal rules without a name before this one."""
+    source: str | None = field(default=None, compare=False)
 
     @property
     def label(self) -> str:
@@ -202,7 +204,10 @@ class RuleObject(ManifestObject):
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         seen: Counter[Self] = Counter()
-        for group, each in cls._records(entities):
+        # Of equal rules, a file means the one that a file wrote.
+        for group, each in sorted(
+            cls._records(entities), key=lambda pair: pair[1].source in (None, BY_COMMAND)
+        ):
             if pair_policy(each) is not None or joins_members(each):
                 continue
             rule = cls.of(
@@ -210,6 +215,7 @@ class RuleObject(ManifestObject):
                 entities,
                 owner=group,
                 id=each.id,
+                source=each.source,
                 name=None if each.name == each.id else each.name,
                 protocol=str(each.exact_protocol),
                 port=None if each.ports is None else _range_text(*each.ports),
@@ -282,6 +288,7 @@ class RuleObject(ManifestObject):
             address_group=self.addresses,
             domain=self.domain,
             log=self.log,
+            source=self.source,
         )
 
     async def delete(self, intent: Intent) -> None:

@@ -114,6 +114,10 @@ class StoredProject:
         ports = (self.objects[key] for key in thing.needs if KINDS[RANK[key.kind]].is_endpoint)
         return thing.key in self.attached or any(map(self.is_tied, ports))
 
+    def is_of_program(self, rule: RuleObject) -> bool:
+        """Whether Plait, Kubernetes or Neutron has written a rule."""
+        return rule.source is None and (rule.owner.startswith("plait-") or self._is_managed(rule))
+
     def exported(self) -> Iterator[ManifestObject]:
         """Yield the objects that outlive the running endpoints."""
         for each in self.objects.values():

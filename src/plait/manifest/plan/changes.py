@@ -23,10 +23,11 @@ from plait.manifest.kinds.topology import (
     SubnetObject,
 )
 from plait.manifest.plan.desired import DesiredState
+from plait.manifest.plan.rule_sources import NAMELESS
 from plait.manifest.plan.warnings import warnings
-from plait.manifest.text.reading import BlankKey, Statement
+from plait.manifest.text.reading import Entry, Statement
 from plait.model.checks import Invalid
-from plait.model.policy import Action
+from plait.model.policy import BY_COMMAND, Action
 from plait.model.topology import span
 from plait.model.verdict import allows_egress_to_all
 
@@ -60,11 +61,15 @@ class Change(Subject):
 
 
 class Kept(Subject):
-    """An object that is not removed, or its `field` that is not reset, although the files do not have it."""
+    """An object that is not removed, or its `field` that is not reset, although the files do not have it.
+
+    `source`: the other file that has written a rule.
+    """
 
     reason: str
     field: NotRequired[str]
     value: NotRequired[Any]
+    source: NotRequired[str]
     matches: NotRequired[str]
 
 
@@ -187,6 +192,8 @@ def _kept(thing: ManifestObject, reason: str) -> Kept:
     kept = Kept(kind=thing.kind, name=thing.label, owner=thing.owner, reason=reason)
     if isinstance(thing, RuleObject):
         kept["matches"] = thing.effect
+        if thing.source and thing.source not in (BY_COMMAND, NAMELESS):
+            kept["source"] = thing.source
     return kept
 
 
@@ -227,7 +234,7 @@ class SubnetGrowth(NamedTuple):
             raise self.statement.error(error) from error
 
 
-def growths(statements: Sequence[Statement | BlankKey], actual: Objects) -> list[SubnetGrowth]:
+def growths(statements: Sequence[Entry], actual: Objects) -> list[SubnetGrowth]:
     """Return the new subnets of the files that contain exactly one stored subnet, which the files lack."""
     stated = [
         (each.object, each)

@@ -1,6 +1,7 @@
 """The objects that a project is to have: those of the files, over those of the store.
 
-Rule 1: an object, a field or an item of a list that the files leave out stays as it is.
+Rule 1: an object, a field or an item of a list that the files leave out stays as it is. The exception
+is a rule that one of the files has written (`rule_sources.py`).
 Rule 2: pruning removes such objects, and gives such fields their defaults. Values that Plait chose stay.
 Rule 3: an object that engines or Neutron manage stays, and so does everything that a remaining one needs.
 Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
@@ -20,9 +21,10 @@ from plait.fields.table import Field, fields_of
 from plait.intent.errors import some
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import ManifestObject, ObjectIndex, ObjectKey, Objects, owners_of_ports
-from plait.manifest.kinds.policy import GroupObject
+from plait.manifest.kinds.policy import GroupObject, RuleObject
 from plait.manifest.kinds.project import KINDS, PARTS, RANK, StoredProject
-from plait.manifest.text.reading import BlankKey, Statement, suggestion
+from plait.manifest.plan.rule_sources import RuleSources, source_of
+from plait.manifest.text.reading import BlankKey, Entry, SourceFile, Statement, suggestion
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 
@@ -44,7 +46,7 @@ class DesiredState(NamedTuple):
     """All objects, the statements of those in the files, and those that are reported as kept, and why.
 
     `kept_fields`: the fields of the files' objects that have other values than the files imply.
-    `running`: the workloads of the project's ports.
+    `running`: the workloads of the project's ports. `sources`: the new ones of stored rules, by their keys.
     """
 
     objects: Objects
@@ -52,16 +54,16 @@ class DesiredState(NamedTuple):
     kept: Mapping[ObjectKey, str]
     kept_fields: Mapping[ObjectKey, Sequence[str]] = {}
     running: Collection[str | None] = ()
+    sources: Mapping[str, str] = {}
 
 
-def desired(
-    statements: Sequence[Statement | BlankKey], project: StoredProject, *, prune: Prune
-) -> DesiredState:
+def desired(statements: Sequence[Entry], project: StoredProject, *, prune: Prune) -> DesiredState:
     """Return the desired objects of the project. Raises Misstated."""
     world = ObjectIndex(project.objects.values(), project.entities.own(Port))
     stated: dict[ObjectKey, Statement] = {}
     in_lists: set[ObjectKey] = set()
     kept_fields: dict[ObjectKey, Sequence[str]] = {}
+    files = {entry.shown: entry for entry in statements if isinstance(entry, SourceFile)}
     for kind in KINDS:
         of_kind = [
             (thing, statement)
@@ -72,6 +74,8 @@ def desired(
         for thing, statement in of_kind:
             _refuse_unknown(thing, statement, world)
             completed, inherited = _completed(thing, statement, world, project, prune=prune)
+            if isinstance(completed, RuleObject):
+                completed = replace(completed, source=source_of(files[statement.place.file]))
             world.put(completed)
             if inherited:
                 kept_fields[thing.key] = inherited
@@ -82,6 +86,8 @@ def desired(
                         in_lists.update(each.key for each in items.values())
                     else:
                         items.clear()
+    sources = RuleSources(files, stated, project)
+    _drop_lacking_rules(sources, world, prune)
     objects = {
         each.key: each
         for each in world
@@ -94,9 +100,17 @@ def desired(
     _refuse_unnamed(objects, stated, project)
     objects |= _regrouped(objects, stated, project)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
-    return DesiredState(
-        objects, stated, kept, kept_fields, {each.workload for each in project.containers.values()}
-    )
+    running = {each.workload for each in project.containers.values()}
+    return DesiredState(objects, stated, kept, kept_fields, running, sources.taken_over())
+
+
+def _drop_lacking_rules(sources: RuleSources, world: ObjectIndex, prune: Prune) -> None:
+    """Raises Misstated for a rule whose source is in doubt, unless the user has asked for pruning."""
+    lacking = list(sources.lacking())
+    if prune is Prune.NOTHING and (doubtful := [(rule, place) for rule, place in lacking if place]):
+        raise sources.refusal(doubtful)
+    for rule, _ in lacking:
+        world.section(RuleObject, rule.owner).pop(rule.label, None)
 
 
 def _named_containers(objects: Iterable[ManifestObject]) -> set[str]:

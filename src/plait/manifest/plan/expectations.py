@@ -16,7 +16,7 @@ from plait.manifest.kinds.expectations import ExpectationObject, ExpectedEnd, pa
 from plait.manifest.plan.changes import Expectation
 from plait.manifest.plan.traffic import BITS
 from plait.manifest.plan.verdicts import Party, ProjectJudge, Ruling, packets_of
-from plait.manifest.text.reading import BlankKey, Statement, suggestion
+from plait.manifest.text.reading import Entry, Statement, suggestion
 from plait.model import checks, domains
 from plait.model.checks import Invalid
 from plait.model.containers import container_key
@@ -37,11 +37,11 @@ class _Target(NamedTuple):
     ports: tuple[int, int] | None
 
 
-def is_expectation(statement: Statement | BlankKey) -> bool:
+def is_expectation(statement: Entry) -> bool:
     return isinstance(statement, Statement) and isinstance(statement.object, ExpectationObject)
 
 
-def checked(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> Iterator[Expectation]:
+def checked(statements: Sequence[Entry], judge: ProjectJudge) -> Iterator[Expectation]:
     """Yield the result for each source and destination of the expectations. Raises Misstated."""
     for statement in statements:
         if not isinstance(statement, Statement) or not isinstance(
@@ -63,7 +63,7 @@ def checked(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> 
             yield Expectation(place=place, text=f"{source} {verb} {target}", failure=failure)
 
 
-def warnings(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) -> Iterator[str]:
+def warnings(statements: Sequence[Entry], judge: ProjectJudge) -> Iterator[str]:
     """Yield the sites by which visitors get to an endpoint that they `never` reach. `checked` comes first."""
     for statement in statements if judge.sites else ():
         if isinstance(statement, Statement) and isinstance(stated := statement.object, ExpectationObject):
@@ -72,9 +72,7 @@ def warnings(statements: Sequence[Statement | BlankKey], judge: ProjectJudge) ->
                     yield f"{statement.place}: {source} reaches {target} through the site {site.name}"
 
 
-def expected_drops(
-    statements: Sequence[Statement | BlankKey], judge: ProjectJudge
-) -> dict[str, list[ExpectedDrop]]:
+def expected_drops(statements: Sequence[Entry], judge: ProjectJudge) -> dict[str, list[ExpectedDrop]]:
     """Return the connections within the project that must never pass, by source. `checked` comes first."""
     drops: dict[str, list[ExpectedDrop]] = {}
     for statement in statements:

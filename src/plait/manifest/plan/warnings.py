@@ -13,7 +13,7 @@ from plait.manifest.kinds.objects import Entities, ObjectIndex, ObjectKey
 from plait.manifest.kinds.policy import ConnectionObject, GroupObject, RuleObject
 from plait.manifest.plan.desired import DesiredState
 from plait.manifest.plan.traffic import enclosing, matched
-from plait.manifest.text.reading import BlankKey, Statement
+from plait.manifest.text.reading import Entry, Statement
 from plait.model import domains
 from plait.model.containers import ContainerIndex
 from plait.model.entities import Port
@@ -49,7 +49,7 @@ def warnings(desired: DesiredState, world: ObjectIndex) -> Iterator[str]:
                 yield f"{statement.given[name]}: {warning}"
 
 
-def other_ports(statements: Sequence[Statement | BlankKey], project: Entities) -> Iterator[str]:
+def other_ports(statements: Sequence[Entry], project: Entities) -> Iterator[str]:
     """Yield a warning for each connected end that is one port's own name, and means further ports."""
     ends = [
         (each.place, name)
@@ -64,16 +64,14 @@ def other_ports(statements: Sequence[Statement | BlankKey], project: Entities) -
             yield f"{place}: {other_ports_text(name, ports[1:])}"
 
 
-def of_reviews(
-    statements: Sequence[Statement | BlankKey], intent: Intent, project: Entities
-) -> Iterator[str]:
+def of_reviews(statements: Sequence[Entry], intent: Intent, project: Entities) -> Iterator[str]:
     """Yield a warning for each object that a command would refuse to create."""
     for statement in statements:
         if isinstance(statement, Statement):
             yield from (f"{statement.place}: {doubt}" for doubt in statement.object.review(intent, project))
 
 
-async def of_placements(statements: Sequence[Statement | BlankKey], intent: Intent) -> list[str]:
+async def of_placements(statements: Sequence[Entry], intent: Intent) -> list[str]:
     """Return a warning for each unknown host of an application, and for each service that leaves a host."""
     found: list[str] = []
     for statement in statements:

@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
 from plait.manifest.kinds.policy import RuleObject
-from plait.manifest.text.reading import BlankKey, Statement
+from plait.manifest.text.reading import Entry, Statement
 from plait.model.spelling import range_or_mapping
 
 
-def ambiguities(read: Sequence[Statement | BlankKey]) -> list[str]:
+def ambiguities(read: Sequence[Entry]) -> list[str]:
     """Return a warning for each such spelling that is not refused, with its place. Raises Misstated."""
     statements = [each for each in read if isinstance(each, Statement)]
     _refuse_open_rules(statements)

@@ -17,9 +17,11 @@ from plait.model.checks import Invalid
 from plait.model.typos import keyword_question
 
 IGNORED = re.compile(r"^(x-|\$schema$)")
+"""Top-level keys that are no sections: those for anchors, as in Compose, and the schema of a JSON file."""
 _FORMAT = "x-plait-format"
 """The key of a file's number, which the releases without one ignore. A file without it has format 1."""
-"""Top-level keys that Plait skips: those for anchors, as in Compose, and the schema of a JSON file."""
+NAME, ADDITIVE = "x-plait-name", "x-plait-additive"
+"""The keys of a file's own name, and of the mark that it only adds rules."""
 MAX_CHARACTERS = 4096
 """Limit of any value except user data."""
 _PORT_PAIR = re.compile(r"(?:^|,)\s*([0-9]{1,5})\s*:\s*([0-9]{1,5})(?![0-9-])")
@@ -87,8 +89,20 @@ class BlankKey(NamedTuple):
     key: ObjectKey | None = None
 
 
-def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | BlankKey]:
-    """Return the statements of files, each a name and a text. Raises Misstated."""
+class SourceFile(NamedTuple):
+    """A file that was read. `shown`: as in places. `path` is "" if it has none, as standard input."""
+
+    shown: str
+    path: str
+    name: str = ""
+    is_additive: bool = False
+
+
+Entry = Statement | BlankKey | SourceFile
+
+
+def read(files: Iterable[tuple[str, str]], project: str, paths: Mapping[str, str] = {}) -> list[Entry]:
+    """Return the entries of files, each a name and a text. `paths` are by these names. Raises Misstated."""
     parser, reader = YamlParser(), _StatementReader(project)
     for name, text in files:
         documents = parser.documents(name, text)
@@ -97,12 +111,28 @@ def read(files: Iterable[tuple[str, str]], project: str) -> list[Statement | Bla
             raise Position(name, 1).error("the file is empty", "describe something, or write {} for nothing")
         for document in documents:
             reader.document(document, Position(name, document.line))
+        reader.statements.append(_source_file(name, paths.get(name, name), documents))
         if all(map(_is_ignored, documents)):
             sections = [(kind.kind, "") for kind in PARTS[""].values()]
             reader.statements.append(
                 BlankKey(Position(name, 1), sections, "describe something, or write {} for none")
             )
     return reader.statements
+
+
+def _source_file(shown: str, path: str, documents: Iterable[Node]) -> SourceFile:
+    file, top = SourceFile(shown, path), Position(shown, 1)
+    for key, node in (pair for document in documents for pair in _mapping(document, top).items()):
+        place, text = top.below(key, node), node.value if isinstance(node.value, str) else ""
+        if key == NAME:
+            if not checks.is_name(text):
+                raise place.error("this is not a name", "use 1 to 63 letters, digits, '.', '_' or '-'")
+            file = file._replace(name=text)
+        elif key == ADDITIVE:
+            if text.lower() not in TRUTHS:
+                raise place.error("this is not a boolean", "write true or false")
+            file = file._replace(is_additive=TRUTHS[text.lower()])
+    return file
 
 
 def has_section(text: str) -> bool:
@@ -121,7 +151,7 @@ def _is_ignored(document: Node) -> bool:
 
 class _StatementReader:
     def __init__(self, project: str) -> None:
-        self.statements: list[Statement | BlankKey] = []
+        self.statements: list[Entry] = []
         self._own = f"{project}/"
 
     def document(self, node: Node, place: Position) -> None:

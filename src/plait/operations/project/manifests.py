@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import click
 
@@ -37,8 +37,16 @@ DIFFERS, CUTS = 3, 4
 
 SUFFIXES = (".yaml", ".yml", ".json")
 
-Texts = Sequence[tuple[str, str]]
-"""The name and the text of each file."""
+
+class Text(NamedTuple):
+    """A file's name as it was given, its text, and its path on the caller's machine if it has one."""
+
+    name: str
+    text: str
+    path: str = ""
+
+
+Texts = Sequence[Text]
 
 NAMED_OF_A_KIND = 10
 """Objects that are named although the files lack them altogether. Other files may have thousands."""
@@ -72,7 +80,13 @@ class ManifestFiles(FileContent):
         return [*(file for path in paths for file in FileContent.load(self, str(path))), *skipped]
 
     def parse(self, files: Sequence[File]) -> Texts:
-        return [(file.name, self._text(file)) for file in files]
+        return [Text(file.name, self._text(file)) for file in files]
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        read = super().convert(value, param, ctx)
+        if not isinstance(value, str) or value == "-" or ctx is None or ctx.resilient_parsing:
+            return read
+        return [file._replace(path=_path_of(file.name, ctx.obj.files.folder)) for file in read]
 
     def _text(self, file: File) -> str:
         if len(file.content) > self.most_bytes:
@@ -82,6 +96,13 @@ class ManifestFiles(FileContent):
         except UnicodeDecodeError as error:
             place = Position(file.name, file.content.count(b"\n", 0, error.start) + 1)
             raise place.error(f"the text is not {error.encoding.upper()}", "save the file as UTF-8") from None
+
+
+def _path_of(name: str, folder: str | None) -> str:
+    """Return a file's absolute path in printable form; "" if that is unknown, or that of a shell's pipe."""
+    path = os.path.normpath(os.path.join(folder or "", name))
+    is_lasting = path.startswith("/") and not path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
+    return "" if not is_lasting else path if path.isprintable() else ascii(path)[1:-1]
 
 
 def files_option(command: Decorated) -> Decorated:
@@ -140,8 +161,9 @@ async def apply(
 ) -> Result[Report]:
     """Make the project match YAML or JSON files.
 
-    On a terminal, the command asks before it deletes objects or removes addresses. If the files are refused,
-    or one of their expectations fails, nothing changes. After an interruption, repeat the command.
+    A rule that a file has written is deleted when that file no longer has it. On a terminal, the command asks
+    before it deletes objects or removes addresses. If the files are refused, or one of their expectations
+    fails, nothing changes. After an interruption, repeat the command.
     """
     manifests = Manifests(context, (*files, *more_files), prune=prune, lists=prune_lists, strict=strict)
     if not dry_run:
@@ -227,7 +249,9 @@ class Manifests:
         self._is_strict = strict
         self._unread = unread(files)
         context.activity = "reading the files"
-        self.statements = reading.read(texts(files), context.project)
+        read = texts(files)
+        paths = {file.name: file.path for file in read}
+        self.statements = reading.read((file[:2] for file in read), context.project, paths)
         self.warnings = ambiguities(self.statements)
         if self._unread:
             self.warnings.append(f"{self._unread_text()}: add '-f {self._unread[0]}' if it does")
@@ -333,13 +357,13 @@ def _subfolders(folder: str) -> Iterator[str]:
 
 def texts(files: Sequence[Texts]) -> Texts:
     """Return each file that was read, once."""
-    return list(dict.fromkeys(each for some in files for each in some if not each[0].endswith("/")))
+    return list(dict.fromkeys(each for some in files for each in some if not each.name.endswith("/")))
 
 
 def unread(files: Sequence[Texts]) -> list[str]:
     """Return the subfolders with manifests of which no file was read."""
-    read = {Path(name).parent for name, _ in texts(files)}
-    skipped = {Path(name) for some in files for name, _ in some if name.endswith("/")}
+    read = {Path(file.name).parent for file in texts(files)}
+    skipped = {Path(file.name) for some in files for file in some if file.name.endswith("/")}
     return sorted(map(str, skipped - read))
 
 
@@ -430,6 +454,8 @@ def _kept(kept: Kept) -> Iterator[str]:
     yield f"{key_of(kept)}{field} kept: {kept['reason']}"
     if "matches" in kept:
         yield f"    still {kept['matches']}"
+    if "source" in kept:
+        yield f"    written by {kept['source']}"
 
 
 def _json(value: Any) -> str:

@@ -19,7 +19,7 @@ from plait.intent.policy.rules import RuleSettings
 from plait.model import domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
-from plait.model.policy import Action, Direction, Protocol, Rule
+from plait.model.policy import BY_COMMAND, Action, Direction, Protocol, Rule
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.operation import (
     Context,
@@ -151,6 +151,7 @@ async def add(
         remote_group=remote,
         address_group=addresses,
         log=log,
+        source=BY_COMMAND,
     )
     wanted = [
         shared | _packets(packets, family, icmp_type, cidr) | RuleSettings(domain=each)

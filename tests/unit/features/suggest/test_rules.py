@@ -57,7 +57,7 @@ async def test_running_containers_join_and_leave_groups_and_a_failed_expectation
     assert await revision(intent) == before
     await apply(intent, RULES + EXPECT)
     assert list((await intent.groups.members("shop-db")).values()) == ["db"]
-    await apply(intent, {"groups": {"shop-db": {"containers": []}}})
+    await apply(intent, {"groups": {"shop-db": {"containers": []}}}, name="open.yaml")
     assert await intent.groups.members("shop-db") == {}
 
 
