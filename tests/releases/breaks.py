@@ -30,4 +30,22 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Run `plait application delete NAME` after an end": (),
     "Remove the old container if you hand a site to another service by `docker stop`": (),
     "Give `plait.http.allow=all` to each public path below a restricted site": (),
+    "Write `--protocol any` in a rule that allows everything": (
+        "commands: rule add wide -o json: ",
+        "commands: rule add wide --name all -o json: ",
+        "commands: rule add wide --name mosh ",
+        "commands: apply -f rules.yaml: ",
+        "commands: rule list open -o json: ",
+        "commands: apply -f colons.yaml: ",
+        "commands: rule list mosh -o json: ",
+        "requests: POST /api/v1/projects/tour/groups/grp/rules {}: ",
+        'requests: POST /api/v1/projects/tour/groups/grp/rules {"name": "range", ',
+        'requests: POST /api/v1/projects/filed/apply {"files": ["\\ngroups:\\n  open: ',
+        # The next two lack the objects of the refused requests.
+        'requests: POST /api/v1/projects/filed/apply {"files": ["\\ngroups:\\n  lists: {rules: [{name: web, '
+        'protocol: tcp, ports: [80, 443]}, {name: rest, action: deny, priority: 5}]}\\n"]}: [1].kept ',
+        "requests: GET /api/v1/projects/tour/export null: [1].groups.grp.rules ",
+    ),
+    "Choose whether each group with `--egress deny` restricts DNS": (),
+    "Apply each file with rules once before you edit it": (),
 }

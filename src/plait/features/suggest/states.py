@@ -63,7 +63,7 @@ class _ReportedPorts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._projects: dict[str, tuple[PortLookup, Mapping[str, Collection[str]]]] = {}
+        self._projects: dict[str, tuple[PortLookup, Mapping[str | None, Collection[str]]]] = {}
 
     async def of(self, end: DropEnd, project: str) -> Port:
         if project not in self._projects:
