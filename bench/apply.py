@@ -47,7 +47,7 @@ def world(objects: int, *, first_port: int = 80) -> str:
             "backends": [f"{name}-{2 * each}" for each in range(6)],
         }
         file["published"].append({"number": f"{1000 + unit}:80", "service": name, "network": "out"})
-    return yaml.safe_dump(dict(file))
+    return yaml.safe_dump({"x-plait-name": "world", **file})
 
 
 def apply_s(url: str, text: str, objects: int) -> float:

@@ -145,12 +145,18 @@ def test_its_requests_get_the_same_answers(release: Path) -> None:
 def test_its_dump_and_its_export_restore_the_same_project(release: Path, plait: Cli, tmp_path: Path) -> None:
     loaded, applied = (f"--store=sqlite://{tmp_path}/{name}.db" for name in ("loaded", "applied"))
     (tmp_path / "dump").write_bytes(gzip.decompress((release / "dump.gz").read_bytes()))
+    export = (release / "export.yaml").read_text()
+    if release.name == "0c95a5a4":  # It exported rules for everything bare, so they need the upgrade step.
+        export = export.replace("- {}", "- protocol: any")
+        for name in ("world", "all"):
+            export = export.replace(f"- name: {name}\n", f"- {{name: {name}, protocol: any}}\n")
+    (tmp_path / "export.yaml").write_text(export)
     for line in (
         f"store load {tmp_path}/dump {loaded}",
         f"audit {loaded}",
-        f"diff --prune -f {release}/export.yaml {loaded}",
+        f"diff --prune -f {tmp_path}/export.yaml {loaded}",
         *(f"host create {host} {applied}" for host in ("h1", "h2")),
-        f"apply -f {release}/export.yaml {applied}",
+        f"apply -f {tmp_path}/export.yaml {applied}",
     ):
         answer = plait(*line.split())
         assert answer.code == 0, (line, answer.out, answer.err)
