@@ -132,6 +132,7 @@ USE = (
     Step("rule list", "", {"group": "grp"}, '"ssh"'),
     Step("ps", "", {"filter": ["status=exited"]}, '"items":[]'),
     Step("connections", "", {}, "db-2"),
+    Step("restrictions"),
     Step("why", "", {"from": "web", "to": "db-1", "port": 22}, '"passes":false'),
     Step("trace", "", {"from": "web", "to": "db-1"}, "web"),
     Step("trace --live", "", {"from": "web", "to": "db-1"}, "web"),

@@ -240,6 +240,12 @@ class Dockerd:
             if remove and self.containers.pop(container.id, None):
                 self.emit("container", "destroy", container.id)
 
+    def rename(self, container, name):
+        container.name = name
+        if self.root is not None and self.has_files:
+            self._save(container)
+        self.emit("container", "rename", container.id, name=name)
+
     async def connect(self, container, network):
         """Connect a running container. Raises Refused."""
         async with container.lock:

@@ -24,6 +24,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "In a Python program, replace `Application.ended_at_on(host)`": (
         "surface: python plait.intent.Application.ended_at_on",
     ),
+    "End a container's restrictions by a command": (),
     "Install Compose 2.24.4 or newer where you run `plait docker override`": (),
     "Run `plait application end` only while all hosts have one version": (),
     "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),

@@ -40,6 +40,7 @@ from plait.operations.project.networks import network
 from plait.operations.project.ports import port
 from plait.operations.project.projects import project
 from plait.operations.project.qos import qos
+from plait.operations.project.restrictions import restrictions
 from plait.operations.project.routers import router
 from plait.operations.project.rules import connect, connections, disconnect, rule
 from plait.operations.project.services import backend, service
@@ -104,6 +105,7 @@ _CORE = (
     *collection(_ADDRESSES, addresses),
     Resource("POST", _ADDRESSES + "/prefixes", addresses["add"], without=("from",)),
     Resource("DELETE", _ADDRESSES + "/prefixes/{prefix:path}", addresses["remove"], without=("from",)),
+    Resource("GET", P + "/restrictions", restrictions),
     Resource("GET", P + "/connections", connections),
     Resource("PUT", P + "/connections/{one}/{other}", connect),
     Resource("DELETE", P + "/connections/{one}/{other}", disconnect),

@@ -47,6 +47,7 @@ _CORE_COMMANDS = {
     "connect": ("operations.project.rules", "Allow traffic between security groups or ports."),
     "disconnect": ("operations.project.rules", "Deny traffic between security groups or ports."),
     "connections": ("operations.project.rules", "List connected and disconnected groups and ports."),
+    "restrictions": ("operations.project.restrictions", "List the restrictions that outlast containers."),
     "application": ("operations.project.applications", "Compose projects, and the hosts of their services."),
     "ps": ("operations.project.containers", "List the containers of all hosts. See also 'plait logs'."),
     "project": ("operations.project.projects", "List projects, and count their objects."),
@@ -94,7 +95,7 @@ _CORE_HEADINGS = {
     ),
     "Projects as files": ("apply", "diff", "validate", "export", "schema", "project"),
     "Networks and endpoints": ("application", "network", "subnet", "port", "router", "qos"),
-    "Security groups": ("group", "rule", "addresses", "connect", "disconnect", "connections"),
+    "Security groups": ("group", "rule", "addresses", "connect", "disconnect", "connections", "restrictions"),
     "Load balancing and external access": (
         *("service", "backend", "publish", "unpublish", "published", "floating", "host-uplink"),
     ),

@@ -13,7 +13,7 @@ from plait.intent.ports.dhcp_options import option_text, parse_option
 from plait.intent.ports.port_status import parents_of, port_statuses, state_of
 from plait.model import checks, spelling
 from plait.model.entities import AddressPair, Port, PortState, PortStatus
-from plait.model.policy import CLOSED, PERSONAL
+from plait.model.policy import CLOSED, IMPLICIT
 from plait.store.api import Reader
 
 STATES = (*PortState, "silent", "unknown")
@@ -284,7 +284,7 @@ async def port_rows(store: Reader, ports: Sequence[Port], networks: Mapping[str,
             "silent_since": utc_text(silent.get(port.host or "")),
             "mtu": status.mtu_bytes if status is not None else None,
             "took_ms": status.took_ms if status is not None else None,
-            "groups": [groups.get(id, id) for id in port.groups if not id.startswith(PERSONAL)],
+            "groups": [groups.get(id, id) for id in port.groups if not id.startswith(IMPLICIT)],
             "qos": qos_row(port.qos),
         }
 

@@ -292,8 +292,8 @@ class Attachments(Part):
             self.unconfirmed.add(port.id)
             self.containers.queue.add(port.id, self._await_switch)
             return attached
-        if status.state is PortState.DOWN and wanted is None:
-            return attached  # Its network is disabled.
+        if status.state is PortState.DOWN and (wanted is None or (port.workload and not port.enabled)):
+            return attached  # Its network or its container is disabled.
         if status.state is not PortState.UP:
             raise NotUp(f"port {port.name!r} can't be used", status.reason)
         if self._site.host_uplink is not None and network is not None and network.is_host_routed:

@@ -11,7 +11,7 @@ from plait.intent.errors import NotFound, Taken
 from plait.intent.intent import Intent
 from plait.intent.ports.port_spec import MAX_POLICY_GROUPS
 from plait.model.entities import Port
-from plait.model.policy import CLOSED, MAX_PRIORITY, PERSONAL, Action, Direction
+from plait.model.policy import CLOSED, IMPLICIT, MAX_PRIORITY, Action, Direction
 
 
 async def close(intent: Intent, port: Port, *, restored: Collection[str] = ()) -> None:
@@ -55,5 +55,5 @@ async def open_groups(intent: Intent, port: Port) -> tuple[str, ...]:
 
 
 def named_groups(port: Port) -> tuple[str, ...]:
-    """Return the groups that the port was added to, without its own group, which it always has."""
-    return tuple(group for group in port.groups if not group.startswith(PERSONAL))
+    """Return the groups that the port was added to, without those of pair policies."""
+    return tuple(group for group in port.groups if not group.startswith(IMPLICIT))

@@ -507,6 +507,10 @@ DEVICE_LINK_PREFIX = "plaitd-"
 """The beginning of the name of a laptop's or phone's link."""
 
 
+FormerNames = tuple[tuple[str, str], ...]
+"""Ids of security groups, each with a name that it has for a container which was renamed since."""
+
+
 class Port(Titled, frozen=True, kw_only=True, gc=False):
     """The attachment of one endpoint to a network.
 
@@ -574,6 +578,7 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
     migration: tuple[str, ...] = ()
     tenant: str | None = None
     """The owner of a cloud's guest, whose cloud is one project: see docs/design/tenants.md."""
+    former_names: FormerNames = ()
 
     def __post_init__(self) -> None:
         super().__post_init__()

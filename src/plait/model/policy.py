@@ -14,13 +14,19 @@ from typing import ClassVar, cast
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, Titled
+from plait.model.qos import Qos
 
 MAX_PRIORITY = 1000
 MAX_CONTAINERS = 256
+MAX_ADDED = 4096
 GROUPS_CONTAINERS = "groups containers"
 """The ability of an agent to put its containers into the groups that name them."""
 PERSONAL = "port-"
 """Prefix of the id of a port's own security group; the port's id follows."""
+OF_SELECTOR = "named-"
+"""Prefix of the id and of the name of a selector's own security group (`restrictions.py`)."""
+IMPLICIT = (PERSONAL, OF_SELECTOR)
+"""Prefixes of the ids of the groups that commands create for single ends, and that no list shows."""
 KUBERNETES = "k8s."
 """Prefix of the names of the groups and published ports that plait-kubernetes owns."""
 NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -152,7 +158,9 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     `dns_follows_egress`: it also restricts DNS while it denies egress by default, unless its owner has chosen
     `is_dns_open` or a rule allows egress to all addresses (`verdict.py`). Versions before 0.6.0 set neither.
 
-    `containers`: the workloads (`Port.workload`) whose ports are its members, sorted.
+    `containers`: the workloads (`Port.workload`) whose ports are its members, sorted. `added`: the
+    selectors (`restrictions.py`) that commands have added as members, sorted. A file that describes the group
+    leaves them alone. `selector`: it is that selector's own group, with `disables` and `qos` for its ports.
 
     `barrier`: a number that hosts confirm when packets obey the rules (intent/policy/barriers.py). `awaited`:
     ports that a host must know with exactly these groups before it confirms, if it knows them. `chains`: ids
@@ -178,6 +186,10 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     """A label has created it, and it outlasts its containers, because a file describes it."""
     dns_follows_egress: bool = False
     is_dns_open: bool = False
+    added: tuple[str, ...] = ()
+    selector: str = ""
+    disables: bool = False
+    qos: Qos | None = None
 
     @property
     def dns_choice(self) -> bool | None:
@@ -198,6 +210,21 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     def is_personal(self) -> bool:
         """Whether it is one port's own group, created for a pair policy."""
         return self.id.startswith(PERSONAL)
+
+    @property
+    def label(self) -> str:
+        """Its name for people. A selector's own group goes by the selector."""
+        return self.selector or self.name
+
+    @property
+    def is_implicit(self) -> bool:
+        """Whether it is the own group of a port or of a selector."""
+        return self.id.startswith(IMPLICIT)
+
+
+def kind_of_group(id: str) -> str:
+    """Return the word for the thing that a group stands for."""
+    return "port" if id.startswith(PERSONAL) else "container" if id.startswith(OF_SELECTOR) else "group"
 
 
 class Rule(Entity, frozen=True, kw_only=True, gc=False):

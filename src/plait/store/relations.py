@@ -122,8 +122,8 @@ def of_peering(peering: Peering) -> Derived:
 
 def of_group(group: Group) -> Derived:
     """The index of the containers that it names."""
-    if group.containers:
-        yield keys.containers(group.project, group.id), " ".join(group.containers)
+    if named := (*group.containers, *group.added):
+        yield keys.containers(group.project, group.id), " ".join(named)
 
 
 def group_needs(group: Group) -> Iterator[str]:

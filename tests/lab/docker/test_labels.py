@@ -122,9 +122,6 @@ def test_labels_of_a_guest_apply_to_the_container_whose_network_it_shares(
     )
     wait_until(lambda: not pings(h1, "client", pod), "the group filters the shared port")
 
-    for command in ("group member add locked client", "port set client --group locked"):
-        warning = lab.host("h1").run("sh", "-c", f"{plait_command()} {command} 2>&1")
-        assert "create it with the label plait.groups=locked" in warning
     h1.docker("rm", "--force", "guarded", "pod", "client")
     lab.frontend.run(lambda intent: intent.groups.delete("locked"))
 

@@ -10,7 +10,7 @@ from plait.features.mirrors.model import MIRRORS
 from plait.features.observe.inquiry import selector
 from plait.intent import Intent, PortSpec
 from plait.model.codec import decode, encode
-from plait.model.entities import DISABLES, LiveHost, Port
+from plait.model.entities import DISABLES, SAFE_DEFAULTS, LiveHost, Port
 from plait.model.policy import GROUPS_CONTAINERS
 from plait.store import keys
 from plait.store.api import Put
@@ -75,7 +75,11 @@ def shop(world):
         world.put(
             Put(
                 keys.host(name),
-                encode(replace(host, abilities=(*host.abilities, GROUPS_CONTAINERS, MIRRORS, DISABLES))),
+                encode(
+                    replace(
+                        host, abilities=(*host.abilities, GROUPS_CONTAINERS, MIRRORS, DISABLES, SAFE_DEFAULTS)
+                    )
+                ),
             )
         )
     ask(world, "network create inner --internal --subnet 10.9.0.0/24")
@@ -149,12 +153,12 @@ def test_changes_apply_to_all_ports(shop, api: str) -> None:
     [
         (f"group member add vault {API_IN_FRONT}", "port set NAME --group admins"),
         ("", "port set NAME --no-port-security"),
-        ("port set shop/api --disabled", "port set NAME --enabled"),
+        (f"port set {API} --disabled", "port set NAME --enabled"),
         ("", "group member add vault NAME"),
-        ("group member add vault shop/api", "group member remove vault NAME"),
+        (f"group member add vault {API}", "group member remove vault NAME"),
         ("", "connect NAME vault"),
-        ("disconnect shop/api vault", "disconnect vault NAME --forget"),
-        ("qos set port shop/api --dscp 10", "qos unset port NAME"),
+        (f"disconnect {API} vault", "disconnect vault NAME --forget"),
+        (f"qos set port {API} --dscp 10", "qos unset port NAME"),
         ("", "mirror create watch --port NAME --to shop/sql"),
         ("mirror create watch --port shop/web --to shop/sql", "mirror set watch --port NAME"),
         ("service create orders --network web --port 80", "backend add orders NAME"),
@@ -219,8 +223,9 @@ def test_disconnect_cuts_containers_in_all_networks(shop, tmp_path, refused) -> 
     ask(shop, f"disconnect shop/web {API}")
     assert not ask(shop, f"why shop-web-1 {API_IN_FRONT}")["passes"]
     listed = ask(shop, "connections")
-    assert [each["containers"] for each in listed] == [[API, "shop-web-1"]] * 2
-    ask(shop, "disconnect shop-web-1 shop/api --forget")
+    assert [(each["one"], each["other"]) for each in listed] == [(API, "shop/web")]
+    refused("disconnect", "shop-web-1", "shop/api", "--forget", says="applies to more than these two")
+    ask(shop, "disconnect shop/web shop/api --forget")
     assert not ask(shop, "connections")
     file = tmp_path / "rules.yaml"
     file.write_text(

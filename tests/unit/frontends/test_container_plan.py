@@ -6,7 +6,7 @@ from plait.frontends.engines.containers import (
     Container,
     ContainerEndpoint,
     NetworkFacts,
-    common_groups,
+    common_filter,
     plan,
     read_member,
 )
@@ -60,7 +60,8 @@ def test_a_refused_label_leaves_the_groups_in_force():
 
 def test_candidates_have_common_groups_only_if_all_ask_for_the_same():
     plain, jailed = read_member("a", {}, {}), read_member("b", {"plait.groups": "jail"}, {})
-    assert common_groups([(jailed, None), (jailed, "other")], FACTS) == {"g1"}
-    assert common_groups([(jailed, None), (plain, None)], FACTS) is None
-    assert common_groups([], FACTS) is None
-    assert common_groups([(plain, None), (plain, "shop/api")], FACTS) is None
+    free, other, api = (FACTS.restrictions("a", workload) for workload in (None, "other", "shop/api"))
+    assert common_filter([(jailed, free), (jailed, other)], FACTS).groups == {"g1"}
+    assert common_filter([(jailed, free), (plain, free)], FACTS) is None
+    assert common_filter([], FACTS) is None
+    assert common_filter([(plain, free), (plain, api)], FACTS) is None

@@ -34,7 +34,7 @@ from plait.model.dns_names import is_of_task
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import PERSONAL
+from plait.model.policy import IMPLICIT
 from plait.model.services import Backend, BackendHealth
 from plait.store import keys, relations
 from plait.store.api import MAX_COMMIT_OPS, Compare, Delete, Put, Write
@@ -173,7 +173,7 @@ class Writer:
             raise _Lost("the store has it on another host", "move it back")
         if deleted := {group for group in port.groups if keys.group(group) in missing}:
             groups = set(port.groups) - deleted
-            if not all(group.startswith(PERSONAL) for group in deleted):
+            if not all(group.startswith(IMPLICIT) for group in deleted):
                 groups.add(await closed_group(Intent(self._store, project=port.project)))
             return replace(port, groups=tuple(sorted(groups)))
         if names.name_key(Port, port.project, port.name) not in found:

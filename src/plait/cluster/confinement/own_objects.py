@@ -23,7 +23,7 @@ from plait.store import keys, relations
 CONTAINER_FIELDS = frozenset(
     {"name", "mac", "addresses", "device", "groups", "hostname", "aliases", "namespace", "other_names"}
     | {"workload", "labelled", "foreign_networks", "has_foreign_egress", "is_secondary", "qos"}
-    | {"lacks_host_uplink"}
+    | {"lacks_host_uplink", "former_names"}
 )
 """The fields of a port that follow from its container."""
 
@@ -41,7 +41,8 @@ async def check_port(commit: Commit, before: Port | None, after: Port | None) ->
     commit.require(
         after.address_pairs == (before.address_pairs if before else ()), "route for other addresses"
     )
-    commit.sets_only(CONTAINER_FIELDS | (set() if before else {"project", "host", "sequence"}), before, after)
+    fields = CONTAINER_FIELDS | (set() if before else {"project", "host", "sequence"})
+    commit.sets_only(fields if after.enabled else fields | {"enabled"}, before, after)
     is_first = network_of_port(after.id) == after.network and after.sequence <= 1
     commit.require(before or is_first, f"take over port {after.id!r}")
     commit.require(not int(after.mac[:2], 16) & 1, f"use the MAC {after.mac}")

@@ -19,6 +19,7 @@ from plait.model.grants import Confinement, Grant, NetworkGrant, is_among, joine
 from plait.model.membership import Admission
 from plait.model.mesh import MeshHost
 from plait.model.policy import CLOSED, PERSONAL, Group
+from plait.model.restrictions import Selector
 from plait.store import keys
 from plait.store.api import Delete, Put, Write
 
@@ -73,7 +74,7 @@ async def rights_of(store: Reading, host: str, own: Sequence[Grant]) -> Rights:
         subnets = await store.peek_below(keys.subnet.prefix(id))
         addresses = {address for subnet, _, address in spares if subnet in subnets}
         addresses.update(*(port.ips for port in ports if port.network == id))
-        groups = await _groups(store, grant) | await network_groups(store, id)
+        groups = await _groups(store, host, grant) | await network_groups(store, id)
         further = {group for port in ports if port.network == id for group in port.groups} - groups
         before = former.networks.get(id, NetworkGrant())
         withdrawn = further & {*before.groups, *before.withdrawn_groups}
@@ -165,12 +166,20 @@ async def _by_network(store: Reading, grants: Sequence[Grant]) -> dict[str, Gran
     return {network.id: by_id[network.id] for network in networks if is_grantable(network)}
 
 
-async def _groups(store: Reading, grant: Grant) -> set[str]:
+async def _groups(store: Reading, host: str, grant: Grant) -> set[str]:
+    def is_granted(selector: Selector) -> bool:
+        is_replica = any(Selector(workload).covers(selector) for workload in grant.workloads)
+        return selector.host in ("", host) and (is_replica or grant.has_workload(selector.name))
+
     by_name = await store.peek_below(keys.name.prefix(Group.kind, grant.project))
     naming = await store.peek_below(keys.containers.prefix(grant.project))
     return {
         *(id.decode() for name, id in by_name.items() if {name, id.decode()} & {CLOSED, *grant.groups}),
-        *(id for id, named in naming.items() if any(map(grant.has_workload, named.decode().split()))),
+        *(
+            id
+            for id, named in naming.items()
+            if any(map(is_granted, map(Selector.parse, named.decode().split())))
+        ),
     }
 
 

@@ -20,8 +20,11 @@ from plait.intent.closing import closed_group
 from plait.intent.commit.transactions import remove_all
 from plait.intent.domain_groups import destination, groups_for
 from plait.intent.label_objects import end_unused
+from plait.intent.lookup.known_hosts import older_agents
+from plait.migrations.restrictions import migrate
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.entities import SAFE_DEFAULTS
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Conflict, Put, Store, StoreError, StoreUnavailable
@@ -68,7 +71,20 @@ async def keep_confined(store: Store) -> None:
         keep_reconciled(store, _SOURCES, reconcile, what="confinements"),
         keep_reconciled(store, (keys.HOST_REPORTS, keys.CONFINED), end, what="ends of labels' objects"),
         measure(),
+        migrate_confined(store),
     )
+
+
+async def migrate_confined(store: Store) -> None:
+    """Migrate the restrictions of confined hosts' ports once all agents are upgraded. Run until cancelled."""
+    while True:
+        with suppress(StoreError, IntentError, Invalid):  # The next attempt makes up for it.
+            if not await older_agents(store, SAFE_DEFAULTS):
+                for host in await Reading(store).peek_below(keys.CONFINED):
+                    await migrate(UnlessFrozen(store), host)
+                break
+        await asyncio.sleep(_MEASURE_EVERY_S)
+    await asyncio.Event().wait()
 
 
 async def end_for_confined(store: Store, changed: Collection[str]) -> None:

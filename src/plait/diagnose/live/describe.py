@@ -20,7 +20,16 @@ from plait.model.entities import (
     Subnet,
 )
 from plait.model.external import FloatingAddress, Publication
-from plait.model.policy import CLOSED, PERSONAL, AddressEntry, AddressGroup, Group, Rule
+from plait.model.policy import (
+    CLOSED,
+    IMPLICIT,
+    PERSONAL,
+    AddressEntry,
+    AddressGroup,
+    Group,
+    Rule,
+    kind_of_group,
+)
 from plait.model.routers import Peering, Router, RouterInterface
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys
@@ -45,7 +54,7 @@ def describe(lens: RecordLens, key: str) -> summaries.Summary | None:
             return _describe_interface(lens, record)
         case Peering():
             return _describe_peering(lens, record)
-        case Group() if not record.is_personal:
+        case Group() if not record.is_implicit:
             return _describe_group(record)
         case Rule() if group := lens.get(Group, keys.group(record.group)):
             return _describe_rule(lens, record, group)
@@ -102,7 +111,7 @@ def _describe_network(network: Network) -> summaries.NetworkSummary:
 
 
 def _describe_port(lens: RecordLens, port: Port) -> summaries.PortSummary:
-    groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(PERSONAL)]
+    groups = [lens.name(keys.group(id), port.project) for id in port.groups if not id.startswith(IMPLICIT)]
     state, reason = _port_condition(lens, port)
     if CLOSED in groups and reason is None:
         reason = f"closed, because {port.why_closed}"
@@ -191,7 +200,7 @@ def _describe_rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.Rule
         id=f"{group.id}/{rule.id}",
         name=rule.name,
         project=group.project,
-        group=f"port:{owner}" if group.is_personal else owner,
+        group=f"{kind_of_group(group.id)}:{group.selector or owner}" if group.is_implicit else owner,
         direction=str(rule.direction),
         action=str(rule.action),
         priority=rule.priority,

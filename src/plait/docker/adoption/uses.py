@@ -12,9 +12,11 @@ from plait.frontends.engines import options
 from plait.intent import Intent, NotFound, domain_groups
 from plait.intent.cluster.docker import docked_networks
 from plait.intent.lookup.additions import read_additions
+from plait.intent.restrictions import NamedRestrictions
 from plait.model.docker import is_of_docker, plait_name
 from plait.model.entities import EngineSettings, Port
 from plait.model.policy import CLOSED, Group
+from plait.model.restrictions import names_in
 from plait.model.topology import span
 from plait.store import keys
 from plait.store.reads import read_below
@@ -103,8 +105,13 @@ async def _rules(intent: Intent, adoption: Adoption, former_groups: Iterable[str
         yield "the label plait.domains"
     subnets = list(map(span, adoption.wanted.prefixes))
     of_project = f"{adoption.bridge.compose_project}/"
-    for group in await intent.groups.list():
-        if group.name in named or any(workload.startswith(of_project) for workload in group.containers):
+    for group in await NamedRestrictions(intent).groups():
+        is_naming = any(name.startswith(of_project) for name in names_in(group))
+        if group.is_implicit:
+            if is_naming:
+                yield f"a restriction of {group.selector}"
+            continue
+        if group.name in named or is_naming:
             yield f"security group {group.name!r}"
         for rule in await intent.rules.list(group.id):
             if rule.cidr and any(subnet.covers(span(rule.cidr)) for subnet in subnets):

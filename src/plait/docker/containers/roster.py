@@ -4,6 +4,7 @@ Rule 1: a container that dockerd starts while it answers no request has the grou
 Rule 2: during an outage of the store, no new container gets the address of a stopped one.
 Rule 3: a container keeps the services and the group of domains that its labels name (`label_needs.py`).
 Rule 4: while dockerd starts, it names no container. So those that return share their former addresses.
+Rule 5: a container whose name differs from its entry's was renamed, and keeps that name's restrictions.
 """
 
 import re
@@ -18,8 +19,9 @@ from msgspec.structs import replace
 from plait.agent.frontend import Site
 from plait.frontends.engines.backends import service_names
 from plait.frontends.engines.containers import Member
-from plait.frontends.engines.label_needs import LabelNeeds, needs_in
-from plait.model.entities import Declarer, FixedAddress, Network
+from plait.frontends.engines.label_needs import needs_in
+from plait.frontends.engines.reconciler import ContainerReconciler
+from plait.model.entities import Declarer, FixedAddress, FormerNames, Network
 from plait.model.label_needs import LabelNeed
 from plait.model.services import Service
 from plait.model.topology import span
@@ -56,20 +58,25 @@ class RosterEntry(msgspec.Struct, frozen=True):
 class Roster:
     """`entries`: by the containers' ids."""
 
-    def __init__(self, site: Site, needs: LabelNeeds) -> None:
+    def __init__(self, site: Site, reconciler: ContainerReconciler) -> None:
         self._site = site
         self._records = site.own.records
-        self._needs = needs
+        self._reconciler = reconciler
+        self._needs = reconciler.needs
         self._awaited: set[str] = set()
         self._daemon = dockerd.ABSENT
         self.entries = self._records.notes(_CONTAINERS, RosterEntry)
         self._records.watchers.append(self._records_changed)
         self._records_changed(list(self._records.items))
         for id, entry in self.entries.items():
-            needs.put(f"Docker's {id}", self._needs_of(entry))
+            self._needs.put(f"Docker's {id}", self._needs_of(entry))
 
     def put(self, id: str, entry: RosterEntry | None) -> None:
         """Replace a container's entry; None: it was removed, or has left Plait's networks."""
+        if entry is None:
+            self._reconciler.restrictions.forget(id)
+        else:
+            self._note_name(id, entry.member.name)
         before, after = self._services_of(self.entries.pop(id, None)), self._services_of(entry)
         if entry is not None:
             self.entries[id] = entry
@@ -167,6 +174,19 @@ class Roster:
             for service in self._services_of(entry)
         )
         faults.set_containers(replace(faults.containers, declarers=tuple(sorted(declarers))))
+
+    # -- rule 5
+
+    def former_names(self, id: str, name: str) -> FormerNames:
+        """Return the former names of a container that has this name now."""
+        self._note_name(id, name)
+        return self._reconciler.restrictions.former_names(id)
+
+    def _note_name(self, id: str, name: str) -> None:
+        if (entry := self.entries.get(id)) is not None and entry.member.name != name:
+            facts = (self._reconciler.facts(project, network) for network, project in entry.projects.items())
+            groups = (group for of_network in facts for group in of_network.groups)
+            self._reconciler.restrictions.note_rename(id, entry.member.name, entry.workload, groups)
 
 
 def returning_addresses(entries: Iterable[RosterEntry], network: str) -> tuple[str, ...]:

@@ -39,6 +39,7 @@ from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import Attachments, other_end
 from plait.frontends.endpoint_config import interface_config, refuse_small_mtu
+from plait.frontends.engines.containers import FirstFilter
 from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
@@ -347,17 +348,18 @@ class DockerEndpoints:
         docker: DockerNetwork,
         endpoint: str,
         namespace: str | None,
-        groups: tuple[str, ...],
+        first: FirstFilter,
         *,
         lacks_host_uplink: bool = False,
     ) -> Attached:
-        """Handle Join: return once it is up. `namespace` is its container's; `groups` (ids) filter it, too.
+        """Handle Join: return once it is up. `namespace` is its container's, and `first` its filter.
 
         It comes up while the container's name and DNS servers become known. A silent switch may have this
         device with other groups, so only an endpoint with no more than its network's starts without it.
         Raises NotFound, IntentError (NotUp), Invalid, StoreError, LinkUnusable.
         """
-        id = _short_id(endpoint)
+        id, groups, restrictions = _short_id(endpoint), sorted(first.groups), first.restrictions
+        is_limited = restrictions.is_disabled or restrictions.qos is not None
         if (known := self._by_id.get(id)) is not None and known.key in self._promises.by_key:
             spec = PortSpec(
                 network=docker.network,
@@ -366,10 +368,12 @@ class DockerEndpoints:
                 other_names=OtherNames.HOLD,
                 lacks_host_uplink=lacks_host_uplink,
                 groups=(*known.groups, *groups),
+                enabled=not restrictions.is_disabled,
+                qos=restrictions.qos,
             )
             created = await self._fulfil(docker, known, spec)
             known.state, needs_switch = _State.JOINED, not set(created.groups) <= set(docker.groups)
-            return await self._attachments.finish(known.key, created, needs_switch=needs_switch)
+            return await self._attachments.finish(known.key, created, needs_switch=needs_switch or is_limited)
         port = await self.port(endpoint)
         known = self._by_id.get(id)
         if known is None or port is None or known.state is _State.INHERITED:
@@ -382,9 +386,12 @@ class DockerEndpoints:
                 settings["lacks_host_uplink"] = True
             if known.groups or groups:
                 settings["groups"] = (*named_groups(port), *known.groups, *groups)
+            if is_limited:
+                settings |= PortSettings(enabled=not restrictions.is_disabled, qos=restrictions.qos)
             port = await self._own.intent(port.project).ports.set(port.id, **settings)
         known.state = _State.JOINED
-        return await self._attachments.finish(known.key, port, needs_switch=port.groups != begun.groups)
+        needs_switch = port.groups != begun.groups or is_limited
+        return await self._attachments.finish(known.key, port, needs_switch=needs_switch)
 
     async def routes(
         self, attached: Attached, others: AbstractSet[str | None], *, is_gateway: bool

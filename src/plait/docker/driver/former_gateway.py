@@ -191,7 +191,8 @@ class FormerGateway:
             has_option = not set(labels.GROUPS).isdisjoint(settings.driver_opts or ())
             for docker in await self._networks.all():
                 if docker.id.startswith(id):
-                    named = self._reconciler.facts(docker.project, docker.network).groups_naming(workload)
+                    facts = self._reconciler.facts(docker.project, docker.network)
+                    named = facts.restrictions(container.name, workload).groups
                     is_filtered = (
                         has_option or named or docker.groups or docker.id in self._networks.mislabelled
                     )

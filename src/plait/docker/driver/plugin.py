@@ -59,7 +59,7 @@ from plait.docker.legacy.successors import Successors
 from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
-from plait.frontends.engines.containers import common_groups, identified_member
+from plait.frontends.engines.containers import FirstFilter, common_filter, identified_member
 from plait.frontends.engines.identity import refusal as image_refusal
 from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
@@ -109,9 +109,10 @@ class DockerPlugin(Part):
         self._engine = site.docker_engine()
         self._reconciler = attachments.containers
         self.networks = DockerNetworks(site)
-        self._roster = Roster(site, self._reconciler.needs)
+        self._roster = Roster(site, self._reconciler)
         files = (self._roster.owner_of, self._roster.saved) if bridge is None else ()  # A relay reads them.
         self._starting = StartingContainers(self._engine, *files)
+        self._starting.former_names = self._roster.former_names
         self._identities = Identities(site, self._engine, self._roster.saved)
         self._identities.has_started = lambda: self._starting.has_started
         self.endpoints = DockerEndpoints(
@@ -362,9 +363,9 @@ class DockerPlugin(Part):
             if service is not None:
                 await self._containers.guard.check_service(docker, service)
         starting = None if candidates is None else [candidate.container for candidate in candidates]
-        if (groups := await self._first_groups(docker, candidates, request.sandbox_key)) is None:
+        if (first := await self._first_filter(docker, candidates, request.sandbox_key)) is None:
             try:
-                groups = {await self._site.transact(docker.project, closed_group)}
+                first = FirstFilter(frozenset([await self._site.transact(docker.project, closed_group)]))
             except StoreUnavailable as error:
                 raise StoreUnavailable(
                     f"a project's first security group needs the store, but {error}"
@@ -372,14 +373,17 @@ class DockerPlugin(Part):
         is_withheld = docker.lacks_host_uplink
         if self.gateway and not is_withheld and (port := await self.endpoints.port(request.endpoint_id)):
             port = msgspec.structs.replace(port, namespace=request.sandbox_key)
-            is_withheld = await self.gateway.withholds(docker, port, starting, groups, request.published)
+            is_withheld = await self.gateway.withholds(
+                docker, port, starting, first.groups, request.published
+            )
         attached = await self.endpoints.join(
             docker,
             request.endpoint_id,
             request.sandbox_key or None,
-            tuple(groups),
+            first,
             lacks_host_uplink=is_withheld,
         )
+        self._reconciler.restrictions.note_given(attached.port.id, first.restrictions)
         others = other_networks(starting, docker.id, self.networks.names)
         if docker.has_docker_gateway:
             is_gateway = False
@@ -432,10 +436,10 @@ class DockerPlugin(Part):
             identify=self._identities.starting,
         )
 
-    async def _first_groups(
+    async def _first_filter(
         self, docker: DockerNetwork, starting: list[Starting] | None, sandbox: str
-    ) -> set[str] | None:
-        """Return the groups (ids) of an endpoint until its container is inspected; None: it is closed.
+    ) -> FirstFilter | None:
+        """Return the filter of an endpoint until its container is inspected; None: it is closed.
 
         While Docker itself starts, it starts only containers that have run before. If one that the roster
         lacks had a filter, the project has a group.
@@ -444,10 +448,15 @@ class DockerPlugin(Part):
         if docker.id in self.networks.mislabelled:
             return None
         if starting is None:
-            if not self._starting.has_started and (known := self._roster.in_sandbox(sandbox)):
+            id = "" if self._starting.has_started else self._roster.owner_of(sandbox)
+            if (known := self._roster.entries.get(id)) is not None:
                 self._check_image(known.member.settings.of_image)
-                return common_groups([(known.member, known.workload)], facts())
-            return None if self._starting.has_started or facts().groups else set()
+                name, workload = known.member.name, known.workload
+                if (saved := self._roster.saved(id)) is not None and saved.name != name and facts().groups:
+                    return None  # It was renamed while the agent was down.
+                restrictions = facts().restrictions(name, workload, self._roster.former_names(id, name))
+                return common_filter([(known.member, restrictions)], facts())
+            return None if self._starting.has_started or facts().groups else FirstFilter()
         candidates = []
         for listed, identity, _ in starting:
             if identity is None:
@@ -455,11 +464,15 @@ class DockerPlugin(Part):
             await self.swarm.catalogs.await_service(identity.labels)
             if (of_service := await self.swarm.catalogs.labels_of(identity.labels)) is None:
                 return None
-            candidates.append((identified_member(listed.name, identity, of_service), identity.workload))
+            names = listed.name, identity.workload, self._roster.former_names(listed.id, listed.name)
+            candidates.append((identified_member(listed.name, identity, of_service), names))
         if len({member.settings.domains for member, _ in candidates}) == 1:
             with suppress(IntentError, Invalid, StoreError):
                 await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)
-        return common_groups(candidates, facts())
+        network = facts()
+        return common_filter(
+            ((member, network.restrictions(*names)) for member, names in candidates), network
+        )
 
     async def _is_gateway(self, docker: DockerNetwork) -> bool | None:
         """Whether a network names a gateway (`routes.py`); None if that depends on the container."""

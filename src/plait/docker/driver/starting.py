@@ -25,6 +25,7 @@ from plait.docker.containers.identities import Starting
 from plait.docker.swarm.catalog import SERVICE_ID
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import NetworkFacts
+from plait.model.entities import FormerNames
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
 from plait.tasks import SharedWork
@@ -43,6 +44,7 @@ CROWD = 32
 class StartingContainers:
     """Finds the containers that a call of the plugin may be about. `has_started`: Docker sends events.
 
+    `former_names` returns those of a container, by its id and its name.
     `owner_of` returns the id of the container that has a sandbox, or "", and `saved` that container from
     Docker's files. `existing` returns the names of all containers, as the events say, `running` the names of
     those that run, and `outsiders` the ids of those that are not in a network.
@@ -58,6 +60,7 @@ class StartingContainers:
         self.existing: Callable[[], Collection[str]] = set
         self.running: Callable[[], Collection[str | None]] = set
         self.outsiders: Callable[[str], Collection[str]] = lambda network: ()
+        self.former_names: Callable[[str, str], FormerNames] = lambda id, name: ()
         self._owner_of = owner_of
         self._saved = saved
         self._engine = engine
@@ -92,7 +95,9 @@ class StartingContainers:
                 ]
                 found = [Starting(listed, None) for listed in possible]
                 found = [await identify(listed) for listed in possible]
-                if len({_traits(candidate, facts, by_networks=by_networks) for candidate in found}) > 1:
+                former = {self.former_names(listed.id, listed.name) for listed in possible}
+                traits = {_traits(candidate, facts, by_networks=by_networks) for candidate in found}
+                if len(traits) > 1 or len(former) > 1:
                     title = (await self._engine.endpoint_names(network)).get(endpoint)
                     return [candidate for candidate in found if candidate.container.name == title] or found
         return found
@@ -174,10 +179,9 @@ def _traits(candidate: Starting, facts: NetworkFacts, *, by_networks: bool) -> o
         for label in (container.labels or {}).items()
         if labels.is_ours(label[0]) or label[0] == SERVICE_ID
     }
-    named = frozenset(facts.groups_naming(identity.workload))
     return (
         frozenset(ours),
-        named,
+        facts.restrictions(container.name, identity.workload),
         by_networks and (container.state == "running", frozenset(container.networks)),
     )
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal, TypedDict
 
 from plait.intent.errors import counted, some
 from plait.model.observation import REASON_TEXTS, Cause, End, Hop, Reason, Sample, Verdict
-from plait.model.policy import PERSONAL, Direction
+from plait.model.policy import Direction, kind_of_group
 
 if TYPE_CHECKING:
     from plait.features.observe.inquiry import NameCache
@@ -182,7 +182,7 @@ def _count_row(host: str, cause: Cause, packets: int, names: "NameCache") -> Cou
 
 
 def _text(cause: Cause, group: str | None) -> str:
-    owner = f"{'port' if (cause.group or '').startswith(PERSONAL) else 'group'} {group!r}"
+    owner = f"{kind_of_group(cause.group or '')} {group!r}"
     end = "sender" if cause.direction is Direction.EGRESS else "receiver"
     match cause.reason:
         case Reason.RULE:

@@ -27,7 +27,7 @@ from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Port
 from plait.model.observation import Verdict
-from plait.model.policy import CLOSED, PERSONAL, Direction, Protocol
+from plait.model.policy import CLOSED, IMPLICIT, Direction, Protocol
 
 PRIVATE = tuple(
     map(
@@ -119,7 +119,7 @@ def members_of(
     found = {}
     for node, own in alike.items():
         ids = set(own[0].groups).intersection(*(each.groups for each in own))
-        names = (groups[id] for id in ids if id in groups and not id.startswith(PERSONAL))
+        names = (groups[id] for id in ids if id in groups and not id.startswith(IMPLICIT))
         found[node] = Member(
             node=node,
             groups=tuple(

@@ -11,6 +11,7 @@ from plait.frontends.attachments import Attachments
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, free_names
 from plait.frontends.engines.labels import ContainerSettings
 from plait.model.entities import Network
+from plait.model.restrictions import overlaid
 
 
 async def network_of(site: Site, wanted: AttachmentSpec) -> Network:
@@ -37,9 +38,12 @@ async def attach(
     await reconciler.provide_groups(wanted.project, settings)
     facts = reconciler.facts(wanted.project, network.id)
     labelled = facts.groups_asked(settings)
+    restrictions = facts.restrictions(next(iter(wanted.port.aliases), ""), settings.workload)
     spec = replace(
         wanted.port,
-        groups=tuple(sorted(labelled | facts.groups_naming(settings.workload))),
+        groups=tuple(sorted(labelled | restrictions.groups)),
+        enabled=wanted.port.enabled and not restrictions.is_disabled,
+        qos=overlaid(wanted.port.qos, restrictions.qos),
         aliases=free_names(wanted.port.aliases, facts, settings),
         workload=settings.workload,
         labelled=tuple(sorted(labelled)) if settings.workload else (),
@@ -48,6 +52,7 @@ async def attach(
     with reconciler.starting(namespace or key, wanted, network, settings):
         attached = await attachments.attach(key, replace(wanted, port=spec, is_owned=True))
     port, id = attached.port, attached.port.namespace or key
+    reconciler.restrictions.note_given(port.id, restrictions)
     member = Member(name=next(iter(wanted.port.aliases), port.name))
     new = Container(id=id, members=(member,), workload=settings.workload, namespace=port.namespace or "")
     known = reconciler.containers.get(id, new)

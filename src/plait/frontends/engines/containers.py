@@ -23,9 +23,10 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES
 from plait.model.checks import Invalid
-from plait.model.entities import OtherNames
+from plait.model.entities import FormerNames, OtherNames
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
+from plait.model.restrictions import Restrictions, Subject
 from plait.model.services import Readiness
 from plait.model.traefik import Labels, TraefikLabels, Version
 
@@ -101,11 +102,16 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class NetworkFacts(msgspec.Struct, frozen=True):
-    """The security groups of a network's project, and the DNS names of the network's services."""
+    """The security groups of a network's project, and the DNS names of the network's services.
+
+    `name` is the network's, and `host` this host's.
+    """
 
     project: str
     groups: Sequence[Group]
     services: Collection[str] = ()
+    name: str = ""
+    host: str = ""
 
     def group_id(self, ref: str) -> str:
         """Return the id of the group with this id, name or title. Raises NotFound."""
@@ -119,8 +125,23 @@ class NetworkFacts(msgspec.Struct, frozen=True):
         of_domains = [group_name(settings.domains)] if settings.domains else []
         return {self.group_id(ref) for ref in (*settings.groups, *of_domains)}
 
-    def groups_naming(self, workload: str | None) -> set[str]:
-        return {group.id for group in self.groups if workload in group.containers}
+    def restrictions(self, name: str, workload: str | None, former_names: FormerNames = ()) -> Restrictions:
+        """Return the restrictions of a container's port in this network."""
+        subject = Subject(
+            workload=workload, name=name, host=self.host, network=self.name, former_names=former_names
+        )
+        return Restrictions.of(subject, self.groups)
+
+
+class FirstFilter(msgspec.Struct, frozen=True):
+    """The filter with which a port starts: the groups (ids) of its `labels`, and its `restrictions`."""
+
+    labels: frozenset[str] = frozenset()
+    restrictions: Restrictions = Restrictions()
+
+    @property
+    def groups(self) -> frozenset[str]:
+        return self.labels | self.restrictions.groups
 
 
 class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -135,6 +156,7 @@ class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
     labelled: frozenset[str]
     of_guests: frozenset[str]
     is_closed: bool
+    restrictions: Restrictions = Restrictions()
     published: tuple[PortNumber, ...] = ()
     routes: frozenset[str] = frozenset()
 
@@ -200,11 +222,13 @@ def problem_of(member: Member, text: str) -> str:
     return Message.ending_in(f"container {member.name!r} {text}", remedy_of(text) or member.remedy)
 
 
-def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> ContainerPlan:
+def plan(
+    container: Container, networks: Mapping[str, NetworkFacts], former_names: FormerNames = ()
+) -> ContainerPlan:
     """Return the names, groups, backends, published ports and problems of a container."""
     owner, endpoints = container.members[0], container.endpoints
     problems = [problem_of(member, text) for member in container.members for text in member.problems]
-    ports = [_plan_port(container, endpoint, networks[endpoint.network], problems) for endpoint in endpoints]
+    ports = [_plan_port(container, at, networks[at.network], former_names, problems) for at in endpoints]
     asked = [BackendPlan(member, member.settings, endpoints) for member in container.members]
     asked += (BackendPlan(owner, endpoint.options, (endpoint,)) for endpoint in endpoints)
     is_open = bool(ports) and not any(port.is_closed for port in ports)
@@ -217,15 +241,17 @@ def plan(container: Container, networks: Mapping[str, NetworkFacts]) -> Containe
     return ContainerPlan(tuple(ports), tuple(backends), tuple(dict.fromkeys(problems)))
 
 
-def common_groups(candidates: Iterable[tuple[Member, str | None]], network: NetworkFacts) -> set[str] | None:
-    """Return the groups of a container that is one of these members and workloads; None if unclear."""
-    asked = set[frozenset[str]]()
+def common_filter(
+    candidates: Iterable[tuple[Member, Restrictions]], network: NetworkFacts
+) -> FirstFilter | None:
+    """Return the filter of a container that is one of these members; None if that is unclear."""
+    asked = set[FirstFilter]()
     with suppress(IntentError):
-        for member, workload in candidates:
+        for member, restrictions in candidates:
             if member.unknown_filter:
                 return None
-            asked.add(frozenset(network.groups_asked(member.settings) | network.groups_naming(workload)))
-        return set(asked.pop()) if len(asked) == 1 else None
+            asked.add(FirstFilter(frozenset(network.groups_asked(member.settings)), restrictions))
+        return asked.pop() if len(asked) == 1 else None
     return None
 
 
@@ -255,7 +281,11 @@ def _aliases(container: Container, names: Iterable[str], network: NetworkFacts) 
 
 
 def _plan_port(
-    container: Container, endpoint: ContainerEndpoint, network: NetworkFacts, problems: list[str]
+    container: Container,
+    endpoint: ContainerEndpoint,
+    network: NetworkFacts,
+    former_names: FormerNames,
+    problems: list[str],
 ) -> PortPlan:
     """Return a port's names and groups. If it is closed, `problems` gets the reason."""
     options = replace(container.members[0], settings=endpoint.options, unknown_filter=endpoint.unknown_filter)
@@ -273,13 +303,15 @@ def _plan_port(
     for guest in container.members[1:]:
         with suppress(IntentError):
             of_guests |= network.groups_asked(guest.settings)
+    restrictions = network.restrictions(container.members[0].name, container.workload, former_names)
     return PortPlan(
         endpoint=endpoint,
         aliases=None if endpoint.names is None else _aliases(container, endpoint.names, network),
-        groups=frozenset(labelled | network.groups_naming(container.workload)),
+        groups=restrictions.groups | labelled,
         labelled=frozenset(labelled),
         of_guests=frozenset(of_guests),
         is_closed=bool(reason),
+        restrictions=restrictions,
         routes=frozenset(
             prefix for member in (options, *container.members) for prefix in member.settings.routes
         ),

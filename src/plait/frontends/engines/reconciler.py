@@ -12,6 +12,7 @@ import os
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import cache
 
 from msgspec.structs import replace
 
@@ -36,6 +37,7 @@ from plait.frontends.engines.foreign_interfaces import foreign_interfaces
 from plait.frontends.engines.label_needs import LabelNeeds, groups_needed
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.listing import AttachedListing
+from plait.frontends.engines.restricting import RestrictionNotes
 from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
 from plait.intent import Intent, IntentError, Stale, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
@@ -46,7 +48,7 @@ from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
 from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
 from plait.model.messages import Message
-from plait.model.policy import CLOSED, Group
+from plait.model.policy import CLOSED, PERSONAL, Group
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
 from plait.net.threads import to_its_end
@@ -81,6 +83,7 @@ class ContainerReconciler(Part):
         self.queue = WorkQueue(site.engine.faults)
         self.services = serving.ServiceReconciler(site, self.queue)
         self.needs = LabelNeeds(site, self.queue)
+        self.restrictions = RestrictionNotes(site, self.queue)
         self._site = site
         self._own = site.own
         self._records = site.own.records
@@ -117,7 +120,9 @@ class ContainerReconciler(Part):
         ids = self._records.values(keys.name.prefix(Group.kind, project)).values()
         groups = (self._records.find(Group, keys.group(id.decode())) for id in ids)
         services = b" ".join(self._records.values(keys.service_on_network.prefix(network)).values())
-        return NetworkFacts(project, list(filter(None, groups)), services.decode().split())
+        record = self._records.find(Network, keys.network(network))
+        name, host = record.name if record else "", self._records.host
+        return NetworkFacts(project, list(filter(None, groups)), services.decode().split(), name, host)
 
     async def provide_groups(self, project: str, settings: ContainerSettings) -> None:
         """Make `facts` have the groups that settings ask for. Raises IntentError, Invalid, StoreError."""
@@ -276,7 +281,8 @@ class ContainerReconciler(Part):
         if self._site.config.image_labels is ImageLabels.REFUSE:
             present = tuple(map(without_image_labels, present))
         networks = {endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present}
-        return plan(replace(container, endpoints=present), networks)
+        former_names = self.restrictions.former_names(container.id)
+        return plan(replace(container, endpoints=present), networks, former_names)
 
     async def _apply(self, id: str) -> bool:
         if (tracked := self._tracked.get(id)) is None:
@@ -339,14 +345,13 @@ class ContainerReconciler(Part):
         return False
 
     async def _set_groups(self, wanted: PortPlan, before: ContainerPlan) -> str:
-        """Give a port its groups, or close it. Return the reason if the groups were refused."""
+        """Give a port its groups and restrictions, or close it. Return the reason if they were refused."""
         port = port_of(self._site, wanted.endpoint)
         intent, reason = self._own.intent(port.project), ""
         if not wanted.is_closed:
             try:
                 kept = set(await open_groups(intent, port)) - before.ended_groups(wanted)
-                if (groups := wanted.groups | kept) != {*named_groups(port)}:
-                    await intent.ports.set(port.id, groups=tuple(sorted(groups)))
+                await self._restrict(port, kept, wanted)
                 return ""
             except (IntentError, Invalid) as error:
                 reason = str(error)
@@ -359,6 +364,24 @@ class ContainerReconciler(Part):
         except StoreError:
             self._own.lose(port, "its filter is unknown, and the store was unavailable to close it")
         return reason
+
+    async def _restrict(self, port: Port, kept: Collection[str], wanted: PortPlan) -> None:
+        """Give an open port its restrictions, the groups of its labels, and those that it has `kept`."""
+        given = self.restrictions.given(port.id)
+        if self.restrictions.is_confined:
+            given = replace(given, is_disabled=False)  # Only an operator may enable its ports.
+
+        def restricted(port: Port) -> Port:
+            own = (group for group in port.groups if group.startswith(PERSONAL))
+            opened = replace(port, groups=(*own, *kept), labelled=tuple(wanted.labelled.union(port.labelled)))
+            after = wanted.restrictions.replacing(given, opened)
+            return replace(
+                after, groups=tuple(sorted(wanted.labelled.union(after.groups))), labelled=port.labelled
+            )
+
+        if restricted(port) != port:
+            await self._own.intent(port.project).ports.restrict(port.id, restricted)
+        self.restrictions.note_given(port.id, wanted.restrictions)
 
     async def _set_routes(self, wanted: PortPlan, before: ContainerPlan) -> None:
         """Let a port send from the prefixes of its labels, besides the address pairs of an operator."""
@@ -385,6 +408,7 @@ class ContainerReconciler(Part):
             settings |= PortSettings(
                 aliases=aliases,
                 workload=container.workload,
+                former_names=self.restrictions.former_names(container.id),
                 labelled=tuple(sorted(wanted.labelled | set(port.labelled).intersection(port.groups))),
                 is_secondary=wanted.endpoint != container.endpoints[0],
             )
@@ -454,13 +478,15 @@ class ContainerReconciler(Part):
             self.queue.add(id, self._apply)
         self.services.settle_all()
         self.needs.begin()
+        self.queue.add("", self.restrictions.migrate)
         await self.queue.run()
 
     def _records_changed(self, changed: Collection[str]) -> None:
-        """Reconcile the containers that a group names now, whose service has changed, or that lost a port."""
+        """Reconcile the containers whose restrictions or service have changed, or that lost a port."""
         if any(key.startswith(_CAUSES) for key in changed):
             self.queue.repeat_reported()
         records, ports, mixed = self._records, set[str](), set[str]()
+        has_other_groups = False
         for key in changed:
             match key.removeprefix(keys.ROOT).split("/"):
                 case ["bound", _, id]:
@@ -473,9 +499,10 @@ class ContainerReconciler(Part):
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
                     ports.update(self._task_ports(records.find(Service, key)))
-                case ["group", id, "info"] if (group := records.find(Group, key)) is not None:
-                    named = (t for t in self._tracked.values() if t.container.workload in group.containers)
-                    ports.update(p.endpoint.port for t in named for p in t.plan.ports if id not in p.groups)
+                case ["group", _, "info"]:
+                    has_other_groups = True
+        if has_other_groups:
+            ports.update(self._with_other_restrictions())
         for container in self.at_ports(mixed):
             self._warn_if_partly_filtered(container)
             self._report_kept_groups(container)
@@ -493,6 +520,19 @@ class ContainerReconciler(Part):
                 for id, tracked in self._tracked.items():
                     if any(backend.settings.of_features for backend in tracked.plan.backends):
                         self.queue.add(id, self._share)
+
+    def _with_other_restrictions(self) -> Iterator[str]:
+        """Yield the ports (ids) whose restrictions differ from those that they have got."""
+        facts = cache(self.facts)
+        for container in self.containers.values():
+            names = (
+                container.members[0].name,
+                container.workload,
+                self.restrictions.former_names(container.id),
+            )
+            for at in container.endpoints:
+                if facts(at.project, at.network).restrictions(*names) != self.restrictions.given(at.port):
+                    yield at.port
 
     def _task_ports(self, service: Service | None) -> Iterator[str]:
         """Yield the ports of the tasks behind a swarm's service, which may have started before it."""

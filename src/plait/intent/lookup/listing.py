@@ -97,7 +97,7 @@ async def services(store: Reader, project: str | None, *, network: str | None = 
 
 async def groups(store: Reader, project: str | None) -> list[Group]:
     """Return the groups of a project that were made by name: a port's own group is left out."""
-    return [each for each in await things(store, Group, keys.GROUPS, project) if not each.is_personal]
+    return [each for each in await things(store, Group, keys.GROUPS, project) if not each.is_implicit]
 
 
 async def things(store: Reader, kind: "type[Named]", prefix: str, project: str | None) -> "list[Named]":

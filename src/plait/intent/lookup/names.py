@@ -14,7 +14,7 @@ from plait.model import checks
 from plait.model.codec import decode
 from plait.model.entities import Entity, Network, Port, ProjectObject, Titled
 from plait.model.external import FloatingAddress
-from plait.model.policy import PERSONAL
+from plait.model.policy import OF_SELECTOR, PERSONAL
 from plait.model.routers import Router
 from plait.model.services import Service
 from plait.store import keys
@@ -48,6 +48,8 @@ def name_key(kind: type[Entity], project: str, name: str) -> str:
 def record_key(kind: type[Entity], id: str) -> str | None:
     """Return the key of the record of `id`; None if `id` can't be an id of this kind."""
     declared = kind_of(kind)
+    if declared.names == "group" and id.startswith(OF_SELECTOR) and _HEX.match(id, len(OF_SELECTOR)):
+        return declared.key(id)
     parts = (id[:_ID_LENGTH], id) if "network" in declared.fields else (id,)
     is_id = declared.names and _HEX.match(id) and len(id) == len(parts) * _ID_LENGTH
     return declared.key(*parts) if is_id else None

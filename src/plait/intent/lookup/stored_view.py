@@ -162,6 +162,8 @@ class Stored:
                 return f"{self._name(Router, router)}/{self._name(Subnet, subnet)}"
             case "group" if id.startswith(PERSONAL):  # A port's own group goes by the port's name.
                 return self._name(Port, id.removeprefix(PERSONAL))
+            case "group" if id in self.groups:
+                return self.groups[id].label
             case "address group":
                 return self._name(AddressGroup, id)
             case "policy":

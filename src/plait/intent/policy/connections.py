@@ -4,10 +4,11 @@ A connection is a rule at each end that lets the other end in, and, where an end
 one that lets it out to there. A cut is a rule at top priority in both directions at both ends. These rules
 have ids that follow from the pair, so that a pair is read and written by their keys alone, in one
 transaction. A port takes part by a group of its own (`intent/ports/own_groups.py`). A container takes part
-by each of its ports, with a transaction for each pair.
+by each of its present ports, with a transaction for each pair. `intent/restrictions.py` makes that last.
 """
 
-from collections.abc import Container, Mapping
+import re
+from collections.abc import Container, Mapping, Sequence
 from enum import StrEnum
 from itertools import product
 
@@ -74,8 +75,8 @@ class _End(msgspec.Struct, frozen=True):
 
     @property
     def lets_out(self) -> bool:
-        """Whether it lets everything out by default."""
-        return all(group.egress is Action.ALLOW for group in self.defaults)
+        """Whether it lets everything out by default. A selector's later ports may be in any group."""
+        return not self.group.selector and all(group.egress is Action.ALLOW for group in self.defaults)
 
 
 class Connections(InProject):
@@ -86,7 +87,7 @@ class Connections(InProject):
 
         `egress`: those of the two that get a rule for outgoing packets [those that deny them by default].
         """
-        return Connection(*await self._set(one, other, PairPolicy.CONNECT, egress), PairPolicy.CONNECT)
+        return Connection(*await self.set_policy(one, other, PairPolicy.CONNECT, egress), PairPolicy.CONNECT)
 
     async def disconnect(self, one: str, other: str) -> Connection:
         """Cut two groups or ports off from each other. Raises NotFound, Invalid.
@@ -94,14 +95,20 @@ class Connections(InProject):
         The rules that connected them are removed. If there were none, or if an end allows everything by
         default, new rules above all others deny the traffic between them.
         """
-        return Connection(*await self._set(one, other, PairPolicy.DISCONNECT), PairPolicy.DISCONNECT)
+        return Connection(*await self.set_policy(one, other, PairPolicy.DISCONNECT), PairPolicy.DISCONNECT)
 
     async def forget(self, one: str, other: str) -> None:
         """Remove the pair policy of two groups or ports; deny nothing. Raises NotFound, Invalid."""
-        await self._set(one, other, None)
+        await self.set_policy(one, other, None)
 
     async def list(self) -> list[Connection]:
         """All pair policies of the project."""
+        pairs = await self.by_ids()
+        called = await labels(self.store, {id for pair in pairs for id in (pair.one, pair.other)})
+        return sorted(Connection.between(called[pair.one], called[pair.other], pair.policy) for pair in pairs)
+
+    async def by_ids(self) -> Sequence[Connection]:
+        """As `list`, with the ids of the groups in place of names."""
         found = (await self.store.snapshot(keys.GROUPS)).items
         groups = [decode(Group, item.value) for key, item in found.items() if key.endswith("/info")]
         mine = {group.id for group in groups if group.project == self.project}
@@ -115,10 +122,21 @@ class Connections(InProject):
             if policy is not None and rule.remote_group is not None:
                 one, other = sorted((rule.group, rule.remote_group))
                 pairs.add((one, other, policy))
-        called = await labels(self.store, {id for one, other, _ in pairs for id in (one, other)})
-        return sorted(Connection.between(called[one], called[other], policy) for one, other, policy in pairs)
+        return sorted(Connection(*pair) for pair in pairs)
 
-    async def _set(
+    async def set_all(
+        self,
+        ones: Sequence[str],
+        others: Sequence[str],
+        policy: PairPolicy,
+        egress: Container[str] | None = None,
+    ) -> None:
+        """Set the pair policy of each of some groups or ports with each of others."""
+        for one, other in product(ones, others):
+            if one != other or one.startswith(GROUP):
+                await self._set_pair(one, other, policy, egress)
+
+    async def set_policy(
         self, one: str, other: str, policy: PairPolicy | None, egress: Container[str] | None = None
     ) -> tuple[str, str]:
         """Set the pair policy, None to remove it, and return the names of both ends."""
@@ -126,7 +144,7 @@ class Connections(InProject):
         near, far = [await self._ports_of_container(lookup, ref) for ref in (one, other)]
         pairs = list(product(near or [one], far or [other]))
         if near and far and not (pairs := [(a, b) for a, b in pairs if near[a] != far[b]]):
-            raise Invalid(f"{one} and {other} are the same container", "name another")
+            raise _same_container(one, other)
         for pair in pairs:
             leaving = egress and [end for end, ref in zip(pair, (one, other), strict=True) if ref in egress]
             called = await self._set_pair(*pair, policy, leaving)
@@ -224,7 +242,7 @@ class Connections(InProject):
             group, revision = await self._resolve(Group, ref)
         except NotFound:
             return None
-        return _End(group.name, group, revision, (group,))
+        return _End(re.sub("[/@]", ".", group.selector)[:80] or group.name, group, revision, (group,))
 
     async def _port(self, ref: str) -> _End | None:
         try:
@@ -235,6 +253,16 @@ class Connections(InProject):
         found = (await self.store.get([keys.group(id) for id in {group.id, *port.groups}])).items
         at = as_read(found, keys.group(group.id)).revision
         return _End(port.name, group, at, tuple(decode_all(Group, found)), port, revision)
+
+
+def refuse_same_container(one: str, other: str, near: Sequence[Port], far: Sequence[Port]) -> None:
+    """Raise Invalid if the ports that two names mean are those of a single container."""
+    if near and far and len({container_key(port) for port in (*near, *far)}) == 1:
+        raise _same_container(one, other)
+
+
+def _same_container(one: str, other: str) -> Invalid:
+    return Invalid(f"{one} and {other} are the same container", "name another")
 
 
 def pair_policy(rule: Rule) -> PairPolicy | None:

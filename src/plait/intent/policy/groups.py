@@ -40,6 +40,7 @@ from plait.model.domains import DOMAIN_OPTIONS, DOMAIN_RULES, MAX_LOOKUPS, domai
 from plait.model.entities import Port
 from plait.model.policy import (
     GROUPS_CONTAINERS,
+    IMPLICIT,
     MAX_CONTAINERS,
     PERSONAL,
     Action,
@@ -48,6 +49,7 @@ from plait.model.policy import (
     Logged,
     Rule,
 )
+from plait.model.restrictions import Subject
 from plait.store import keys
 from plait.store.api import ABSENT, MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Revision, Store, Write
 from plait.store.kinds import all_kinds, records_of_all
@@ -258,7 +260,7 @@ async def _unreferenced(store: Store, group: Group) -> Compare:
 
 def check_group_name(name: str) -> None:
     """Raises Invalid for a name that a port's own group may have."""
-    if name.startswith(PERSONAL) and len(name) == len(PERSONAL) + 16:
+    if any(name.startswith(prefix) and len(name) == len(prefix) + 16 for prefix in IMPLICIT):
         raise Invalid(f"group name {name!r} looks like a port's own group", "choose another name")
 
 
@@ -267,11 +269,14 @@ async def group_called(store: Store, id: str) -> str:
     if id.startswith(PERSONAL):
         return await names.describe_port(store, id.removeprefix(PERSONAL).encode())
     item = await read_item(store, keys.group(id))
-    return f"group {id}" if item is None else f"group {decode(Group, item.value).name!r}"
+    if item is None:
+        return f"group {id}"
+    group = decode(Group, item.value)
+    return f"container {group.selector!r}" if group.selector else f"group {group.name!r}"
 
 
 class Members(InProject):
-    """The members of the groups of one project."""
+    """The present ports in the groups of one project. `intent/restrictions.py` adds containers for good."""
 
     async def add(self, group: str, ports: Sequence[str]) -> list[Port]:
         """Put ports or containers into a group; those that are in it already stay as they are.
@@ -295,8 +300,11 @@ class Members(InProject):
         ports = await listing.ports(self.store, self.project)
         await self.add(group.id, [each.id for each in ports if each.workload in group.containers])
         left = set(formerly).difference(group.containers)
+        ports = [port for port in ports if port.workload in left and group.id not in port.labelled]
+        networks = await listing.network_names(self.store, ports)
+        subjects = {port.id: Subject.of(port, networks.get(port.network, "")) for port in ports}
         await self.remove(
-            group.id, [each.id for each in ports if each.workload in left and group.id not in each.labelled]
+            group.id, [id for id, subject in subjects.items() if not any(subject.naming([group]))]
         )
 
     async def _change(self, ref: str, refs: Sequence[str], *, is_member: bool) -> list[Port]:

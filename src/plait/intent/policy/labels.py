@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from plait.model.codec import decode
 from plait.model.entities import Port, ProjectObject
-from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
+from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule, kind_of_group
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all
@@ -15,9 +15,15 @@ async def labels(store: Reader, ids: Iterable[str]) -> dict[str, str]:
     wanted = {id: _records(id) for id in sorted(set(ids))}
     found = await read_all(store, [key for records in wanted.values() for key in records])
     return {
-        id: next((decode(kind, found[key].value).name for key, kind in records.items() if key in found), id)
+        id: next(
+            (_label(decode(kind, found[key].value)) for key, kind in records.items() if key in found), id
+        )
         for id, records in wanted.items()
     }
+
+
+def _label(thing: ProjectObject) -> str:
+    return thing.label if isinstance(thing, Group) else thing.name
 
 
 def _records(id: str) -> dict[str, type[ProjectObject]]:
@@ -44,7 +50,7 @@ def ports_text(rule: Rule) -> str | None:
 def other_side_text(rule: Rule, names: Mapping[str, str]) -> str:
     """Like "group web" or "10.0.0.0/8"; `names` are `labels`."""
     if rule.remote_group is not None:
-        return f"{'port' if rule.remote_group.startswith(PERSONAL) else 'group'} {names[rule.remote_group]}"
+        return f"{kind_of_group(rule.remote_group)} {names[rule.remote_group]}"
     if rule.address_group is not None:
         return f"addresses {names[rule.address_group]}"
     if rule.domain is not None:

@@ -45,7 +45,7 @@ def refuse_mixed(port: str, groups: Iterable[Group]) -> None:
 
     Its own group and the one that closes it go with all.
     """
-    named = [each for each in groups if not each.is_personal and each.name != CLOSED]
+    named = [each for each in groups if not each.is_implicit and each.name != CLOSED]
     kinds = {each.stateful: each.name for each in named}
     if len(kinds) > 1:
         raise Invalid(

@@ -11,7 +11,15 @@ import msgspec
 
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import ANNEX_FLAGS, AddressPair, DhcpOption, OtherNames, Port, PortAnnex
+from plait.model.entities import (
+    ANNEX_FLAGS,
+    AddressPair,
+    DhcpOption,
+    FormerNames,
+    OtherNames,
+    Port,
+    PortAnnex,
+)
 from plait.model.qos import Qos
 
 MAX_ADDRESSES = 32
@@ -56,6 +64,8 @@ class PortSettings(TypedDict, total=False):
     lacks_host_uplink: bool
     migration: tuple[str, ...]
     tenant: str | None
+    qos: Qos | None
+    former_names: FormerNames
 
 
 class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -199,5 +209,6 @@ _PLAIN: Mapping[str, Callable[[Any], object] | None] = {
     "tap_owner": None,
     "migration": None,
     "tenant": None,
+    "former_names": None,
 }
 """Setting -> its check and canonical form; None: `Port` checks it."""

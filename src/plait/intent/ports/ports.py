@@ -35,7 +35,7 @@ from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.dns_names import names_of_port
 from plait.model.entities import DISABLES, Endpoint, FixedAddress, Port, PortStatus
-from plait.model.policy import PERSONAL
+from plait.model.policy import IMPLICIT, PERSONAL
 from plait.store import keys
 from plait.store.api import Compare, Delete, Write
 from plait.store.kinds import records_of
@@ -128,7 +128,7 @@ class Ports(NamedObjects[Port]):
     ) -> Port:
         """Change the given fields; another `host` is a move, and raises the port's sequence.
 
-        `groups` are those that it is in from now on; its own, of pair policies, stays. With another `mac`
+        `groups` are those that it is in from now on; those of pair policies stay. With another `mac`
         change the addresses that follow from it. Raises NotFound (port, host, group), Taken (name, address,
         MAC, device, address pair), Invalid, Unmet (`only_if`).
         """
@@ -205,6 +205,22 @@ class Ports(NamedObjects[Port]):
             await asyncio.shield(follow(self.store, changed))
         return changed
 
+    async def restrict(self, ref: str, change: Callable[[Port], Port]) -> Port:
+        """Change a port's groups, limits and `enabled` in one commit. Raises NotFound, Invalid."""
+
+        async def make(failed: Failed) -> Plan[Port]:
+            before, revision = await self._resolve(Port, ref)
+            if (after := change(before)) == before:
+                return Plan(before)
+            check_policy(after)
+            groups = await look_up(
+                self.store, self.project, (id for id in after.groups if not id.startswith(PERSONAL)), {}
+            )
+            refuse_mixed(after.name, (known.group for known in groups.values()))
+            return plan_change(before, after, revision, *(known.unchanged for known in groups.values()))
+
+        return await carry_out(self.store, make, f"port {ref!r}")
+
     async def delete(self, ref: str) -> Port:
         """Remove a port and free all that it had. Raises NotFound."""
         port = await self.get(ref)
@@ -234,7 +250,7 @@ class Ports(NamedObjects[Port]):
         found = await look_up(self.store, self.project, groups, {})
         refuse_mixed(port.name, (each.group for each in found.values()))
         ids = {each.id for each in found.values()}
-        ids.update(each for each in port.groups if each.startswith(PERSONAL))
+        ids.update(each for each in port.groups if each.startswith(IMPLICIT))
         after = msgspec.structs.replace(port, groups=tuple(sorted(ids)))
         return after, dict.fromkeys(each.unchanged for each in found.values())
 

@@ -16,6 +16,7 @@ from plait.intent.policy.connections import GROUP, PORT, PairPolicy, pair_policy
 from plait.intent.policy.isolation import MEMBERS_RULE, joins_members
 from plait.intent.policy.labels import effect_text
 from plait.intent.policy.rules import RuleSettings, first_name, make_rule, numbered_name, rule_name
+from plait.intent.restrictions import NamedRestrictions
 from plait.manifest.kinds.endpoints import PortObject
 from plait.manifest.kinds.objects import (
     Entities,
@@ -27,6 +28,7 @@ from plait.manifest.kinds.objects import (
 )
 from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
+from plait.model.containers import CONTAINER
 from plait.model.entities import Port
 from plait.model.policy import (
     BY_COMMAND,
@@ -39,6 +41,7 @@ from plait.model.policy import (
     Protocol,
     Rule,
 )
+from plait.model.restrictions import Selector
 
 MAX_TWINS = 100
 """Equal rules without a name in one group: commands may have made some, and an export has them all."""
@@ -85,7 +88,7 @@ class GroupObject(GroupFields, NamedObject):
     def stored(cls, entities: Entities) -> Iterator[Self]:
         joining = {rule.group for rule in entities.all(Rule) if joins_members(rule)}
         for each in entities.own(Group):
-            if not each.is_personal:
+            if not each.is_implicit:
                 yield cls.of(each, entities, isolated=each.id not in joining)
 
     @property
@@ -303,7 +306,7 @@ class ConnectionObject(ManifestObject):
     is_whole = True
 
     connect: tuple[str, ...] = option(
-        (), "Two groups, running containers or ports to connect: NAME, or like group:NAME."
+        (), "Two groups, containers or ports to connect: NAME, or like group:NAME."
     )
     disconnect: tuple[str, ...] = option((), "Two groups or ports to disconnect.")
     egress: tuple[str, ...] | None = option(
@@ -319,12 +322,18 @@ class ConnectionObject(ManifestObject):
         return " and ".join(self.ends)
 
     def _references(self) -> Iterator[tuple[ObjectKey, str]]:
-        return ((_key(end), "connect" if self.connect else "disconnect") for end in self.ends)
+        ends = (end for end in self.ends if not end.startswith(CONTAINER))
+        return ((_key(end), "connect" if self.connect else "disconnect") for end in ends)
+
+    @property
+    def names_container(self) -> bool:
+        return any(end.startswith(CONTAINER) for end in self.ends)
 
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         ends = {id: GROUP + name for id, name in entities.names(Group).items()}
         ends |= {PERSONAL + id: PORT + name for id, name in entities.names(Port).items()}
+        ends |= {group.id: CONTAINER + group.selector for group in entities.own(Group) if group.selector}
         pairs: dict[tuple[PairPolicy, tuple[str, ...]], list[str]] = {}
         for rule in entities.all(Rule):
             if rule.group in ends and rule.remote_group in ends and (policy := pair_policy(rule)) is not None:
@@ -351,6 +360,7 @@ class ConnectionObject(ManifestObject):
         if self.disconnect:
             return [replace(self, disconnect=each, egress=None) for each in pairs]
         leaving = set(_silent((*near, *far), world)) if self.egress is None else egress
+        leaving.update(end for end in (*near, *far) if end.startswith(CONTAINER))
         return [
             replace(self, connect=each, egress=tuple(sorted(leaving.intersection(each)))) for each in pairs
         ]
@@ -360,13 +370,23 @@ class ConnectionObject(ManifestObject):
 
     async def create(self, intent: Intent) -> None:
         one, other = self.ends
-        if self.connect:
+        if self.names_container:
+            restrictions = NamedRestrictions(intent)
+            near, far = await restrictions.stated_end(one), await restrictions.stated_end(other)
+            policy = PairPolicy.CONNECT if self.connect else PairPolicy.DISCONNECT
+            await restrictions.set_pair(
+                near, far, policy, has_egress=set(self.ends) <= set(self.egress or ())
+            )
+        elif self.connect:
             await intent.connections.connect(one, other, egress=self.egress)
         else:
             await intent.connections.disconnect(one, other)
 
     async def delete(self, intent: Intent) -> None:
-        await intent.connections.forget(*self.ends)
+        if self.names_container:
+            await NamedRestrictions(intent).forget_exactly(*self.ends)
+        else:
+            await intent.connections.forget(*self.ends)
 
 
 def _key(end: str) -> ObjectKey:
@@ -375,7 +395,7 @@ def _key(end: str) -> ObjectKey:
 
 
 def _ends(ref: str, world: ObjectIndex) -> list[str]:
-    """Return group:NAME, or port:NAME for each port that `ref` means. Raises Invalid."""
+    """Return group:NAME, container:SELECTOR, or port:NAME for each port that `ref` means. Raises Invalid."""
     meant = [ref] if ref.startswith((GROUP, PORT)) else [GROUP + ref, PORT + ref]
     found = [end for end in meant if _key(end) in world]
     found = [end for end in found if _key(end) in world.stated] or found
@@ -385,14 +405,25 @@ def _ends(ref: str, world: ObjectIndex) -> list[str]:
         kind = "container" if is_container else "port"
         raise Invalid(f"{ref!r} is a group and a {kind}", f"write {GROUP}{ref} or {kind}:{ref}")
     if not found or (is_container and found == [PORT + ref]):
-        found = of_containers
+        found = [CONTAINER + selector] if (selector := _selector(ref, world)) else of_containers
     if not found:
         raise Invalid(f"there is no group and no port {ref!r}", "describe it, or correct the name")
     return found
 
 
+def _selector(ref: str, world: ObjectIndex) -> str:
+    """Return the selector of the containers `ref`; "" if there is none, or if the name may be misspelt."""
+    named = Selector.parse(ref.removeprefix(CONTAINER))
+    if ports := world.running.ports(ref):
+        has_name = any(named.name in (port.workload, port.container_name) for port in ports)
+        name = named.name if has_name else ports[0].container_name
+        return str(named._replace(name=name)) if name and ports[0].workload else ""
+    is_stored = any(CONTAINER + ref in pair.ends for pair in world.section(ConnectionObject).values())
+    return str(named) if checks.is_workload(named.name) and (is_stored or ref.startswith(CONTAINER)) else ""
+
+
 def _silent(ends: Iterable[str], world: ObjectIndex) -> tuple[str, ...]:
-    """Return the ends that deny outgoing packets by default."""
+    """Return the ends that deny outgoing packets by default, as a container may at a later start."""
     groups, ports = world.section(GroupObject), world.section(PortObject)
 
     def is_silent(end: ObjectKey) -> bool:
@@ -400,4 +431,4 @@ def _silent(ends: Iterable[str], world: ObjectIndex) -> tuple[str, ...]:
         names = (world.own_ports.get(end) or ports[end.name]).groups if is_port else (end.name,)
         return any(groups[name].egress is Action.DENY for name in names)
 
-    return tuple(end for end in dict.fromkeys(ends) if is_silent(_key(end)))
+    return tuple(end for end in dict.fromkeys(ends) if end.startswith(CONTAINER) or is_silent(_key(end)))

@@ -34,6 +34,7 @@ from plait.manifest.kinds.topology import (
 from plait.model.docker import DockerNetwork
 from plait.model.entities import ATTACHED_DEVICE, Network, Port
 from plait.model.policy import NEUTRON_NAME, Group
+from plait.model.restrictions import Subject
 from plait.model.services import Service
 
 _CORE: tuple[type[ManifestObject], ...] = (
@@ -107,7 +108,10 @@ class StoredProject:
         if (port := self.containers.get(key)) is None:
             return set()
         groups = (self.entities.get(Group, id) for id in named_groups(port) if id not in port.labelled)
-        return {ObjectKey(GroupObject.kind, each.name) for each in groups if port.workload in each.containers}
+        subject = Subject.of(port, self.entities.get(Network, port.network).name)
+        naming = (group for group in groups if port.workload in group.containers)
+        only = (group for group in naming if subject.selectors(group.id).isdisjoint(group.added))
+        return {ObjectKey(GroupObject.kind, group.name) for group in only}
 
     def is_tied(self, thing: ManifestObject) -> bool:
         """Whether an object is a running endpoint's port, or refers to one, also by a subport or function."""
@@ -139,6 +143,9 @@ class StoredProject:
             for key, each in self.objects.items()
             if isinstance(each, PublishedObject) and each.is_anonymous and not served.isdisjoint(each.needs)
         }
+        # A container that a command has added needs its group at its next start.
+        joined = (group for group in self.entities.own(Group) if group.added)
+        found |= {ObjectKey(GroupObject.kind, group.name) for group in joined}.difference(stated)
         return (found.union(self._provided(stated)) & self.objects.keys()) - self.owned
 
     def _provided(self, stated: Collection[ObjectKey]) -> Iterator[ObjectKey]:
@@ -170,4 +177,6 @@ class StoredProject:
             return True
         if isinstance(thing, GroupObject):
             return _OWN_GROUP.fullmatch(thing.name) is not None
+        if isinstance(thing, ConnectionObject) and thing.disconnect and thing.names_container:
+            return True  # Its removal opens a container that the files may not know.
         return thing.key in self._of_swarm or self.is_tied(thing)

@@ -84,7 +84,7 @@ class ProjectJudge:
         self, entities: Entities, *, knows_outside: bool = True, own: OwnAddresses | None = None
     ) -> None:
         self.entities = entities
-        self.groups = {each.name: each for each in entities.own(Group) if not each.is_personal}
+        self.groups = {each.name: each for each in entities.own(Group) if not each.is_implicit}
         self._knows_outside = knows_outside
         self._traffic = Traffic(entities)
         stored = Stored()
@@ -146,7 +146,7 @@ class ProjectJudge:
 
     def stand_in(self, name: str, groups: Iterable[str] = (), addresses: Sequence[str] = ()) -> Party:
         """Return an endpoint without a port: in those of `groups` that exist, and in those that name it."""
-        naming = (each for each in self.groups.values() if name in each.containers)
+        naming = (each for each in self.entities.own(Group) if name in (*each.containers, *each.added))
         ids = {each.id for each in (*naming, *(self.groups[one] for one in groups if one in self.groups))}
         label = name.replace("/", "-")
         label = label if checks.is_name(label) else "container"

@@ -1,7 +1,7 @@
 """`plait group`: security groups and their members."""
 
-from collections.abc import Awaitable, Callable
-from typing import TextIO
+from collections.abc import Awaitable
+from typing import NotRequired, TextIO
 
 import click
 
@@ -25,10 +25,14 @@ LIST = ListOf(
 
 
 class GroupDetails(GroupRow):
-    """A security group with the names of its ports and of their containers, and its rules."""
+    """A security group with the names of its ports and of their containers, and its rules.
+
+    `added`: the containers that 'group member add' has named, whether or not they run.
+    """
 
     members: list[str]
     member_containers: list[str]
+    added: NotRequired[list[str]]
     rules: list[RuleRow]
 
 
@@ -67,11 +71,12 @@ async def show(context: Context, group: str, counters: bool) -> Result[GroupDeta
     if counters:
         rules, columns = await counted(context, rules), with_counters(columns)
     row = await GROUPS.row(intent, found)
-    text: list[Block] = [
-        Details({**row, "members": some("port", members, shown=20) + whose}),
-        Table(rules, columns, "rules"),
-    ]
-    return Result({**row, "members": members, "member_containers": containers, "rules": rules}, text)
+    details: GroupDetails = {**row, "members": members, "member_containers": containers, "rules": rules}
+    shown: dict[str, object] = {**row, "members": some("port", members, shown=20) + whose}
+    if found.added:
+        shown["added"] = details["added"] = list(found.added)
+    text: list[Block] = [Details(shown), Table(rules, columns, "rules")]
+    return Result(details, text)
 
 
 @replaces_lists(GROUPS.read)
@@ -123,11 +128,17 @@ _PORTS = batch.MemberNouns("port", "ports", of="group", remedy="give names, or a
 async def add(
     context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
 ) -> Result[batch.Counts]:
-    """Add ports to a security group, effective at once. A container's name means all its ports."""
-    from plait.operations.project.ports import warn_of_lost_groups
+    """Add ports to a security group, effective at once.
 
-    added = await _change_members(context, context.intent.members.add, group, _PORTS.named(ports, lines))
-    warn_of_lost_groups(context, added, [group])
+    A container's name means all its ports, also those of later starts: see 'plait restrictions'.
+    """
+    from plait.intent.restrictions import NamedRestrictions
+    from plait.operations.project.restrictions import warn_unless_lasting
+
+    restrictions, refs = NamedRestrictions(context.intent), _PORTS.named(ports, lines)
+    targets = await restrictions.targets(refs)
+    added = await _change_members(context, refs, restrictions.add(group, targets))
+    await warn_unless_lasting(context, targets)
     return _PORTS.counted({"group": group, "added": len(added)})
 
 
@@ -139,14 +150,16 @@ async def remove(
     context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
 ) -> Result[batch.Counts]:
     """Remove ports from a security group, effective at once."""
-    removed = await _change_members(context, context.intent.members.remove, group, _PORTS.named(ports, lines))
+    from plait.intent.restrictions import NamedRestrictions
+
+    restrictions, refs = NamedRestrictions(context.intent), _PORTS.named(ports, lines)
+    targets = await restrictions.targets(refs)
+    removed = await _change_members(context, refs, restrictions.remove(group, targets))
     return _PORTS.counted({"group": group, "removed": len(removed)})
 
 
-async def _change_members(
-    context: Context, change: Callable[[str, list[str]], Awaitable[list[Port]]], group: str, refs: list[str]
-) -> list[Port]:
+async def _change_members(context: Context, refs: list[str], change: Awaitable[list[Port]]) -> list[Port]:
     others = await context.intent.lookup.other_ports(refs)
-    after = {port.id: port for port in await change(group, refs)}
+    after = {port.id: port for port in await change}
     warn_of_other_ports(context, others, lambda before: after.get(before.id, before).groups != before.groups)
     return list(after.values())

@@ -1,9 +1,10 @@
 """`plait port`."""
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from ipaddress import ip_address
+from typing import TypedDict
 
 import click
 from msgspec import structs
@@ -18,7 +19,7 @@ from plait.intent.lookup import listing
 from plait.intent.lookup.uses import uses_of
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.entities import ATTACHED_DEVICE, LiveHost, Port, PortState
+from plait.model.entities import LiveHost, Port, PortState
 from plait.operations.lists import Listing, ListOf, list_options
 from plait.operations.objects import Collection, Settings, create_flags, replaces_lists, set_flags
 from plait.operations.operation import (
@@ -60,6 +61,12 @@ class PortAddresses(NamedRow):
     """A port with all its addresses, the newest last."""
 
     addresses: list[str]
+
+
+class StoppedContainer(TypedDict):
+    """A container that has no port now. A change applies to its later starts."""
+
+    name: str
 
 
 class LibvirtInterface(NamedRow):
@@ -237,21 +244,33 @@ async def _notes(intent: Intent, port: Port, learned: Sequence[str]) -> list[str
 @wait_options
 async def set_(
     context: Context, port: str, *, settings: Settings, wait: bool, timeout_s: float
-) -> Result[PortRow]:
+) -> Result[PortRow | StoppedContainer]:
     """Change a port, or move it to another host. A repeatable option replaces the whole list.
 
-    --enabled, --disabled, security groups and port security apply to all ports of a container.
+    --enabled, --disabled, security groups and port security apply to all ports of a container. Its security
+    groups and --disabled also apply to its later starts: see 'plait restrictions'.
     """
+    from plait.intent.restrictions import NamedRestrictions
+    from plait.intent.targets import Target
+    from plait.operations.project.restrictions import store_settings
+
     intent, lookup = context.intent, context.intent.lookup
     shared = {name: value for name, value in settings.items() if name in _OF_CONTAINERS}
-    ports = await lookup.ports(port) if shared else []
+    target = await NamedRestrictions(intent).target(port) if shared else Target(None, ())
+    if not (ports := target.ports) and shared:
+        if not settings.keys() <= {"enabled", "groups"}:
+            raise NotFound(f"container {port!r} has no port now", "start it first")
+        await store_settings(context, target, shared)
+        return Result(StoppedContainer(name=str(target.selector)), [str(target.selector)])
     first = ports[0] if shared and shared == settings else await lookup.one(port)
     others = await lookup.other_ports([port]) if len(ports) > 1 else {}
-    changed = [await intent.ports.set(first.id, **settings)]
-    changed += [await intent.ports.set(each.id, **shared) for each in ports if each.id != first.id]
+    disabled, changed = await store_settings(context, target, shared), list[Port]()
+    for id, own in (
+        {first.id: settings} | {each.id: shared for each in ports if each.id != first.id}
+    ).items():
+        changed.append(await intent.ports.set(id, **(own | {"enabled": False} if id in disabled else own)))
     after = {each.id: each for each in changed}
     warn_of_other_ports(context, others, lambda before: _may_open(before, after.get(before.id, before)))
-    warn_of_lost_groups(context, changed, settings.get("groups", ()))
     for each in changed if wait else ():
         context.activity = f"waiting until {each.name} is up"
         await intent.ports.wait_up(each, timeout_s=timeout_s)
@@ -341,13 +360,3 @@ async def remove_address(context: Context, port: str, address: str) -> Result[Po
     found = await context.intent.lookup.one(port)
     after = await context.intent.secondary_addresses.remove(found.id, address)
     return detailed(PortAddresses(name=after.name, id=after.id, addresses=list(after.ips)))
-
-
-def warn_of_lost_groups(context: Context, ports: Iterable[Port], groups: Iterable[str]) -> None:
-    """Warn that containers lose the security groups that were given to their ports."""
-    names = [each.name for each in ports if each.namespace and ATTACHED_DEVICE.fullmatch(each.device or "")]
-    if names and (label := ",".join(groups)):
-        context.remark(
-            f"warning: a container gets a new port without these groups when it restarts "
-            f"({some('port', names)}): create it with the label plait.groups={label} to keep them"
-        )

@@ -8,14 +8,18 @@ from msgspec import UNSET
 
 from plait.fields.table import NamedRow
 from plait.intent.networks.qos import Limited, QosChange, QosTarget
+from plait.intent.restrictions import NamedRestrictions, own_group
+from plait.intent.targets import Target
 from plait.model import spelling
 from plait.model.entities import Network, Port
 from plait.model.external import FloatingAddress
+from plait.model.policy import Group
 from plait.model.qos import Qos, TrafficDirection
 from plait.model.routers import Router
 from plait.operations.operation import Context, Operations, UsageError, agent_socket, names_of
 from plait.operations.parameters import OneOf
 from plait.operations.project.other_ports import warn_of_other_ports
+from plait.operations.project.restrictions import warn_unless_lasting
 from plait.operations.results import Result, detailed
 
 KINDS = OneOf(QosTarget)
@@ -73,7 +77,7 @@ async def set_(
 
     A network's limits apply to each of its ports that has none of its own. A router's apply to the traffic
     through its gateway, on each host. Limits that are not given stay as they are. BURST is the number of bits
-    that may pass at once.
+    that may pass at once. A container's limits apply to each of its ports, also at its later starts.
     """
     if ingress is None and egress is None and dscp is None:
         raise UsageError("nothing to set", "give --ingress, --egress or --dscp")
@@ -114,8 +118,8 @@ async def unset(
 )
 async def show(context: Context, kind: str, name: str, counters: bool) -> Result[LimitsRow]:
     """Show the rate limits of a port, a network, a floating IP or a router."""
-    thing = await context.intent.limits.get(QosTarget(kind), (await _refs(context, kind, name))[0])
-    if not counters:
+    thing = await _limited(context, kind, name)
+    if not counters or isinstance(thing, Group):
         return detailed(_row(thing))
     metered = [thing]
     if isinstance(thing, Network):
@@ -124,23 +128,38 @@ async def show(context: Context, kind: str, name: str, counters: bool) -> Result
     return detailed(row)
 
 
-async def _refs(context: Context, kind: str, name: str) -> list[str]:
-    """Return the objects that a name means: each port of a container has limits of its own."""
-    return [each.id for each in await context.intent.lookup.ports(name)] if kind == QosTarget.PORT else [name]
+async def _limited(context: Context, kind: str, name: str) -> Limited | Group:
+    """Return an object, a container's first port, or the own group of a container that does not run."""
+    if kind != QosTarget.PORT:
+        return await context.intent.limits.get(QosTarget(kind), name)
+    restrictions = NamedRestrictions(context.intent)
+    target = await restrictions.target(name)
+    return target.ports[0] if target.ports else await _stored_limits(restrictions, target)
+
+
+async def _stored_limits(restrictions: NamedRestrictions, target: Target) -> Group:
+    assert target.selector is not None
+    blank = own_group(restrictions.project, target.selector)
+    return next((group for group in await restrictions.groups() if group.id == blank.id), blank)
 
 
 async def _change(context: Context, kind: str, name: str, change: QosChange) -> Result[LimitsRow]:
-    limits = context.intent.limits
-    changed = [await limits.set(QosTarget(kind), each, change) for each in await _refs(context, kind, name)]
+    if kind != QosTarget.PORT:
+        return detailed(_row(await context.intent.limits.set(QosTarget(kind), name, change)))
+    restrictions = NamedRestrictions(context.intent)
+    target = await restrictions.target(name)
+    changed = await restrictions.set_limits(target, change)
     if len(changed) > 1:
         warn_of_other_ports(context, await context.intent.lookup.other_ports([name]))
-    return detailed(_row(changed[0]))
+    if change.of(None) is not None:
+        await warn_unless_lasting(context, [target])
+    return detailed(_row(changed[0] if changed else await _stored_limits(restrictions, target)))
 
 
-def _row(thing: Limited) -> LimitsRow:
+def _row(thing: Limited | Group) -> LimitsRow:
     limits = thing.qos or Qos()
     return {
-        "name": thing.name,
+        "name": thing.label if isinstance(thing, Group) else thing.name,
         "id": thing.id,
         "ingress": _text(limits.ingress_kbit_s),
         "ingress_burst": _text(limits.ingress_burst_kbit),

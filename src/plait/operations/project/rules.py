@@ -16,7 +16,7 @@ from plait.intent.policy.barriers import wait_in_force
 from plait.intent.policy.connections import Connection, PairPolicy
 from plait.intent.policy.labels import effect_text, labels
 from plait.intent.policy.rules import RuleSettings
-from plait.model import domains, spelling
+from plait.model import checks, domains, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.policy import BY_COMMAND, Action, Direction, Protocol, Rule
@@ -274,7 +274,7 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
 
     If a group and a port have the same name, write group:NAME or port:NAME.
     """
-    connection = await context.intent.connections.connect(one, other)
+    connection = Connection(*await _pair(context, one, other, PairPolicy.CONNECT), PairPolicy.CONNECT)
     warn_of_other_ports(context, await context.intent.lookup.other_ports((one, other)))
     near, far = await _reach(context.intent, one), await _reach(context.intent, other)
     if near and far and near.isdisjoint(far):
@@ -283,6 +283,19 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
             "see 'plait router interface add' and 'plait router peer add'"
         )
     return _result(_row(context.intent, connection))
+
+
+async def _pair(context: Context, one: str, other: str, policy: PairPolicy | None) -> tuple[str, str]:
+    from plait.intent.restrictions import NamedRestrictions
+    from plait.intent.targets import Target
+    from plait.operations.project.restrictions import warn_unless_lasting
+
+    restrictions = NamedRestrictions(context.intent)
+    names = await restrictions.pair(one, other, policy)
+    if policy is PairPolicy.DISCONNECT:
+        ends = [await restrictions.end(ref) for ref in (one, other)]
+        await warn_unless_lasting(context, (end for end in ends if isinstance(end, Target)))
+    return names
 
 
 async def _reach(intent: Intent, end: str) -> set[str]:
@@ -319,15 +332,17 @@ async def _reach(intent: Intent, end: str) -> set[str]:
 async def disconnect(context: Context, one: str, other: str, forget: bool) -> Result[ConnectionRow]:
     """Deny traffic between two security groups, containers or ports, and cut their open connections.
 
-    This removes what 'connect' allowed. If 'connect' had allowed nothing, or if one side accepts everything
-    by default, a rule above all others denies the traffic until you connect them.
+    This removes what 'connect' allowed. If 'connect' had allowed nothing, or if one side is a container or
+    accepts everything by default, a rule above all others denies the traffic until you connect them. It also
+    applies to a container's later starts.
     """
     intent = context.intent
     if forget:
-        await intent.connections.forget(one, other)
+        await _pair(context, one, other, None)
         warn_of_other_ports(context, await intent.lookup.other_ports((one, other)))
         return _result({"one": one, "other": other, "state": FORGOTTEN, "project": intent.project})
-    return _result(_row(intent, await intent.connections.disconnect(one, other)))
+    cut = Connection(*await _pair(context, one, other, PairPolicy.DISCONNECT), PairPolicy.DISCONNECT)
+    return _result(_row(intent, cut))
 
 
 @operation("connections", "plait connections --state disconnected")
@@ -336,7 +351,7 @@ async def connections(listed: Listing) -> Result[list[ConnectionRow]]:
     """List which security groups and ports were connected or disconnected."""
 
     async def rows(intent: Intent, pairs: Sequence[Connection]) -> list[ConnectionRow]:
-        ends = sorted({name for each in pairs for name in (each.one, each.other)})
+        ends = sorted({name for each in pairs for name in (each.one, each.other) if checks.is_name(name)})
         ports = await find_all(intent.store, Port, intent.project, ends)
         called = {name: port.container_name for name, port in ports.items() if port.container_name}
         return [

@@ -75,6 +75,19 @@ async def test_a_host_may_keep_its_own_port_from_its_host_uplink():
     assert await verdict(replace(NEW, lacks_host_uplink=True)) == "accepted"
 
 
+async def test_a_host_may_start_a_container_that_is_disabled():
+    assert await verdict(replace(NEW, enabled=False)) == "accepted"
+
+
+@pytest.mark.parametrize(
+    ("selector", "is_granted"),
+    [("shop/api", True), ("shop-api-7@h2:web", True), ("shop/api@h1", False), ("shop-db-1", False)],
+)
+async def test_a_port_may_join_the_groups_that_name_the_host_s_own_containers(selector, is_granted):
+    group = Group(id="0000abce", name="named", added=(selector,))
+    assert (await verdict(replace(NEW, groups=(group.id,)), given=[group]) == "accepted") == is_granted
+
+
 async def test_an_existing_port_gains_only_granted_properties():
     assert "--name shop/db" in await verdict(replace(OWN, workload="shop/db"))
     assert "take the address" in await verdict(replace(OWN, addresses=at(1)))

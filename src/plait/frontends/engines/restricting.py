@@ -1,0 +1,99 @@
+"""A host's memory of its containers' restrictions. `model/restrictions.py` has the rules.
+
+Both kinds of notes are in the replica's file, so a start needs no store:
+
+    the restrictions that each port has got   they end with their selectors, and its other settings stay
+    the former names of each container        the restrictions of these names still apply
+"""
+
+from collections.abc import Collection, Iterable
+
+from plait.agent.frontend import Site
+from plait.frontends.engines.work_queue import WorkQueue
+from plait.intent import IntentError
+from plait.intent.lookup.known_hosts import older_agents
+from plait.migrations.restrictions import migrate
+from plait.model.checks import Invalid
+from plait.model.entities import SAFE_DEFAULTS, FormerNames, LiveHost
+from plait.model.grants import Confinement
+from plait.model.policy import Group
+from plait.model.restrictions import Restrictions, Subject, after_rename, names_in
+from plait.store import keys
+
+_GIVEN, _RENAMED, _MIGRATED = "restrictions", "former names", "migrated"
+
+
+class RestrictionNotes:
+    def __init__(self, site: Site, queue: WorkQueue) -> None:
+        self._site, self._queue = site, queue
+        records = self._records = site.own.records
+        self._given = records.notes(_GIVEN, Restrictions)
+        self._former: dict[str, FormerNames] = records.notes(_RENAMED, FormerNames)
+        records.watchers.append(self._records_changed)
+        site.engine.on_dirty(lambda dirty: queue.add("", self.migrate), "host")
+
+    @property
+    def is_confined(self) -> bool:
+        return self._site.engine.view.get(Confinement, self._records.host) is not None
+
+    async def migrate(self, _: str) -> bool:
+        """A step that runs the migration once, when all agents are upgraded. Managers do it if confined."""
+        view, records = self._site.engine.view, self._records
+        trusted = (host for host in view.all(LiveHost) if view.get(Confinement, host.name) is None)
+        if any(SAFE_DEFAULTS not in host.abilities for host in trusted):
+            records.note(_MIGRATED, _GIVEN, None)
+            return True  # A change of the hosts repeats this.
+        if self.is_confined or _GIVEN in records.notes(_MIGRATED, bool):
+            return True
+        if await older_agents(self._site.store, SAFE_DEFAULTS):
+            return False
+        try:
+            await migrate(self._site.store, records.host, self._given)
+        except (IntentError, Invalid) as error:
+            self._queue.report(
+                "", self.migrate, [f"a restart would end the restrictions of a container, because {error}"]
+            )
+            return False
+        self._queue.report("", self.migrate, ())
+        records.note(_MIGRATED, _GIVEN, True)
+        return True
+
+    def given(self, port: str) -> Restrictions:
+        return self._given.get(port, Restrictions())
+
+    def note_given(self, port: str, given: Restrictions) -> None:
+        if given != Restrictions() and self._records.port(port) is not None:
+            self._given[port] = given
+        else:
+            self._given.pop(port, None)
+        self._records.note(_GIVEN, port, self._given.get(port))
+
+    def former_names(self, container: str) -> FormerNames:
+        return self._former.get(container, ())
+
+    def note_rename(self, container: str, name: str, workload: str | None, groups: Iterable[Group]) -> None:
+        """Note that a container (an id) has lost this name. `groups`: those of its projects."""
+        before = Subject(workload=workload, name=name, former_names=self.former_names(container))
+        self._note_former(container, after_rename(before, groups))
+
+    def forget(self, container: str) -> None:
+        """Drop the former names of a container that was removed."""
+        self._note_former(container, ())
+
+    def _note_former(self, container: str, former: FormerNames) -> None:
+        if former:
+            self._former[container] = former
+        else:
+            self._former.pop(container, None)
+        self._records.note(_RENAMED, container, former or None)
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        """Forget removed ports. Forget the names that a group has dropped, which may return for another."""
+        for key in changed if self._given or self._former else ():
+            match key.removeprefix(keys.ROOT).split("/"):
+                case ["bound", _, id] if id in self._given and self._records.port(id) is None:
+                    self.note_given(id, Restrictions())
+                case ["group", id, "info"] if self._former and (group := self._records.find(Group, key)):
+                    names = names_in(group)
+                    for container, former in list(self._former.items()):
+                        self._note_former(container, tuple(n for n in former if n[0] != id or n[1] in names))
