@@ -16,7 +16,7 @@ from tests.trace.declared import check
 
 from plait.compile import Compiler, compile_all
 from plait.diagnose.path import Conditions, Path, SimulatedHost, trace_path
-from plait.features.chains.flows import DIRECTION_MACS
+from plait.features.chains.flows import CHAINED_MAC, DIRECTION_MACS
 from plait.features.chains.model import (
     Chain,
     ChainEnd,
@@ -216,6 +216,17 @@ def test_a_sender_can_not_skip_a_function() -> None:
     assert way(send(stored(ports=[beside]), A, disguised))[-1].startswith(
         "no endpoint at the end of its chain"
     )
+
+
+@pytest.mark.parametrize("host", ["h3", "h1"], ids=["beside the function", "on a host without chains"])
+def test_a_port_without_port_security_can_not_send_with_the_mac_of_chains(host: str) -> None:
+    sender = replace(STRANGER, host=host, security=False)
+    elsewhere = [replace(each, host="h2") for each in PORTS.values() if each.host == "h1"]
+    world = stored(ports=[*elsewhere, sender])
+    marked = packets.tcp(CHAINED_MAC, mac_number(PORTS["ids0-in"].mac), A.ips[0], B.ips[0], 22)
+    path = send(world, sender, marked)
+    assert (len(path.legs), way(path)) == (1, ["only tunnels may bring a frame with the chains' source MAC"])
+    assert way(send(world, sender, tcp(sender, B, 22))) == ["b"]
 
 
 def test_a_chain_joins_no_networks_that_no_router_joins() -> None:

@@ -190,6 +190,7 @@ APPS: tuple[App, ...] = (
     App(117, "bare metal", "station", bare_metal.endpoint_flows, is_local=True),
     App(150, "chains", _CHAIN, load("chains.flows:chain_flows")),
     App(151, "ends of chains", "station", load("chains.flows:endpoint_flows")),
+    App(152, "mark of chains", "switch", load("chains.flows:switch_flows")),
     App(120, "ask", "switch", load("on_demand.flows:switch_flows")),
     App(121, "asked networks", "network", load("on_demand.flows:network_flows")),
     SERVICE_LOOKUPS,

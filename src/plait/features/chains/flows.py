@@ -16,8 +16,8 @@ avoids the chain.
 Rule 3: later fragments have no L4 ports, so all fragments between sender and receiver take the chain.
 
 Between hosts the packet is an ordinary frame of the member's network. A fixed source MAC marks it, and the
-member's port accepts no other frames, so a sender can't address a later function. Ports in chains stay off
-the fast path, which would learn a path that bypasses an application's bridge.
+member's port accepts no other frames, so a sender can't address a later function. No port may send from that
+MAC. Ports in chains stay off the fast path, which would learn a path that bypasses an application's bridge.
 
 While a function is in a chain, the two ports of each of its local members have these flows:
 
@@ -123,6 +123,14 @@ class ChainDirection(IntEnum):
             if self is ChainDirection.REQUEST
             else (member.egress, member.ingress)
         )
+
+
+def switch_flows(lens: Lens, id: str) -> Iterator[Flow]:
+    """Yield the flow that drops frames with the chains' source MAC from local ports and uplinks.
+
+    Every host has it, also one that knows no chain, because a function's host trusts that MAC in a tunnel.
+    """
+    yield InPortSecurity.CHAINED_MAC.flow(match(eth_src=CHAINED_MAC), b"")
 
 
 def chain_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:

@@ -5,6 +5,8 @@ from plait.flows.priority import Priorities, Priority, PriorityRange
 
 
 class InPortSecurity(Priorities, table=Table.PORT_SECURITY):
+    CHAINED_MAC = Priority(330, reason="only tunnels may bring a frame with the chains' source MAC")
+    """A frame with the chains' source MAC is dropped, because only tunnels may bring one."""
     OPEN_PROBE = Priority(307)
     """A probe that returns from a function's port without port security goes to the agent."""
     OPEN_OWN_ADDRESS = Priority(306)
