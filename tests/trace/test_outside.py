@@ -48,6 +48,7 @@ from plait.model.view.records import (
     Change,
     Claim,
     HostServices,
+    LearnedAddresses,
     Neighbour,
     Subscription,
     Tunnels,
@@ -276,6 +277,37 @@ def test_a_floating_address_of_a_shared_address_is_at_the_port_that_has_that() -
         answer = from_inside(holder, tcp(shared, 22, client, 5000))
         _, end = hosts.sent("h1", holder.ofport or 0, answer)
         assert ends_of(out(end)) == ends_of(tcp(FLOATING[0], 22, client, 5000))
+
+
+@both
+def test_a_stopped_port_s_floating_ip_does_not_serve_a_port_that_has_learned_its_address(
+    version: int,
+) -> None:
+    inside, client, public = address(C, version), of(version, CLIENT), of(version, FLOATING)
+    neighbour = msgspec.structs.replace(view_of("h1").get(Port, "a"), security=False)
+    learned = LearnedAddresses("a", ((inside, neighbour.mac),))
+    stopped = (
+        Change(Attachment, "c", None),
+        Change(Port, "a", neighbour),
+        Change(LearnedAddresses, "a", learned),
+    )
+    hosts = Hosts({"h1": stopped})
+    _, end = hosts.sent("h1", UPLINK, from_outside(FLOATING_MAC[version], tcp(client, 5000, public, 22)))
+    assert isinstance(end, Dropped)
+    _, end = hosts.sent("h1", 1, from_inside(A, tcp(inside, 4000, client, 80)))
+    assert ends_of(out(end))[0] == ends_of(tcp(of(version, EXITS["h1"]), 4000, client, 80))[0]
+
+
+def test_a_floating_ip_serves_a_declared_virtual_ip_that_its_port_has_learned() -> None:
+    shared, view, replace = "10.1.0.200", view_of("h1"), msgspec.structs.replace
+    holder = replace(view.get(Port, "a"), security=False, address_pairs=(AddressPair(f"{shared}/32"),))
+    changes = (
+        Change(FloatingAddress, "f4", replace(view.get(FloatingAddress, "f4"), inside=shared)),
+        Change(Port, "a", holder),
+        Change(LearnedAddresses, "a", LearnedAddresses("a", ((shared, holder.mac),))),
+    )
+    request = from_outside(FLOATING_MAC[4], tcp(CLIENT[0], 5000, FLOATING[0], 22))
+    arrived(Hosts({"h1": changes}).sent("h1", UPLINK, request)[1], A)
 
 
 @both

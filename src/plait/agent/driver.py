@@ -133,7 +133,9 @@ class Driver:
         self._wire_view(store, last_view, boot=boot, tenure=tenure)
         self._wire_replica(replica_disk)
         self._wire_feeds(tenure, can_have_host_uplink=can_have_host_uplink)
-        self.parts.add(PacketServices(self.engine, self.switch, query_interval_s=config.multicast_query_s))
+        self.parts.add(
+            PacketServices(self.engine, self.switch, self.store, query_interval_s=config.multicast_query_s)
+        )
         self._wire_switch(access)
         self._wire_reports()
         if config.self_checks and tenure is None:

@@ -86,7 +86,7 @@ def local_floating_ip(lens: Lens, id: str) -> LocalFloatingIp | None:
     floating = lens.floating(id)
     if floating is None or floating.port_network is None or floating.inside is None:
         return None
-    external, endpoint = lens.network(floating.network), lens.holder(floating.port_network, floating.inside)
+    external, endpoint = lens.network(floating.network), lens.floating_holder(floating)
     if external is None or endpoint is None:
         return None
     target = ingress_target(lens, endpoint, floating.inside, external)

@@ -142,7 +142,7 @@ def _floating_ip_mappings(lens: Lens, id: str) -> Iterator[Mapping]:
     floating = lens.floating(id)
     if floating is None:
         return
-    endpoint = lens.holder(floating.port_network or "", floating.inside or "")
+    endpoint = lens.floating_holder(floating)
     if endpoint is not None and endpoint.ofport is not None:
         zone, to_floating_ip = nat_zone(endpoint.ofport), OneWay(dst=floating.address)
         connections = (

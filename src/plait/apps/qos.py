@@ -154,7 +154,7 @@ def _floating_ip_meter(lens: Lens, id: str, direction: TrafficDirection) -> Mete
     floating = lens.floating(id)
     if floating is None or floating.qos is None:
         return None
-    if floating.router is None and lens.holder(floating.port_network or "", floating.inside or "") is None:
+    if floating.router is None and lens.floating_holder(floating) is None:
         return None
     limit, external = floating.qos.limit(direction), lens.network(floating.network)
     if limit is None or external is None:

@@ -5,7 +5,8 @@
     another packet that port security drops       --> the same of one of a SLAAC prefix
     the address's multicast group is left (MLD)   --> the port has it no more
 
-Rule 1: an address that another object in the network has is never learned.
+Rule 1: an address that another object in the network has is never learned, also while that is a stopped
+port (`address_owners.py`).
 Rule 2: if two ports on two hosts learn an address at the same time, all hosts give it to the same port.
 Rule 3: a machine behind an endpoint, known by its MAC, belongs to the port that it sent from last.
 Rule 4: among ports with unknown addresses, a learned address belongs to the one that used it last. With port
@@ -30,6 +31,7 @@ import structlog
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.agent.punts.address_owners import AddressOwners, Candidate
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.endpoint_announcements import holder_of
 from plait.apps.l2 import forwarding_keys
@@ -42,6 +44,7 @@ from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_
 from plait.model.view.records import Change, Key, LearnedAddresses
 from plait.protocols.identity import service_mac
 from plait.protocols.token_buckets import TokenBuckets
+from plait.store.api import Reader
 from plait.wire.announcement import Announcement, encode_announcement, origin_of
 from plait.wire.membership import nodes_left
 from plait.wire.resolution import decode_question
@@ -64,10 +67,14 @@ AskFirst = Callable[[Iterable[Question], Callable[[], object]], bool]
 
 
 class Learning(Part):
-    """Learns the IPv6 addresses of this host's endpoints."""
+    """Learns the IPv6 addresses of this host's endpoints. Without a `store`, only the view counts."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, store: Reader | None = None) -> None:
         self._engine = engine
+        self._owners: AddressOwners | None = None
+        if store is not None:
+            self._owners = AddressOwners(store, on_free=self._learn_if_still_free, on_taken=self._refuse)
+            self.subparts = (self._owners,)
         self.ask_first: AskFirst | None = None
         self._allowance = TokenBuckets(AT_ONCE, PAUSE_S)
         self._held: dict[tuple[str, str], tuple[str, str]] = {}
@@ -150,9 +157,31 @@ class Learning(Part):
             return False
         if mac == port.mac and is_link_local(address) and is_of_mac(mac, address):
             return True
+        candidate, owners = Candidate(id, address, mac), self._owners
+        if owners is not None and (owners.is_refused(candidate) or owners.is_waiting(candidate)):
+            return owners.is_waiting(candidate)
         if not self._allowance.take(port.id, monotonic()):
             log.debug("endpoint has new addresses too often", port=port.id, address=address)
             return False
+        if owners is None or (mac == port.mac and is_link_local(address)):
+            self._add(port, address, mac)
+        else:
+            owners.ask(candidate, port, self._subnets(port))
+        return True
+
+    def _learn_if_still_free(self, candidate: Candidate) -> None:
+        id, address, mac = candidate
+        port = self._engine.view.get(Port, id)
+        if port is not None and self._may_have(port, address, mac) and not self._is_taken(port, address, mac):
+            self._add(port, address, mac)
+
+    def _refuse(self, candidate: Candidate) -> None:
+        id, address, mac = candidate
+        log.info("endpoint uses the address or MAC of another port", port=id, address=address, mac=mac)
+        if (address, mac) in (known := self._learned_at(id)):
+            self._engine.change([_change(id, _without(known, {address}))])
+
+    def _add(self, port: Port, address: str, mac: str) -> None:
         log.info("address of an endpoint learned", port=port.id, address=address, mac=mac)
         beside = self._engine.view.members("ports of network", port.network)
         left = [
@@ -161,9 +190,8 @@ class Learning(Part):
             if learned.port in beside and address in learned.ips and learned.port != port.id
         ]
         most = MAX_ADDRESSES if port.security and not reserved_groups(port) else MAX_BEHIND
-        now = (*_without(known, {address}), (address, mac))
+        now = (*_without(self._learned_at(port.id), {address}), (address, mac))
         self._engine.change([*left, _change(port.id, now[-most:])])
-        return True
 
     def _on_dirty(self, dirty: set[Key]) -> None:
         """Take over addresses of a port that moved here; give up those that it may have no longer, and those
@@ -272,6 +300,9 @@ class Learning(Part):
         network = self._engine.view.get(Network, port.network)
         if network is None or self._engine.behind:
             return True
+        for id, other in self._engine.view.members("ports of network", network.id).items():
+            if isinstance(other, Port) and id != port.id and (address in other.ips or mac == other.mac):
+                return True
         flows = self._engine.compiler.flows
         holders = {flows[key].owner for key in responder_keys(network.vni, address) if key in flows}
         owners = {flows[key].owner for key in forwarding_keys(network.vni, mac) if key in flows}

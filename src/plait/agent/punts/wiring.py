@@ -32,6 +32,7 @@ from plait.agent.punts.uplink_announcements import UplinkAnnouncements
 from plait.agent.punts.uplink_neighbours import UplinkNeighbours, packets_to_neighbours
 from plait.agent.switch.access import SwitchLink
 from plait.flows.punt import Punt
+from plait.store.api import Reader
 from plait.wire.icmp import IcmpError
 from plait.wire.membership import INTERVAL_S
 
@@ -39,13 +40,20 @@ from plait.wire.membership import INTERVAL_S
 class PacketServices(Part):
     """The services for packets that flows can't answer, and the parts that send packets by themselves."""
 
-    def __init__(self, engine: Engine, switch: SwitchLink, *, query_interval_s: int = INTERVAL_S) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        switch: SwitchLink,
+        store: Reader | None = None,
+        *,
+        query_interval_s: int = INTERVAL_S,
+    ) -> None:
         self._engine = engine
         self._advertisements = RouterAdvertisements(engine, switch.put_out)
         self._memberships = Memberships(engine, switch, interval_s=query_interval_s)
         self._repeated_requests = RepeatedRequests(engine)
         self._next_hops = NextHops(engine, switch.put_out)
-        self._learning = Learning(engine)
+        self._learning = Learning(engine, store)
         self._static_addresses = StaticAddresses(engine)
         conflicts = AddressConflicts(engine, switch)
         self.subparts = (

@@ -133,6 +133,18 @@ class Lens:
         self.reads.add(holders(network, address))
         return self._view.holder(network, address)
 
+    def floating_holder(self, floating: FloatingAddress) -> ResolvedEndpoint | None:
+        """The endpoint of this host that a floating IP serves: its port, or a declared virtual IP's holder.
+
+        An endpoint that has only learned the inside address does not count.
+        """
+        network, address = floating.port_network or "", floating.inside or ""
+        for id in sorted(self.members(*holders(network, address))):
+            port = self.port(id)
+            if port is not None and address in (*port.ips, *port.shared_ips):
+                return self.endpoint(id)
+        return None
+
     def endpoint_at(self, network: str, address: str) -> ResolvedEndpoint | None:
         """As `holder`, or else the endpoint of another host."""
         if (own := self.holder(network, address)) is not None or self.network(network) is None:

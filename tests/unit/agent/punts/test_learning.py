@@ -6,13 +6,18 @@ from ipaddress import IPv6Address
 import msgspec
 import pytest
 from structlog.testing import capture_logs
+from tests.support.stores import FaultyStore
 from tests.support.traffic import crafted
+from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
 from plait.agent.machines.static_addresses import StaticAddresses
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dispatch import Punted
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
+from plait.agent.punts.wiring import PacketServices
+from plait.agent.switch.access import SwitchLink
+from plait.intent.commit import spares
 from plait.model.entities import (
     AddressPair,
     Endpoint,
@@ -26,6 +31,9 @@ from plait.model.entities import (
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.model.view.records import Attachment, Change, LearnedAddresses
+from plait.store import keys
+from plait.store.api import Put
+from plait.store.memory import MemoryStore
 from plait.wire.announcement import decode_announcement
 
 NETWORK = Network(id="n1", name="web", vni=5000)
@@ -307,3 +315,58 @@ async def test_a_pair_with_a_mac_is_had_by_whoever_asks_from_it_first(engine: En
     assert one is not None
     assert two is not None
     assert (one.macs, two.macs) == ((("10.0.0.50", pair.mac),), ())
+
+
+STOPPED, SPARE, FREE = "10.0.0.50", "10.0.0.51", "10.0.0.52"
+
+
+@pytest.fixture
+def open_port(engine: Engine) -> Port:
+    unsecured = msgspec.structs.replace(port(1), security=False, has_unknown_addresses=True)
+    engine.change([Change(Port, unsecured.id, unsecured)])
+    return unsecured
+
+
+@pytest.fixture
+async def store() -> FaultyStore:
+    """The claims of p1, of a stopped port on another host, and of a spare address."""
+    memory, claims = MemoryStore(), {keys.address("s4", SPARE): spares.owner("h2")}
+    claims |= {
+        keys.address("s4", STOPPED): b"p9",
+        keys.mac("n1", mac(9)): b"p9",
+        keys.mac("n1", mac(1)): b"p1",
+    }
+    await memory.commit((), [Put(key, value) for key, value in claims.items()])
+    return FaultyStore(memory)
+
+
+async def test_a_stopped_port_of_this_host_keeps_its_address_and_mac(engine: Engine, open_port: Port) -> None:
+    engine.change([Change(Attachment, "p2", None)])
+    learning = Learning(engine)
+    assert not learning.learn(open_port, "10.0.0.2", mac=mac(1))
+    assert not learning.learn(open_port, FREE, mac=mac(2))
+    assert made(engine) == {}
+
+
+async def test_a_stopped_port_of_another_host_keeps_its_address_and_mac(engine, open_port, store) -> None:
+    services = PacketServices(engine, SwitchLink(), store)
+    learning = next(part for part in services.subparts if isinstance(part, Learning))
+    async with running(*(part.run() for part in learning.subparts)):
+        for address, by in 2 * ((STOPPED, 1), ("10.0.0.53", 9), (SPARE, 1), (FREE, 1)):
+            learning.learn(open_port, address, mac=mac(by))
+        assert made(engine) == {}
+        await until(lambda: bool(made(engine)))
+        assert made(engine) == {"p1": (SPARE, FREE)}
+        assert not learning.learn(open_port, STOPPED, mac=mac(1))
+    assert store.asked["get", keys.address("s4", STOPPED)] == 1
+
+
+async def test_addresses_are_learned_without_the_store_and_checked_when_it_returns(engine, open_port, store):
+    learning = Learning(engine, store)
+    store.lose()
+    async with running(*(part.run() for part in learning.subparts)):
+        for address in (STOPPED, FREE):
+            learning.learn(open_port, address, mac=mac(1))
+        await until(lambda: bool(made(engine)))
+        store.find()
+        await until(lambda: made(engine) == {"p1": (FREE,)})
