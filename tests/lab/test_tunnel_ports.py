@@ -4,17 +4,24 @@ import json
 import re
 import signal
 from collections.abc import Callable, Iterator
+from contextlib import closing
+from functools import partial
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.test_trace import plait
 from tests.support.traffic.datagrams import UdpEcho, udp_ask
 
+from plait.agent.state_cache_journal import DiskView
+from plait.flows.tables.admission import ClassifyTable
 from plait.intent import Intent
+from plait.lab import netns
 from plait.lab.endpoint import Endpoint
-from plait.lab.host import UNDERLAY_BRIDGE, LabHost
+from plait.lab.host import BRIDGE, UNDERLAY_BRIDGE, LabHost
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
 from plait.lab.waiting import wait_until
+from plait.net.namespaces import run
 from plait.store import keys
 from plait.store.api import Put
 
@@ -151,3 +158,33 @@ def test_a_port_that_another_program_has_is_named_with_the_way_out_and_left_to_i
 def test_neighbours_that_somebody_set_on_the_underlay_stay(lab: Lab) -> None:
     # The agent has the kernel ask for neighbours whenever hosts come and go, as they did above.
     assert "PERMANENT" in lab.host("h1").run("ip", "neigh", "show", STATIC_NEIGHBOUR[0])
+
+
+def test_a_host_whose_tunnels_are_translated_loses_no_packet_when_their_check_begins(
+    lab: Lab, ends: list[Endpoint]
+) -> None:
+    h1, own, translated = lab.host("h1"), lab.settings.underlay_address(2), lab.settings.underlay_address(66)
+    in_fabric = partial(netns.inside, lab.settings.fabric)
+    rule = f"ip saddr {own} ip daddr {h1.address} udp dport != 9 ip saddr set {translated}"
+    table = f"table bridge nat {{ chain forward {{ type filter hook forward priority 0; {rule}; }}; }}"
+
+    def problems() -> str:
+        return json.dumps(plait(lab, "h1", "status")[1]["problems"])
+
+    # Version 0.5 leaves neither the record nor the flows that start the check.
+    h1.kill_agent(signal.SIGTERM)
+    with closing(DiskView(h1.directory / "state" / "view")) as cache:
+        assert "tunnel-senders/" in cache.load()
+        cache.save([("tunnel-senders/", None)])
+    h1.switch.ofctl("del-flows", BRIDGE, "table=0,reg3=0/0x40000")
+    in_fabric(partial(run, "nft", table))
+    pinger = Pinger(ends[1].namespace, [ends[0].v4], interval_s=0.002).start()
+    h1.start_agent()
+    lab.wait_ready("h1")
+    check = f"priority={ClassifyTable.UNCHECKED_TUNNEL.number},"
+    wait_until(lambda: check in h1.switch.ofctl("dump-flows", BRIDGE, "table=0"), "h1 checks the senders")
+    assert pinger.wait_answered(100)
+    assert pinger.stop(wait_s=10).lost == 0
+    wait_until(lambda: f"tunnels of h2 arrive from {translated} instead of {own}" in problems(), "a problem")
+    in_fabric(partial(run, "nft", "delete table bridge nat"))
+    wait_until(lambda: "tunnels of h2 arrive" not in problems(), "the problem ends", timeout_s=60)

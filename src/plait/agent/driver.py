@@ -22,6 +22,7 @@ from plait.agent.frontend import Site
 from plait.agent.health.gateways import GatewayProbes
 from plait.agent.health.hosts import FollowedHosts
 from plait.agent.health.paths import PathProbes, UnheardHosts
+from plait.agent.health.tunnel_senders import TunnelSenderCheck
 from plait.agent.host_uplink.uplink import HostUplink
 from plait.agent.machines.arrivals import Arrivals
 from plait.agent.machines.finder import PortFinder
@@ -136,6 +137,8 @@ class Driver:
         self.parts.add(
             PacketServices(self.engine, self.switch, self.store, query_interval_s=config.multicast_query_s)
         )
+        is_new = tenure is None and not self._has_last_view  # A controller keeps no whole view of a host.
+        self.parts.add(TunnelSenderCheck(self.engine, self.switch, vtep, is_new=is_new))
         self._wire_switch(access)
         self._wire_reports()
         if config.self_checks and tenure is None:

@@ -34,6 +34,7 @@ from plait.apps import (
     switch,
     tracking,
     transport,
+    tunnel_senders,
 )
 from plait.features import FeatureKey, load
 from plait.model.view.records import KeyKind
@@ -120,6 +121,9 @@ APPS: tuple[App, ...] = (
     App(2, "transport", "network", transport.network_flows),
     App(67, "other ports", "host", transport.host_flows),
     App(161, "confined hosts", "confinement", screen.host_flows),
+    App(162, "tunnel senders", "switch", tunnel_senders.switch_flows),
+    App(163, "known hosts", "host", tunnel_senders.host_flows),
+    App(164, "known routers", "remote prefix", tunnel_senders.remote_prefix_flows),
     PORT_SECURITY,
     *ENDPOINT_FORWARDING,
     App(6, "multicast", "network", multicast.network_flows),

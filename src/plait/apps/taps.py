@@ -67,6 +67,7 @@ _REASON_BY_PUNT: dict[int, Reason] = {
     Punt.UNANSWERED: Reason.UNKNOWN_ADDRESS,
     Punt.REFUSED: Reason.PORT_SECURITY,
     Punt.SCREENED: Reason.NOT_ADMITTED,
+    Punt.UNKNOWN_VTEP: Reason.NOT_ADMITTED,
 }
 """The drop reason that `plait observe` reports for packets that a flow sends to the agent instead of
 forwarding them, such as those with an expired TTL. Requests that the agent serves, such as DHCP, are not
@@ -171,7 +172,7 @@ def _classify(lens: Lens, owner: Key, flow: Flow) -> tuple[Tap, Cause] | None:
         last_action, GotoTable
     ):
         # A packet sent without a tunnel counts as received once its endpoints' addresses are restored.
-        is_unknown = last_action.table in (Table.SCREEN, Table.DIRECT_FROM, *UNFOLLOWED)
+        is_unknown = last_action.table in (Table.SCREEN, Table.TUNNEL_SENDERS, Table.DIRECT_FROM, *UNFOLLOWED)
         return None if is_unknown else (Tap.STEP, Cause(Reason.RECEIVED))
     if flow.table == Table.UPLINK or (
         flow.table in _OUTPUT_REASON_BY_TABLE and isinstance(last_action, Output | OutputReg)

@@ -48,6 +48,7 @@ class Table(IntEnum):
     ROUTE = 26
     NEXT_HOP = 27
     BORDER_FLOOD = 28
+    TUNNEL_SENDERS = 29
     EXIT = 30
     EXIT_NEW = 31
     LEAVE = 32
@@ -97,7 +98,7 @@ class Table(IntEnum):
 _NUMBERS: Final = frozenset(Table)
 
 USUALLY_EMPTY: Final = (
-    *(Table.SCREEN, Table.BORDER, Table.BORDER_TO),
+    *(Table.SCREEN, Table.TUNNEL_SENDERS, Table.BORDER, Table.BORDER_TO),
     *(Table.BORDER_BACKEND, Table.BORDER_SLOT, Table.BORDER_FLOOD),
 )
 """The tables that most hosts don't use, and that therefore have no flow for a miss."""

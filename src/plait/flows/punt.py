@@ -52,6 +52,7 @@ class Punt(IntEnum):
     HINT = 31
     DROPPED = 32
     SCREENED = 33
+    UNKNOWN_VTEP = 34
     NAME = 40
     PROBE = 50
     DIRECT_GATEWAY = 60
@@ -101,7 +102,7 @@ _WITH_OTHER_METERS = frozenset(
     (
         *(Punt.UNANSWERED, Punt.REFUSED, Punt.NEW_SENDER, Punt.SAMPLE, Punt.MISSED),
         *(Punt.ASK, Punt.HINT, Punt.NAME, Punt.PROBE, Punt.ARRIVAL, Punt.SCREENED),
-        *(Punt.FOREIGN_CLAIM, Punt.FOREIGN_HOP),
+        *(Punt.FOREIGN_CLAIM, Punt.FOREIGN_HOP, Punt.UNKNOWN_VTEP),
     )
 )
 
@@ -134,6 +135,9 @@ HINTS_METER = packets_per_s(Punt.HINT, 500)
 
 SCREEN_METER = packets_per_s(Punt.SCREENED, 20)
 """The meter for the refused packets of confined hosts, while there are such hosts."""
+
+UNKNOWN_VTEP_METER = packets_per_s(Punt.UNKNOWN_VTEP, 10)
+"""The meter for the tunnel packets of unknown senders, on hosts that accept unencrypted tunnels."""
 
 FOREIGN_CLAIMS_METER = packets_per_s(Punt.FOREIGN_CLAIM, 500)
 FOREIGN_HOPS_METER = packets_per_s(Punt.FOREIGN_HOP, _USUAL_PACKETS_PER_S)

@@ -67,6 +67,8 @@ MAY_MIGRATE = Register("reg3", 16, 1)
 """Before routing: the sender may migrate with its connections, so no select group may choose its backend."""
 IS_ONGOING = Register("reg3", 17, 1)
 """In EXIT_NEW: the sender has a floating IP, and its policy zone knows the connection as established."""
+FROM_KNOWN_VTEP = Register("reg3", 18, 1)
+"""In CLASSIFY: the outer source address of the packet's tunnel is that of a known host."""
 SCRATCH = Register("reg4")
 """Free inside one table."""
 LOOKUP = Register("reg4")

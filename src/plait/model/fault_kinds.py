@@ -660,6 +660,12 @@ TUNNELS_SILENT = FaultKind(
     check="tunnels",
     explained_by=("tunnels",),
 )
+TUNNELS_TRANSLATED = _warning(
+    "tunnels-translated",
+    "tunnels of {host} arrive from {address} instead of {vtep}, which others behind a NAT may use, too",
+    "exempt them from source NAT, or set option underlay_address of {host} to {address} if that is its own",
+    subject="{address}",
+)
 TUNNELS_TOO_SMALL = FaultKind(
     "path-mtu", "{transport} tunnels lose packets of {size} bytes", "run 'plait doctor mtu'", check="mtu"
 )

@@ -11,8 +11,8 @@ offset  bytes  field
 41      64     name of the asking host, ASCII
 105            zeros, up to the size that is probed
 
-An echo is an answer with number 0 that an agent sends to `ECHO_MAC`, with the name of the far host. The far
-switch puts `MAC` in its place and returns the frame.
+An echo is an answer that an agent sends to `ECHO_MAC`, with the name of the far host, and usually with number
+0. The far switch puts `MAC` in its place and returns the frame.
 """
 
 from struct import Struct
@@ -56,9 +56,9 @@ def encode_probe(probe: TunnelProbe, size_bytes: int) -> bytes:
     return _HEADER + body.ljust(size_bytes, b"\0")
 
 
-def encode_echo(host: str, *, by: str = "", size_bytes: int = MIN_BYTES) -> bytes:
+def encode_echo(host: str, *, by: str = "", size_bytes: int = MIN_BYTES, number: int = ECHO_NUMBER) -> bytes:
     """Return the frame that the switch of `host` returns as an answer; it names the transport `by`."""
-    echo = TunnelProbe(number=ECHO_NUMBER, host=host, answer_by=by, answer_bytes=size_bytes, is_answer=True)
+    echo = TunnelProbe(number=number, host=host, answer_by=by, answer_bytes=size_bytes, is_answer=True)
     answer = encode_probe(echo, size_bytes)
     return ECHO_MAC.to_bytes(6, "big") + answer[6:]
 

@@ -19,15 +19,20 @@ from tests.lab.test_address_pairs import (
     unsolicited_advertisement,
 )
 from tests.lab.test_trace import plait
+from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
 from plait.intent import Intent
+from plait.intent.ports.port_spec import PortSpec
 from plait.lab.endpoint import Endpoint
 from plait.lab.host import PHYSICAL
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.entities import AddressPair
+from plait.model.entities import Endpoint as Announced
 from plait.model.policy import Action
+from plait.store import keys
+from plait.store.reads import read_below
 
 pytestmark = pytest.mark.slow
 
@@ -143,3 +148,24 @@ def test_a_router_finds_an_unannounced_address_with_its_first_packet(
         )
         take(firewall, "10.0.0.77")
         assert client.ping("198.18.0.1", count=1, wait_s=10).received == 1
+
+
+def test_a_stopped_port_of_another_host_keeps_its_address(lab: Lab, of: str, make: Make) -> None:
+    lab.frontend.run(lambda intent: intent.subnets.create(of, "10.0.0.0/24"))
+    spec = PortSpec(name=f"stopped{next(_numbers)}", network=of, host="h2", addresses=("10.0.0.60",))
+    lab.frontend.run(lambda intent: intent.ports.create(spec))
+    neighbour = make("h1", **OPEN)
+    for address in ("10.0.0.60", "10.0.0.61"):
+        take(neighbour, address)
+        with Wire(neighbour.namespace) as wire:
+            ends = {"sender": (neighbour.mac, address), "target": ("00:00:00:00:00:00", address)}
+            wire.send(crafted.arp(neighbour.mac, crafted.BROADCAST, operation=1, **ends))
+
+    def learned() -> set[str]:
+        announced = lab.frontend.run(
+            lambda intent: read_below(intent.store, Announced, keys.reach.prefix(of))
+        )
+        return {address for each in announced for address in each.learned}
+
+    wait_until(lambda: "10.0.0.61" in learned(), "the neighbour has the free address")
+    assert "10.0.0.60" not in learned()

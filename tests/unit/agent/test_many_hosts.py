@@ -12,11 +12,13 @@ from tests.unit.reach.test_reachability import host
 
 from plait.agent.driver import Driver
 from plait.agent.options.config import Config
+from plait.agent.punts.address_owners import AddressOwners
 from plait.agent.state_cache_journal import DiskView
 from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.model import codec
 from plait.model.entities import LiveHost
+from plait.model.view.records import TunnelSenders
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -85,3 +87,9 @@ async def test_a_hundred_hosts_that_are_lost_together_are_one_change_of_the_view
         assert cluster.calls_for_hosts() == {"snapshot": 1, "watch": 1}
         assert cluster.store.delivered[keys.HOSTS] == 200
         assert cluster.host_changes == [HOSTS, 100]
+
+
+async def test_a_new_driver_checks_the_senders_of_tunnels_and_the_owners_of_addresses(tmp_path: Path) -> None:
+    driver = Cluster(tmp_path).driver
+    assert driver.engine.view.get(TunnelSenders, "") == TunnelSenders(4, is_checked=True)
+    assert driver.parts.find(AddressOwners) is not None

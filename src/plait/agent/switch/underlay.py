@@ -45,6 +45,11 @@ class Vtep:
         self.outside = outside
 
     @property
+    def accepts_plain(self) -> bool:
+        """Whether unencrypted tunnels arrive here."""
+        return True
+
+    @property
     def address(self) -> str:
         """The address that other hosts are to send tunnels to."""
         return self.outside

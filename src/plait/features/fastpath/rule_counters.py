@@ -5,11 +5,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
 from plait.agent.engine import Engine
+from plait.apps.tunnel_senders import unchecked_match
 from plait.features.fastpath.bpf import entries
 from plait.features.fastpath.bpf.entries import WIRE, ClassTotal, ConnectionClass, unmapped
 from plait.flows import packet
 from plait.flows.address_numbers import mac_number
 from plait.flows.flow import Flow
+from plait.flows.tables.admission import ClassifyTable
 from plait.flows.trace import NotSimulated, Switch
 from plait.flows.tracker import Tracker
 from plait.flows.zones import nat_zone
@@ -46,8 +48,11 @@ async def count_decisions(
     compiler = engine.compiler
     rules = {key: entry.owner.id for key, entry in compiler.flows.items() if entry.owner.kind == "rule"}
     tunnels = {port for port, _, vni in (each[0] for each in traced) if vni}
+    # The switch has accepted the senders of these tunnels, whose addresses are not counted.
+    checks = {ClassifyTable.UNCHECKED_TUNNEL.key(unchecked_match(tunnel)) for tunnel in tunnels}
+    flows = [(key, entry) for key, entry in compiler.flows.items() if key not in checks]
     switch = Switch(
-        [Flow(key, entry.instructions) for key, entry in compiler.flows.items()],
+        [Flow(key, entry.instructions) for key, entry in flows],
         [entry.group for entry in compiler.groups.values()],
         tunnels,
     )

@@ -12,12 +12,12 @@ class ClassifyTable(TableDeclaration, table=Table.CLASSIFY):
     """
 
     matches = (
-        "arp_op arp_tpa eth_dst eth_src icmpv6_code icmpv6_type in_port ipv6_dst nd_target nw_ttl "
+        "reg3 arp_op arp_tpa eth_dst eth_src icmpv6_code icmpv6_type in_port ipv6_dst nd_target nw_ttl "
         f"tun_id tun_ipv6_src tun_src udp_dst udp_src vlan_vid {PROTOCOL}"
     )
     next_tables = (
         *(Table.SCREEN, Table.PEERS, Table.HOST, Table.BORDER, Table.PORT_SECURITY, Table.DIRECT_FROM),
-        *(Table.ANSWER, Table.ROUTE, Table.EXIT, Table.ENTER, Table.L2, Table.MIRROR),
+        *(Table.ANSWER, Table.ROUTE, Table.TUNNEL_SENDERS, Table.EXIT, Table.ENTER, Table.L2, Table.MIRROR),
     )
     miss = "drop: an unknown port, or a network that has no part here"
 
@@ -39,6 +39,8 @@ class ClassifyTable(TableDeclaration, table=Table.CLASSIFY):
     """A tunnel echo request, which has VNI 0 and the echoes' MAC, returns to its sender as a probe."""
     CONFINED_HOST = Priority(105)
     """Any other packet in a tunnel from a confined host goes to SCREEN."""
+    UNCHECKED_TUNNEL = Priority(102)
+    """Unless this host encrypts, any other packet in a tunnel first goes to TUNNEL_SENDERS."""
     ENDPOINT = Priority(100)
     """An untagged frame from a local port passes the port's rate limit, gets NETWORK, NAT_ZONE, POLICY and
     DOMAIN, and goes to PORT_SECURITY."""
@@ -71,6 +73,22 @@ class ClassifyTable(TableDeclaration, table=Table.CLASSIFY):
     MIGRATED_MACHINE = Priority(50)
     """A frame of a virtual machine whose port is still bound to another host goes to the agent, which takes
     over the port."""
+
+
+class TunnelSendersTable(TableDeclaration, table=Table.TUNNEL_SENDERS):
+    """Unencrypted tunnels are accepted only from the addresses of known hosts."""
+
+    matches = "tun_ipv6_src tun_src"
+    returns = (
+        Return(Table.CLASSIFY, "An accepted packet starts again. FROM_KNOWN_VTEP prevents a second check."),
+    )
+    miss = "drop: no known host has the source address of its tunnel"
+
+    KNOWN = Priority(100)
+    """A packet from a live host, or from a router that BGP has announced, gets FROM_KNOWN_VTEP and returns to
+    CLASSIFY."""
+    UNKNOWN = Priority(1)
+    """Any other packet is dropped, and reported to the agent."""
 
 
 class ScreenTable(TableDeclaration, table=Table.SCREEN):

@@ -10,7 +10,7 @@ import msgspec
 
 from plait.features import FeatureKey
 from plait.model.collectors import Collector
-from plait.model.entities import Network, Port, Transport
+from plait.model.entities import LiveHost, Network, Port, Transport
 from plait.model.observation import Cause, Observation
 from plait.model.segments import DirectLink
 
@@ -53,6 +53,7 @@ _CoreKey = Literal[
     "station",  # A `ResolvedEndpoint`.
     "subnet",
     "switch",
+    "tunnel senders",
     "tunnels",
     "uplinks",
     "withheld",
@@ -210,6 +211,32 @@ class Tunnels(msgspec.Struct, frozen=True):
         own = (ofport for each, ofport in self.ofports if each is transport)
         others = (ofport for each, _, ofport in self.others if each is transport and ofport)
         return *own, *others
+
+
+class TranslatedVtep(NamedTuple):
+    """The tunnels of one transport of `host`, whose underlay address is `vtep`, arrive from `address`."""
+
+    host: str
+    vtep: str
+    transport: Transport
+    address: str
+
+
+class TunnelSenders(msgspec.Struct, frozen=True):
+    """The senders of this host's unencrypted tunnels, which have the IP `version`.
+
+    `is_checked`: the switch drops the tunnels of all others.
+    """
+
+    version: int
+    is_checked: bool = True
+    translated: tuple[TranslatedVtep, ...] = ()
+
+    def translated_of(self, host: LiveHost) -> list[str]:
+        """Return the addresses besides its own from which a host's tunnels arrive."""
+        return [
+            each.address for each in self.translated if each.host == host.name and each.vtep in host.vteps
+        ]
 
 
 class CollectorPorts(msgspec.Struct, frozen=True):

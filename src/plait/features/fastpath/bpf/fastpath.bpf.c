@@ -25,6 +25,7 @@
 //         nothing is learned from it. The tracker may give the new one another backend, or another source port.
 // Rule 7: after a new way of TCP, the next packet in the other direction asks. A tracker that has picked a connection up in
 //         its middle keeps it only for 30 s, until it has seen each end acknowledge the other.
+// Rule 8: a way from a tunnel counts only for the address that the tunnel came from, which the switch has accepted.
 //
 // A TCP connection opens by the ways of the last one that led from and to the same endpoints and port, if the agent
 // allows it. Most such connections are closed a moment later, and the switch never has work with them. For each that
@@ -116,10 +117,13 @@ static __always_inline void copy(struct __sk_buff *skb, __u32 at, struct packet 
     write_id(skb, at, p, id);
 }
 
+/* The outer source address of a way from a tunnel, whose outer headers are not needed otherwise. */
+static __always_inline __u32 *origin_of(struct way *way) { return (void *)way->headers; }
+
 /* The way of a flow, if this packet may take it. When it gets old, one packet in a while asks whether it still holds. */
-static __always_inline struct way *way_of(struct __sk_buff *skb, struct packet *p, struct flow *flow, struct settings *s, __u64 now) {
+static __always_inline struct way *way_of(struct __sk_buff *skb, struct packet *p, struct flow *flow, struct settings *s, __u64 now, __u32 origin) {
     struct way *way = bpf_map_lookup_elem(&ways, flow);
-    if (!suits(way, p, now)) return 0;
+    if (!suits(way, p, now) || (flow->at & WIRE && *origin_of(way) != origin)) return 0;
     p->is_copied = p->is_opening | p->is_answer | p->is_closing;
     if (way->generation != s->generation) {
         if (now > s->grace_until_ns || way->generation + 1 != s->generation) return 0;
@@ -157,10 +161,10 @@ static __always_inline void leave_switch(struct packet *p, __u32 at) {
 }
 
 /* The way of a new connection: that of the last one between the same two, to the same port. Its answers get theirs, too. */
-static __always_inline struct way *way_like_last(struct __sk_buff *skb, struct packet *p, struct settings *s, __u32 vni, __u64 now) {
+static __always_inline struct way *way_like_last(struct __sk_buff *skb, struct packet *p, struct settings *s, __u32 vni, __u64 now, __u32 origin) {
     struct flow like = p->flow;
     like.source_port = 0;
-    struct way *way = now < s->opens_until_ns ? way_of(skb, p, &like, s, now) : 0;
+    struct way *way = now < s->opens_until_ns ? way_of(skb, p, &like, s, now, origin) : 0;
     if (way && p->is_v6 && !s->unwraps_v6 && (way->is_remote || p->flow.at & WIRE)) return 0;
     if (!way || way->generation != s->generation || now + s->lease_ms * 500000ull > way->until_ns) return 0;
     __u32 one = 1;
@@ -206,6 +210,7 @@ static __always_inline void learn(struct question *q, struct packet *p, struct s
     int is_new = !old || !old->device || old->generation != q->generation || now > old->until_ns;
     if (old) { way->packets = old->packets; way->bytes = old->bytes; way->is_refused = old->is_refused; }
     note_changes(way, q, p);
+    if (q->flow.at & WIRE) *origin_of(way) = !q->is_copy ? *(__u32 *)q->rest : old ? *origin_of(old) : 0; /* rule 8 */
     __u32 at = q->flow.at;
     struct port *sender = bpf_map_lookup_elem(&ports, &at);
     __u32 vni = sender ? sender->vni : 0;
@@ -399,8 +404,8 @@ SEC("tc") int from_endpoint(struct __sk_buff *skb) {
         skb->mark = me;
         return bpf_redirect(s->cutter, 0);
     }
-    struct way *way = !p.is_opening ? way_of(skb, &p, &p.flow, s, now)
-        : may_open(port, now) ? way_like_last(skb, &p, s, port->vni, now) : 0;
+    struct way *way = !p.is_opening ? way_of(skb, &p, &p.flow, s, now, 0)
+        : may_open(port, now) ? way_like_last(skb, &p, s, port->vni, now, 0) : 0;
     int is_copied = way && is_shown(&p, way, s, port->vni, now);
     if (way && (!is_copied || can_be_copied(skb, &p))) {
         if (is_copied) copy(skb, 0, &p, s, now, to_switch);
@@ -622,7 +627,7 @@ static __always_inline int from_uplink(struct __sk_buff *skb, struct settings *s
         bpf_map_update_elem(&arrivals, &from, &q, BPF_ANY);
         return TC_ACT_UNSPEC;
     }
-    struct way *way = is_learnable ? way_of(skb, &p, &p.flow, s, now) : 0;
+    struct way *way = is_learnable ? way_of(skb, &p, &p.flow, s, now, 0) : 0;
     if (!way || p.is_copied) { /* it has just ended */
         skb->mark = me;
         return bpf_redirect(s->cutter, 0);
@@ -655,11 +660,12 @@ SEC("tc") int from_wire(struct __sk_buff *skb) {
         if (!s->learns) return TC_ACT_UNSPEC;
         struct question q = {};
         note(&q, &p, s->generation, now, 0);
+        *(__u32 *)q.rest = o.source;
         bpf_map_update_elem(&arrivals, &p.flow, &q, BPF_ANY);
         return TC_ACT_UNSPEC;
     }
     struct way *way = !is_learnable ? 0
-        : p.is_opening ? way_like_last(skb, &p, s, o.vni, now) : way_of(skb, &p, &p.flow, s, now);
+        : p.is_opening ? way_like_last(skb, &p, s, o.vni, now, o.source) : way_of(skb, &p, &p.flow, s, now, o.source);
     __u16 slow = bpf_htons(o.source_port & 0xbfff); /* below PAST_SWITCH */
     int is_copied = way && is_shown(&p, way, s, o.vni, now);
     if (is_copied && !can_be_copied(skb, &p)) way = 0;
