@@ -39,6 +39,7 @@ from plait.model.view.records import (
     RemotePrefix,
     RemoteRouter,
     Throttle,
+    TunnelSenders,
     WithheldAddress,
 )
 from plait.model.view.view import View
@@ -117,6 +118,7 @@ def _learned(view: View) -> list[Change]:
         Change(Port, web.id, replace(web, other_names=OtherNames.REFUSE, device=f"{DEVICE_LINK_PREFIX}0a")),
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
         Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
+        Change(TunnelSenders, "", TunnelSenders(4)),
         Change(Plugins, "", Plugins((Plugin("missing", None),))),
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),
