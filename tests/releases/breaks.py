@@ -49,8 +49,6 @@ BREAKS: dict[str, tuple[str, ...]] = {
     ),
     "Choose whether each group with `--egress deny` restricts DNS": (),
     "Apply each file with rules once before you edit it": (),
-    "Give a new Compose service its security groups first": (),
-    "Move `plait.groups` from a service's `driver_opts` to its labels": (),
     "Declare a virtual IP by `--address-pair`": (),
     "Exempt unencrypted tunnels from source NAT": (),
 }
