@@ -2,13 +2,13 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from itertools import chain, count
+from itertools import chain
 
 from plait.diagnose.connection import ConnectionCheck
 from plait.diagnose.hooks import FEATURE_DIAGNOSIS
 from plait.intent.lookup.stored_view import Stored
 from plait.intent.policy.connections import pair_policy
-from plait.model.docker import plait_name
+from plait.model.docker import free_group_name
 from plait.model.entities import Health, Port
 from plait.model.fault_kinds import (
     FIREWALL_DROPS_EGRESS,
@@ -74,7 +74,9 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
             option = f"--group {group.name}"
             notes += [] if group.containers == (named.workload,) else [f", for all members of {group.name}"]
         else:
-            name = _free_group_name(stored, named)
+            # An existing group of the workload's name may close it.
+            taken = stored.below(keys.name.prefix(Group.kind, named.project))
+            name = free_group_name(named.workload, taken)
             commands.append(
                 f"plait group create {name} --isolated --ingress allow --container {named.workload}"
             )
@@ -96,18 +98,10 @@ def _group_of_service(stored: Stored, port: Port, other: Port) -> Group | None:
     apart = (
         group
         for group in groups
-        if not (group.is_personal or group.name.startswith("plait-"))
+        if not (group.is_implicit or group.name.startswith("plait-"))
         and (group.id not in other.groups or port.workload == other.workload)
     )
     return next(chain(own, apart), None)
-
-
-def _free_group_name(stored: Stored, port: Port) -> str:
-    """An existing group of the service's name may close the service, and NAME-2 is a replica's name."""
-    name = (port.workload or "").replace("/", "-")
-    taken = stored.below(keys.name.prefix(Group.kind, port.project))
-    names = chain([name], (f"{name}-group{number}" for number in count(2)))
-    return next(free for free in map(plait_name, names) if free not in taken)
 
 
 def _deciding_group(stored: Stored, denial: Judgement) -> str:

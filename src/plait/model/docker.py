@@ -1,6 +1,8 @@
 """A Plait network as it exists in one host's Docker engine."""
 
 import re
+from collections.abc import Container
+from itertools import chain, count
 from typing import ClassVar
 
 import msgspec
@@ -39,6 +41,13 @@ def plait_name(docker_name: str) -> str:
     stem = re.sub(r"[^A-Za-z0-9_.-]", "-", docker_name).lstrip("_.-")[:_LONGEST_STEM]
     digest = hashlib.sha256(docker_name.encode(errors="backslashreplace")).hexdigest()[:8]
     return f"{stem}-{digest}" if stem else digest
+
+
+def free_group_name(workload: str, taken: Container[str]) -> str:
+    """Return a name for a workload's security group that is not taken. NAME-2 is a replica's name."""
+    name = workload.replace("/", "-")
+    names = chain([name], (f"{name}-group{number}" for number in count(2)))
+    return next(free for free in map(plait_name, names) if free not in taken)
 
 
 def unfiltered_note(port: Port) -> str:

@@ -59,6 +59,8 @@ def test_a_pasted_remedy_opens_one_port_also_for_the_next_container(closed, send
 
 def test_a_remedy_names_a_container_outside_compose_and_not_its_address(closed) -> None:
     start(closed, "visitor", "visitor", "inner")
+    ask(closed, "disconnect visitor shop/api")
+    assert "--group visitor'" in ask(closed, "why visitor shop/sql:5432")["way_out"]
     for command in ask(closed, "why visitor shop/sql:5432")["way_out"].split("'")[1].split(" && "):
         closed.ok(*shlex.split(command)[1:])
     assert ask(closed, "why visitor shop/sql:5432")["passes"]
@@ -69,24 +71,48 @@ def test_a_remedy_names_a_container_outside_compose_and_not_its_address(closed) 
     assert "'shop-sql' denies" in ask(closed, "why heir shop/sql:5432")["reason"]
 
 
-@pytest.mark.parametrize(("choice", "group"), [(0, "shop-sql"), (1, "shop-postgres")])
-def test_each_command_of_a_refused_rename_lets_the_move_pass(closed, choice, group) -> None:
+def rename(plait, choice: int) -> None:
+    """Rename sql to postgres. The move must be refused, and pass after one of the commands that it prints."""
     h1, _ = hosts({}, api={}, sql={})
     h1.world.config = config_of(api={}, postgres={})
 
     def move():
-        read = on_store(closed, lambda store: read_cluster(h1.project(), "h1", Intent(store)))
+        read = on_store(plait, lambda store: read_cluster(h1.project(), "h1", Intent(store)))
         cluster = dataclasses.replace(read, stored=h1.world.stored, runs_on={})
         h1.move("api", "postgres", cluster=cluster, removes_orphans=True)
 
     with pytest.raises(Invalid, match="'sql' leaves the files") as refusal:
         move()
     for command in re.findall("run '(.*?)'", str(refusal.value))[choice].split(" && "):
-        assert closed(*shlex.split(command)[1:]).code == 0
+        answer = plait(*shlex.split(command)[1:])
+        assert answer.code == 0, (command, answer.err)
     move()
     assert h1.running() == ["api", "postgres"]
+
+
+@pytest.mark.parametrize(("choice", "group"), [(0, "shop-sql"), (1, "shop-postgres")])
+def test_each_command_of_a_refused_rename_lets_the_move_pass(closed, choice, group) -> None:
+    rename(closed, choice)
     assert "shop/postgres" in ask(closed, f"group show {group}")["containers"]
     assert "shop/sql" in ask(closed, "group show shop-sql")["containers"]
+
+
+@pytest.mark.parametrize(
+    ("command", "carried"),
+    [
+        ("group member add closed shop/sql", "shop/postgres"),
+        ("group member add closed shop-sql-1@h1", "shop/postgres@h1"),
+        ("disconnect shop/api shop/sql", "shop/postgres"),
+        ("port set shop/sql --disabled", "shop/postgres"),
+        ("qos set port shop-sql-1 --egress 10mbit/2mbit --dscp 8", "shop/postgres"),
+    ],
+)
+def test_a_rename_carries_over_what_a_command_has_restricted(shop, command: str, carried: str) -> None:
+    ask(shop, "group create closed")
+    ask(shop, command)
+    (before,) = [row["restriction"] for row in ask(shop, "restrictions") if "sql" in row["container"]]
+    rename(shop, 0)
+    assert (carried, before) in [(row["container"], row["restriction"]) for row in ask(shop, "restrictions")]
 
 
 @pytest.mark.ci

@@ -13,7 +13,7 @@ declarations  the label plait.no-data, and the facts about volumes in that appli
 handover   the check of the data that it takes over from another machine
 departure  the data that it leaves behind
 orphans    the containers of services that the files lack
-restrictions  the check that no service loses its security groups, as by a rename
+restrictions  the check that no service loses its restrictions, as by a rename
 obstacles  the checks of files, labels and containers
 grants     the needs of a service on a confined host
 planner    the steps of a move

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from plait.docker.adoption.records import HostState
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.folder import FolderState
+from plait.intent.policy.connections import Connection
 from plait.model.applications import Application, DataContents, DataMount, Machine
 from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
@@ -208,7 +209,8 @@ class ClusterFacts:
     missing_groups: Mapping[str, str] = field(default_factory=dict)
     """The error for each security group that only a label has."""
     groups: Sequence[Group] = ()
-    """The security groups that name one of its services."""
+    pairs: Sequence[Connection] = ()
+    """The security groups of its project in Plait, and the pair policies between them, by ids."""
     has_former_gateway: bool = False
     """A controller before version 0.5 drives this host."""
 

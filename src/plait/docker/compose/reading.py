@@ -23,7 +23,7 @@ from plait.docker.compose.request import Request
 from plait.frontends.engines import labels, options
 from plait.intent import Intent, NotFound
 from plait.intent.cluster.applications import container_ports, down_hosts
-from plait.intent.policy.workloads import groups_of_application
+from plait.intent.restrictions import NamedRestrictions
 from plait.model.applications import Application, hosts_of, running_ports
 from plait.model.checks import Invalid
 from plait.model.docker import (
@@ -196,14 +196,17 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
     stored = await read_application(project, intent)
     ports = [port for port in await container_ports(intent.store, stored.project) if port.host != host]
     hosts = readable(LiveHost, await screened.read(intent.store, [keys.host(host)]))
+    within = intent.within(stored.project)
+    groups = await NamedRestrictions(within).groups()
     return ClusterFacts(
         host=host,
         stored=stored,
         runs_on={name: hosts_of(own) for name, own in running_ports(stored, ports).items()},
         down=await down_hosts(intent.store, also=stored.hosts_with_data),
         confined=await grants.confined_member(intent.store, host),
-        missing_groups=await _missing_groups(project.config, intent.within(stored.project)),
-        groups=await groups_of_application(intent.store, stored.project, project.config.name),
+        missing_groups=await _missing_groups(project.config, within),
+        groups=groups,
+        pairs=await within.connections.by_ids() if any(group.selector for group in groups) else (),
         has_former_gateway=any(ABILITY not in live.abilities for live in hosts),
     )
 

@@ -8,10 +8,8 @@ Rule 2: a port leaves a group that no longer names it, unless a label or its net
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from plait.model.policy import Group
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, PrefixUnchanged, Reader
-from plait.store.reads import readable
 
 GroupsByWorkload = Mapping[str | None, Sequence[str]]
 
@@ -28,11 +26,3 @@ async def groups_by_workload(store: Reader, project: str) -> GroupsByWorkload:
         for workload in item.value.decode().split():
             found[workload].append(key.removeprefix(prefix))
     return dict(found)
-
-
-async def groups_of_application(store: Reader, project: str, application: str) -> list[Group]:
-    """Return the groups that name a service of a Compose project, by name. Raises StoreError."""
-    named = (await groups_by_workload(store, project)).items()
-    ids = {id for workload, ids in named if (workload or "").startswith(f"{application}/") for id in ids}
-    items = (await store.get([keys.group(id) for id in sorted(ids)])).items if ids else {}
-    return sorted(readable(Group, items), key=lambda group: group.name)

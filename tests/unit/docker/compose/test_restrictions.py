@@ -121,3 +121,14 @@ def test_a_group_in_driver_opts_is_refused_if_compose_would_drop_it(version, lab
             h1.plan("web", "db", project=project)
     else:
         assert h1.plan("web", "db", project=project).steps
+
+
+def test_a_restriction_of_a_container_s_name_counts_unless_the_new_service_keeps_that_name() -> None:
+    by_name = Group(id="g", name="closed", added=("shop-db-1@h1",))
+    h1, _ = hosts({}, web={}, db={})
+    edit(h1, web={}, postgres={})
+    with pytest.raises(Invalid, match=f"{REFUSAL}.* member add closed container:shop/postgres@h1'"):
+        move(h1, "postgres", groups=[by_name])
+    edit(h1, web={}, postgres={"container_name": "shop-db-1"})
+    move(h1, "postgres", groups=[by_name], removes_orphans=True)
+    assert h1.running() == ["postgres", "web"]
