@@ -209,9 +209,8 @@ def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_pat
         assert not ask(stranger, at, 5432, patience_s=MOMENT_S)
 
         assert resolve(SimpleNamespace(namespace=db), API) == "NXDOMAIN"
-        wait_until(
-            lambda: drops() == [f"shop/db -> DNS query for {API}"], "the status has the name", timeout_s=60
-        )
+        expected = {"shop/migrate -> shop/db tcp 22", f"shop/db -> DNS query for {API}"}
+        wait_until(lambda: set(drops()) == expected, "the status has the name", timeout_s=60)
         traffic = tmp_path / "shop.traffic"
 
         def is_refusal_recorded() -> bool:

@@ -195,3 +195,11 @@ def test_a_file_keeps_its_rules_when_it_gets_a_name_and_moves(plait) -> None:
 def test_a_failed_template_deletes_no_rule(plait, refused, text: str, says: str) -> None:
     plait.ok("apply", write(db(SQL)))
     refused("apply", write(text), says=says)
+
+
+def test_a_command_s_rule_is_no_reason_to_refuse_standard_input(plait, monkeypatch) -> None:
+    plait.ok("group", "create", "db", "--isolated")
+    plait.ok("rule", "add", "db", "--name", "smtp", "--deny", "--port", "25/tcp")
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(db(SQL).encode())))
+    plait.ok("apply", "-f", "-")
+    assert rules(plait) == ["smtp", "sql"]
