@@ -129,13 +129,16 @@ async def test_a_renamed_container_keeps_its_restriction_until_that_ends(site, k
     assert site.port(pg).qos is None
 
 
+@pytest.mark.parametrize(("before", "after"), [("pg", "postgres"), ("postgres", "pg")])
 @on_site
-async def test_a_rename_that_the_agent_has_missed_opens_nothing_at_a_boot(site):
+async def test_a_rename_that_the_agent_has_missed_opens_nothing_at_a_boot(site, before, after):
     app, pg = await pair(site)
     await restrict(site, ENTRIES["db"])
     host = site.hosts["h1"]
-    host.docker.rename(pg, "postgres")
-    site.record.rename(site.boxes[pg.id], "postgres")
+    await host.docker.stop(pg, remove=True)
+    pg = await site.run(before)
+    host.docker.rename(pg, after)
+    site.record.rename(site.boxes[pg.id], after)
     host.lose_power()
     await site.settle()
     assert pg.state == "running"

@@ -12,12 +12,16 @@ from tests.support.daemons.etcd import EtcdServer
 from plait.api.access import tokens
 from plait.intent import PortSpec
 from plait.intent.external.publishing import PortNumber
+from plait.intent.policy.connections import PairPolicy
+from plait.intent.restrictions import NamedRestrictions
+from plait.intent.targets import Target
 from plait.model.accepted_problems import Acceptance, AcceptedProblems, object_of
 from plait.model.border import BorderReport, ForeignMac
 from plait.model.codec import encode
 from plait.model.entities import Health, PortState
 from plait.model.fault_kinds import SERVICE_UNHEALTHY, STALE_NAT
 from plait.model.policy import Action, Direction
+from plait.model.restrictions import Selector
 from plait.store import keys
 from plait.store.api import Delete, Put
 
@@ -220,6 +224,16 @@ def test_rules_show_the_prefixes_of_address_groups_and_the_policies_of_single_po
     site.shop(lambda shop: shop.connections.forget("web-9", "mail-9"))
     site.shop(lambda shop: shop.rules.remove("mail", "relay"))
     site.shop(lambda shop: shop.address_groups.delete("relays"))
+
+
+@pytest.mark.slow
+def test_rules_show_the_pair_policies_of_a_container_that_does_not_run(show, site):
+    page, stopped = show(view="rules", q="batch/job"), Target(Selector("batch/job"), ())
+    mail = site.shop(lambda shop: shop.groups.get("mail"))
+    site.shop(lambda shop: NamedRestrictions(shop).store_pair(stopped, mail, PairPolicy.DISCONNECT))
+    expect(page.locator(".policy", has_text="containers with this name")).to_contain_text("group mail")
+    expect(page.locator("main")).to_contain_text("container batch/job")
+    site.shop(lambda shop: NamedRestrictions(shop).set_pair(stopped, mail, None))
 
 
 def test_an_endpoint_shows_who_may_reach_it(show, site):

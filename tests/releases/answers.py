@@ -35,6 +35,7 @@ READING = (
     "metadata show web-1",
     "host-uplink show",
     "connections",
+    "restrictions",
     "why web-1 db-1 --port 5432",
     "who web-1",
     "status",

@@ -36,7 +36,7 @@ from plait.model.grants import (
 )
 from plait.model.membership import Admission, ClusterSettings, enforces_roles
 from plait.model.mesh import Encryption
-from plait.model.policy import CLOSED, PERSONAL
+from plait.model.policy import CLOSED, IMPLICIT
 from plait.store import keys, screened
 from plait.store.api import Delete, Store, Write
 from plait.store.reads import read_below
@@ -167,7 +167,7 @@ async def _grants_of_port(store: Store, port: Port, rights: Rights) -> list[Gran
     needed = {
         port.network: Grant(
             groups=tuple(
-                id for id in port.groups if id not in granted.groups and not id.startswith(PERSONAL)
+                id for id in port.groups if id not in granted.groups and not id.startswith(IMPLICIT)
             ),
             names=tuple(name for name in names if not granted.has_name(name) and not implied.has_name(name)),
             workloads=workloads,

@@ -200,7 +200,7 @@ def _describe_rule(lens: RecordLens, rule: Rule, group: Group) -> summaries.Rule
         id=f"{group.id}/{rule.id}",
         name=rule.name,
         project=group.project,
-        group=f"{kind_of_group(group.id)}:{group.selector or owner}" if group.is_implicit else owner,
+        group=f"{kind_of_group(group.id)}:{owner}" if group.is_implicit else owner,
         direction=str(rule.direction),
         action=str(rule.action),
         priority=rule.priority,

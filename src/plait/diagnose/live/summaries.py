@@ -11,6 +11,7 @@ import msgspec
 from plait.intent.lookup import names
 from plait.intent.ports.port_status import not_ready
 from plait.model.entities import Entity, LiveHost, Port, PortStatus, ProjectObject
+from plait.model.policy import Group
 from plait.model.qos import Qos
 from plait.model.reachability import HostReachability
 from plait.store import keys
@@ -244,7 +245,8 @@ class RecordLens:
         record = self.get(Entity, key)
         if not isinstance(record, ProjectObject):
             return key.removesuffix("/info").rpartition("/")[2]
-        return record.name if record.project == project else f"{record.project}/{record.name}"
+        name = record.label if isinstance(record, Group) else record.name
+        return name if record.project == project else f"{record.project}/{name}"
 
     def lost_by(self, host: str) -> tuple[str, ...]:
         """See `HostReachability.lost_by`; the verdict counts as a part of the host's record."""

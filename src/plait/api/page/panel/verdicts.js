@@ -5,7 +5,7 @@ import { href } from "../data/address.js";
 import { questionOf } from "../data/question.js";
 import { isDropped, nameOf, serviceOf } from "../data/tally.js";
 import { Mark, Message, State, clock, counted, html, joined, question, useLimit } from "../parts.js";
-import { OWN, ruleKey, trafficOf } from "../views/rules.js";
+import { OF_CONTAINER, OWN, ruleKey, trafficOf } from "../views/rules.js";
 
 export function Verdicts({ edges, cluster, session, watcher: { project } }) {
   const [shown, more] = useLimit(edges, 4);
@@ -35,7 +35,8 @@ function Verdict({ edge, cluster, project, isCrowd, user }) {
 
 /** The rule as it is now, the default of a security group, or the switch's other reason. */
 function Cause({ cause: { text, direction, group, rule: name }, verdict, cluster, project }) {
-  const owner = text.endsWith(`of port '${group}'`) ? OWN + group : group;
+  const prefix = [OWN, OF_CONTAINER].find((each) => text.endsWith(`of ${each.slice(0, -1)} '${group}'`));
+  const owner = (prefix ?? "") + group;
   const rule = name && cluster.of({ project, name: owner }, "rule", "group").find((each) => each.name === name);
   const side = direction === "ingress" ? "from" : "to";
   const effect = rule

@@ -5,6 +5,7 @@ import { compare, matcher, unitsOf } from "../data/cluster.js";
 import { Empty, Link, Links, NoMatch, State, Table, counted, html, joined, useLimit } from "../parts.js";
 
 export const OWN = "port:";
+export const OF_CONTAINER = "container:";
 const DIRECTIONS = ["ingress", "egress"];
 const SHOWN_ADDRESSES = 4;
 
@@ -13,10 +14,10 @@ export const ruleKey = (project, group, direction, name) => [project, group, dir
 
 export function Rules({ address, cluster }) {
   const matches = matcher({ q: address.q });
-  const policies = [...groupPolicies(cluster), ...portPolicies(cluster)];
+  const policies = [...groupPolicies(cluster), ...portPolicies(cluster), ...containerPolicies(cluster)];
   const found = policies.filter(({ owner, members, rules }) => [owner, ...members, ...rules].some(matches));
   const keyOf = ({ kind, project, name }, direction, rule) =>
-    ruleKey(project, kind === "port" ? OWN + name : name, direction, rule?.name);
+    ruleKey(project, kind === "group" ? name : `${kind}:${name}`, direction, rule?.name);
   const isMarked = (...rule) => keyOf(...rule) === address.rule;
   const hasMark = ({ owner, rules }) =>
     rules.some((rule) => isMarked(owner, rule.direction, rule)) || DIRECTIONS.some((each) => isMarked(owner, each));
@@ -51,14 +52,23 @@ function portPolicies(cluster) {
   return [...byPort].filter(([owner]) => owner).map(([owner, rules]) => ({ owner, members: [], rules }));
 }
 
+/** Return the rules that those commands gave to names of containers, which need not run. */
+function containerPolicies(cluster) {
+  const own = cluster.all("rule").filter((rule) => rule.group.startsWith(OF_CONTAINER));
+  return [...Map.groupBy(own, (rule) => `${rule.project}/${rule.group}`)].map(([id, rules]) => {
+    const [{ project, group }] = rules;
+    return { owner: { kind: "container", id, project, name: group.slice(OF_CONTAINER.length) }, members: [], rules };
+  });
+}
+
 function Policy({ cluster, owner, members, rules, isMarked }) {
   const about =
-    owner.kind === "port"
-      ? "rules of this endpoint alone"
-      : joined(counted(unitsOf(members).length, "member"), !owner.stateful && "stateless", owner.title);
+    { port: "rules of this endpoint alone", container: "rules of the containers with this name" }[owner.kind] ??
+    joined(counted(unitsOf(members).length, "member"), !owner.stateful && "stateless", owner.title);
+  const title = owner.kind === "container" ? owner.name : html`<${Link} row=${owner} name=${cluster.label(owner)} />`;
   return html`<section class="card policy">
     <div class="card-head">
-      <h2><${Link} row=${owner} name=${cluster.label(owner)} /></h2><span class="quiet">${about}</span>
+      <h2>${title}</h2><span class="quiet">${about}</span>
       <${Links} rows=${members} limit=${5} />
     </div>
     <${Table} heads=${["Direction", "Action", "Traffic", "Remote", "Priority", "Rule"]}>
