@@ -147,6 +147,8 @@ def test_rules_apply_to_devices_and_none_reaches_a_host_the_store_or_the_mesh(la
         assert "db" in plait(lab, "why eve db --port 5432", status=1).stdout
         beside = lab.endpoint("beside", network="web", host="h1")
         beside.exec("ip", "route", "replace", "default", "via", "10.0.0.1")
+        with serving(eve.namespace, "eve", 5432):
+            assert is_silent(beside.namespace, of_eve, 5432)
         connects(beside, GATEWAY[4])
         assert is_silent(eve.namespace, GATEWAY[4], 5432)
         plait(lab, "service create outward --network web --port 5432 --address 10.0.0.200")

@@ -86,12 +86,13 @@ class DeviceFields:
     )
     groups: tuple[str, ...] = option(
         (),
-        "Security groups of its port.",
+        "Security groups of its port [plait-devices].",
         table.name,
         Flag(
             "--group GROUP",
-            "A security group of the device; repeatable.",
-            clear=("--no-groups", "Remove the device from all security groups."),
+            "A security group of the device; repeatable. Without one it is in plait-devices, and accepts no "
+            "connection.",
+            clear=("--no-groups", "Move the device to the security group plait-devices."),
         ),
         refers_to="group",
         stored=None,

@@ -14,6 +14,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from plait.features.devices.model import (
+    DEFAULT_GROUP,
     DEVICES,
     MAX_NETWORKS,
     SEVERAL_NETWORKS,
@@ -38,6 +39,7 @@ from plait.intent.lookup.known_hosts import known_hosts, refuse_confined, refuse
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
+from plait.intent.policy.groups import Groups
 from plait.intent.ports.deletion import delete_ports
 from plait.intent.ports.dns_names import NameCaseCheck, check_ports
 from plait.intent.ports.draft import refuse_taken
@@ -85,6 +87,7 @@ class Devices(NamedObjects[Device]):
         own_hosts = await self._able(hosts or [await self._best_host()])
         others = await self._joinable(network, other_networks, own_hosts)
         new = NewPort(self._ports, PortSpec(network=network, name=name, host=own_hosts[0]))
+        groups = groups or await self._default_groups()
 
         async def make(failed: Failed) -> Plan[Device]:
             await self._refuse_taken(name, failed)
@@ -129,7 +132,8 @@ class Devices(NamedObjects[Device]):
     ) -> Device:
         """Change the given fields. The port moves to the first of `hosts` unless it is on one of them.
 
-        The port of an expired device is enabled again if the device gets more time. Raises as `create`.
+        The port of an expired device is enabled again if the device gets more time, and one without a group
+        gets the default group. Raises as `create`.
         """
         fields = given(
             {"name": name, "public_key": public_key, "endpoint": endpoint, "expires_at": expires_at}
@@ -149,8 +153,9 @@ class Devices(NamedObjects[Device]):
                 await self._refuse_taken(after.name, failed)
             for old, unchanged in await _read_ports(self.store, before):
                 port = old if hosts is UNSET or old.host in after.hosts else _moved(old, after.hosts[0])
-                if groups is not UNSET:
-                    port, in_groups = await self._ports.in_groups(port, tuple(groups))
+                if groups is not UNSET or not named_groups(port):
+                    wanted = groups or await self._default_groups()
+                    port, in_groups = await self._ports.in_groups(port, tuple(wanted))
                     check_policy(port)
                     compares += in_groups
                 if after.name != before.name:
@@ -186,6 +191,11 @@ class Devices(NamedObjects[Device]):
     @property
     def _ports(self) -> Ports:
         return Ports(self.store, self.project)
+
+    async def _default_groups(self) -> tuple[str, ...]:
+        with suppress(Taken):
+            await Groups(self.store, self.project).create(DEFAULT_GROUP, isolated=True)
+        return (DEFAULT_GROUP,)
 
     async def _joinable(self, first: str, others: Sequence[str], hosts: Sequence[str]) -> Sequence[Network]:
         """Return each of the other networks once. Raises IntentError, Invalid."""

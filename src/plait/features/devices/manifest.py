@@ -1,12 +1,12 @@
 """Devices in the files of `plait apply`. A file has the public key, and so no secret."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Self
 
 from plait.features import Placed
 from plait.features.devices.fields import DeviceFields
-from plait.features.devices.model import Device
+from plait.features.devices.model import DEFAULT_GROUP, Device
 from plait.features.devices.records import port_keys
 from plait.fields.table import settings_of
 from plait.intent import Intent
@@ -32,7 +32,7 @@ class DeviceObject(DeviceFields, NamedObject):
             port = entities.at(Port, keys.port(each.network, each.port))
             groups = (entities.name(Group, id) for id in (() if port is None else named_groups(port)))
             others = sorted(entities.name(Network, id) for id in each.other_networks)
-            yield cls.of(each, entities, groups=tuple(sorted(groups)), other_networks=tuple(others))
+            yield cls.of(each, entities, groups=_given(groups), other_networks=tuple(others))
 
     @classmethod
     def own_ports(cls, entities: Entities) -> Iterator[str]:
@@ -54,7 +54,7 @@ class DeviceObject(DeviceFields, NamedObject):
     def canonical(self, world: ObjectIndex) -> Self:
         return replace(
             self,
-            groups=tuple(sorted(set(self.groups))),
+            groups=_given(self.groups),
             hosts=tuple(dict.fromkeys(self.hosts)),
             other_networks=tuple(sorted({*self.other_networks} - {self.network})),
         )
@@ -73,6 +73,12 @@ class DeviceObject(DeviceFields, NamedObject):
 
     async def update(self, intent: Intent, before: Self) -> None:
         await intent.devices.set(self.name, groups=self.groups, **settings_of(self, but=["network"]))
+
+
+def _given(groups: Iterable[str]) -> tuple[str, ...]:
+    """A device that is only in the default group was given none."""
+    names = tuple(sorted(set(groups)))
+    return () if names == (DEFAULT_GROUP,) else names
 
 
 KINDS = [Placed(DeviceObject, before="connection")]

@@ -20,6 +20,9 @@ DEVICES = "devices"
 
 SEVERAL_NETWORKS = "devices in several networks"
 
+DEFAULT_GROUP = "plait-devices"
+"""The security group of a device that was given no other. Without a rule, it accepts no connection."""
+
 """The name of a device's veth is this prefix and the device's id, or a new id in its other networks."""
 MAX_HOSTS = 4
 MAX_NETWORKS = 8

@@ -7,8 +7,10 @@ from typing import Literal, NamedTuple, get_args
 from plait.diagnose.extension import ObjectOverview
 from plait.features.devices.model import SESSION_S, Device, DeviceHost
 from plait.features.devices.records import DEVICE, REPORT
+from plait.intent.closing import named_groups
+from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import Port
+from plait.model.entities import DEFAULT_PROJECT, SAFE_DEFAULTS, Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
 from plait.store import keys, screened
@@ -23,6 +25,12 @@ _CHOOSE = "choose its hosts with 'plait device set {device} --host HOST'"
 DAMAGED = FaultKind("device-damaged", "its port {damage}", "delete the device, and add it again")
 MISPLACED = FaultKind("device-misplaced", "its port is on none of its hosts", _CHOOSE)
 HOST_DELETED = FaultKind("device-host-deleted", "its host {host!r} was deleted", _CHOOSE)
+OPEN = FaultKind(
+    "device-open",
+    "it is in no security group, so every endpoint of its networks can connect to it",
+    "run 'plait device set {device} --no-groups{project}', or give it a group with '--ingress allow'",
+    is_warning=True,
+)
 
 
 class DeviceState(NamedTuple):
@@ -92,8 +100,25 @@ def _fault(device: Device, port: Port | None, deleted: set[str]) -> Fault | None
 async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     """Return the devices that have a fault. Hosts report their own problems."""
     devices = list(readable(Device, (await store.snapshot(DEVICE.prefix)).items))
+    states = await read_states(store, devices) if devices else []
+    faults = {state.device: state.fault or _open(state) for state in states}
+    if any(fault and fault.kind is OPEN for fault in faults.values()) and await older_agents(
+        store, SAFE_DEFAULTS
+    ):
+        faults = {state.device: state.fault for state in states}
     return tuple(
-        ObjectOverview(Device.kind, each.device.name, each.device.project, each.condition, (each.fault,))
-        for each in (await read_states(store, devices) if devices else ())
-        if each.fault
+        ObjectOverview(Device.kind, state.device.name, state.device.project, state.condition, (fault,))
+        for state in states
+        if (fault := faults[state.device])
+    )
+
+
+def _open(state: DeviceState) -> Fault | None:
+    """Return the fault of a device that an earlier version has added, or that has left its last group."""
+    if state.port is None or state.condition == "expired" or named_groups(state.port):
+        return None
+    device = state.device
+    return OPEN(
+        device=device.name,
+        project="" if device.project == DEFAULT_PROJECT else f" --project {device.project}",
     )

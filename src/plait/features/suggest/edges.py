@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from plait.features.devices.model import DEFAULT_GROUP
 from plait.features.https.model import DEVICES_GROUP
 from plait.features.observe.rows import EndRow, FlowRow
 from plait.model import checks, domains, spelling
@@ -144,7 +145,7 @@ def nodes_of(members: Collection[Member], groups: Iterable[str]) -> dict[Node, N
 
 
 def _folded(member: Member, sizes: Mapping[str, int]) -> Node:
-    own = (each for each in member.groups if not each.startswith(_OF_DOMAIN_LABEL))
+    own = (each for each in member.groups if not each.startswith(_OF_DOMAIN_LABEL) and each != DEFAULT_GROUP)
     smallest = min(own, key=lambda each: (sizes[each], each), default=None)
     if smallest is not None and (sizes[smallest] == 1 or not member.is_of_compose):
         return Node(Kind.GROUP, smallest, smallest)

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
+from plait.features.devices.model import DEFAULT_GROUP
 from plait.features.suggest.recording import (
     UNSEEN,
     Connection,
@@ -75,7 +76,10 @@ class Suggestion:
             elif each.is_gone:
                 self._notes.append(f"port {own.name} was deleted: put its successor into group {node.group}")
             elif each.can_close:
-                port = {"network": each.network, "groups": [node.group]}
+                # A device stays closed, because its new group may admit everything.
+                kept = [name for name in others if name == DEFAULT_GROUP]
+                self.document["groups"] |= {name: {"isolated": True} for name in kept}
+                port = {"network": each.network, "groups": [node.group, *kept]}
                 self.document.setdefault("ports", {})[own.name] = port
             if node.group not in open_groups and not node.group.startswith(_OF_PLAIT):
                 group |= {"isolated": True, "ingress": "deny", "egress": "deny", "rules": []}

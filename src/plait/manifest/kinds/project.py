@@ -73,7 +73,7 @@ PARTS: dict[str, dict[str, type[ManifestObject]]] = {
 _KUBERNETES_NAME = re.compile(r"k8s\..+|.+[._].+\.svc")
 """The names of the groups, NodePorts and services of plait-kubernetes."""
 _ENGINE_ROUTER = re.compile(r"docker-[0-9a-f]{8}")
-_OWN_GROUP = re.compile(r"plait-(closed|hosts|proxy|log-.+|domains-.+)")
+_OWN_GROUP = re.compile(r"plait-(closed|devices|hosts|proxy|log-.+|domains-.+)")
 
 
 class StoredProject:

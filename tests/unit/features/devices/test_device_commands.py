@@ -16,6 +16,7 @@ from plait.features.devices.operations import API, _text
 from plait.model.addresses import HOST_MACS
 from plait.model.checks import Invalid
 from plait.model.codec import encode
+from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.pool import Controller
 from plait.operations.results import Remark
 from plait.store import keys
@@ -38,6 +39,49 @@ def ana(plait, tmp_path):
     (file := tmp_path / "ana.yaml").write_text(FILE % ONE)
     assert plait("apply", "-f", str(file)).code == 0
     return file
+
+
+WITHOUT_GROUP = FILE.replace("groups: [admins], ", "") + "ports:\n  vm: {network: web}\n"
+
+
+def accepts(plait, device: str = "ana") -> bool:
+    return f"into {device}: allowed" in plait("why", "vm", device, "--port", "9003").out
+
+
+def is_reported(plait) -> bool:
+    return "every endpoint of its networks can connect" in plait("problem", "list", "-o", "json").out
+
+
+def test_a_new_device_accepts_no_connection_until_a_rule_allows_it(plait, tmp_path):
+    plait.ok("host", "create", "h1")
+    applies_at_once(plait, file := tmp_path / "ana.yaml", WITHOUT_GROUP % ONE)
+    assert (accepts(plait), is_reported(plait)) == (False, False)
+    assert "out of ana: allowed" in plait("why", "ana", "vm", "--port", "22").out
+    applies_at_once(plait, file, WITHOUT_GROUP % ONE, "--prune", "--yes")
+    applies_at_once(plait, file, plait.ok("export").out, "--prune", "--yes")
+    assert not accepts(plait)
+    plait.ok("rule", "add", "plait-devices", "--port", "9003/tcp")
+    assert accepts(plait)
+
+
+def test_a_device_stays_closed_without_its_groups_and_in_a_further_network(plait, ana):
+    plait.ok("network", "create", "far", "--subnet", "10.1.0.0/24")
+    plait.ok("port", "create", "vm", "--network", "far")
+    assert plait("device", "set", "ana", "--no-groups", "--other-network", "far").code == 0
+    assert "plait-devices" in plait("why", "vm", "ana-far", "--port", "9003").out
+    assert not accepts(plait, "ana-far")
+
+
+@pytest.mark.parametrize("change", ["--no-groups", "--expires=30d"])
+def test_a_device_of_an_earlier_version_stays_open_and_is_reported_until_it_changes(plait, ana, change):
+    applies_at_once(plait, ana, WITHOUT_GROUP % ONE)
+    plait("port", "set", "ana", "--no-groups")
+    applies_at_once(plait, ana, WITHOUT_GROUP % ONE)
+    for abilities in ((), (SAFE_DEFAULTS,)):
+        plait.put(Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1", abilities=abilities))))
+        assert (accepts(plait), is_reported(plait)) == (True, bool(abilities))
+    plait.ok("device", "set", "ana", change)
+    assert (accepts(plait), is_reported(plait)) == (False, False)
 
 
 def test_an_export_has_the_device_and_not_its_port(plait, ana):
@@ -272,9 +316,11 @@ def test_the_ports_of_a_device_in_several_networks_change_together(plait, ana):
     applies_at_once(plait, ana, exported, "--prune", "--yes")
     plait.ok("host", "create", "h2")
     assert plait("device", "set", "ana", "--host=h2", "--name=bob", "--no-groups").code == 0
-    assert ports("name", "host", "groups") == [[name, "h2", []] for name in ("bob", "bob-blog", "bob-shop")]
+    assert ports("name", "host", "groups") == [
+        [name, "h2", ["plait-devices"]] for name in ("bob", "bob-blog", "bob-shop")
+    ]
     assert plait("group", "member", "add", "admins", "bob").code == 0
-    assert ports("groups") == [[["admins"]]] * 3
+    assert ports("groups") == [[["admins", "plait-devices"]]] * 3
     plait.ok("port", "delete", "bob-shop")
     assert plait.ok("device", "show", "bob", "-o", "json").json["other_networks"] == ["blog"]
     plait.ok("device", "delete", "bob")

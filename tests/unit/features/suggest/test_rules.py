@@ -211,17 +211,21 @@ def test_merged_recordings_fold_ephemeral_ports_and_public_clients() -> None:
 
 
 @pytest.mark.parametrize("compose", [[], ["shop"]])
-def test_a_device_gets_one_group_in_all_its_networks(compose: list[str]) -> None:
+@pytest.mark.parametrize("default", [(), ("plait-devices",)])
+def test_a_device_gets_one_group_in_all_its_networks(compose: list[str], default: tuple[str, ...]) -> None:
     """A device's manifest has one list of groups, so an export would lose those of a further port."""
     ports = [
-        Port(id=name, name=name, network=network, mac="02:00:00:00:00:01", of_device="ana")
+        Port(id=name, name=name, network=network, mac="02:00:00:00:00:01", of_device="ana", groups=default)
         for name, network in (("ana", "front"), ("ana-net", "net"))
     ]
-    watched, members = recording(seen(node_of(ports[1]), DB, 5432)), members_of(ports, {}, {})
+    watched, members = (
+        recording(seen(node_of(ports[1]), DB, 5432)),
+        members_of(ports, {name: name for name in default}, {}),
+    )
     watched.endpoints += (Endpoint(members[node_of(port)], port.network) for port in ports)
     document = Suggestion(watched, compose).document
     assert {name: port["groups"] for name, port in document["ports"].items()} == {
-        "ana": ["ana"],
-        "ana-net": ["ana"],
+        "ana": ["ana", *default],
+        "ana-net": ["ana", *default],
     }
     assert [rule["group"] for rule in document["groups"]["shop-db"]["rules"]] == ["ana"]
