@@ -43,7 +43,7 @@ from plait.model.applications import ApplicationService
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.domains import DOMAIN_RULES
-from plait.model.entities import AddressPair, LiveHost
+from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost
 from plait.model.grants import CONFINES, Confinement, Grant
 from plait.model.label_needs import LabelReport
 from plait.model.mesh import MeshHost
@@ -84,7 +84,7 @@ async def declare(intent, port, given):
 class Shop:
     """The manager m1 runs db and api-1. The member h2 runs api-2, and `own` is its agent's access."""
 
-    async def build(self, cluster):
+    async def build(self, cluster, abilities=(CONFINES, SAFE_DEFAULTS)):
         self.store, self.files = cluster.store, await cluster.member("h2")
         self.direct, self.admin = cluster.opened(self.files), Intent(cluster.store)
         self.own = Intent(for_member(self.files.read().store, self.direct))
@@ -92,7 +92,7 @@ class Shop:
         await self.store.commit([], [Put(keys.SETTINGS, encode(settings))])
         for host in ("m1", "h2"):
             await self.admin.hosts.create(host)
-            await self.report(host, CONFINES)
+            await self.report(host, *abilities)
         self.uplink = await egress.enable_host_uplink(self.store)
         self.web = await self.admin.networks.create("web", subnets=["10.0.0.0/24"])
         await egress.connect(self.admin, self.web, router=None, external=self.uplink.id)
@@ -127,7 +127,8 @@ class Shop:
         return {key: item.value for key, item in items.items() if not key.startswith(keys.PROBLEMS)}
 
     async def problems(self):
-        return {(p.code, p.name) for p in (await overview(self.store)).others if p.kind == "confinement"}
+        others = (await overview(self.store)).others
+        return {(p.code, p.name) for p in others if p.kind == "confinement" and not p.is_notice}
 
 
 @pytest.fixture
@@ -214,7 +215,7 @@ async def test_neither_etcd_nor_a_manager_writes_a_key_of_any_kind_for_it(cluste
 
 async def test_it_reads_another_host_s_log_only_once_it_is_released(cluster, shop):
     async def read(store):
-        selection = await select(store, ["db"], Scope("shop", is_admin=True))
+        selection = await select(shop.store, ["db"], Scope("shop", is_admin=True))
         events = Reading(store, LogQuery(("db",)), selection, "root").events()
         return "".join([event.get("text") or event.get("detail", "") async for event in events])
 

@@ -9,7 +9,7 @@ from tests.contract.reach_clusters import endpoint
 
 from plait.cluster import services
 from plait.cluster.admission import admission, join_protocol, joining, leaving
-from plait.cluster.admission.admission import NotPermitted
+from plait.cluster.admission.credentials import NotPermitted
 from plait.cluster.admission.join_protocol import (
     Admitted,
     AskForAuthority,

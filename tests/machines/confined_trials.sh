@@ -13,7 +13,7 @@ all_trials() {
     it_deploys_a_new_version
     it_works_without_the_manager
     the_manager_recovers
-    the_confined_host_recovers
+    the_confined_host_has_no_copy
 }
 
 an_order_is_paid() { # It passes web and api on h2, db and cache on h1, and the worker on h2.
@@ -133,13 +133,9 @@ the_manager_recovers() {
     nothing_is_refused
 }
 
-the_confined_host_recovers() {
-    say "h2 recovers without h1, which returns only with root's consent"
-    cut_power h1
-    on h2 <<<'plait cluster recover 2>&1 | tee recovered; grep -q -- "--trust h2" recovered'
-    boot h1
-    refused h1 "plait cluster join $(token_of h2)" 'add --trust h2'
-    on h1 <<<"plait cluster join $(token_of h2) --trust h2"
-    an_order_is_paid
-    nothing_is_refused
+the_confined_host_has_no_copy() {
+    say "h2 reads no secrets, and h1 says that it has the only copy"
+    on h2 <<<'plait status --wait 90; plait ps | grep shop-api; [ ! -e /var/lib/plait/standby/current.dump ]'
+    refused h2 'plait export' 'run this on a host that is not confined'
+    on h1 <<<'plait status | tee /dev/stderr | grep "a confined host keeps no standby copy"'
 }

@@ -11,6 +11,7 @@ all_trials() {
     the_app_reads_its_note
     refused h2 'docker compose -f pad/compose.yaml up -d' 'belongs to h1, not to h2'
     refused h2 'plait group create mine' 'run this on a manager'
+    refused h2 'plait export' 'run this on a host that is not confined'
 }
 
 # execve(2) keeps a process's pid, but gives it a new auxiliary vector with random addresses.

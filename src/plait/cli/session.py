@@ -169,7 +169,12 @@ class Session(Context):
         from plait.store.frozen import UnlessFrozen
         from plait.store.open import open_store
 
-        store = open_store(self.store_url) if self.bundle is None else self.bundle.store()
+        url = self.store_url
+        store: Store = open_store(url) if self.bundle is None else self.bundle.store()
+        if url.startswith("etcds:"):
+            from plait.cluster.confinement.hidden_reads import with_hidden_reads
+
+            store = with_hidden_reads(url, store)
         return UnlessFrozen(self._around_store(store))
 
     def run(self, work: "Callable[[Intent], Awaitable[R]]") -> R:

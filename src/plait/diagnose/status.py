@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.diagnose.applications import application_problems
-from plait.diagnose.confinement import confinement_problems
+from plait.diagnose.confinement import confinement_problems, copy_notices, hosts_with_copy
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.floating import floating_problems
 from plait.diagnose.hooks import FEATURE_STATUS
@@ -344,7 +344,9 @@ async def overview(store: Store) -> Overview:
         *publication_problems(published.items, known, ports, held.keys()),
     )
     store_problems, store_limits = split_notices(await store.problems())
+    copies = await hosts_with_copy(shared, known, members)
     notices = (
+        *copy_notices(copies, members),
         *(fault_kinds.STORE_LIMIT.quoting(line).of("store", "") for line in store_limits),
         *ports.notices,
         *await pool_notices(store, pool),
@@ -362,7 +364,7 @@ async def overview(store: Store) -> Overview:
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
         others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *notices, *filling),
-        copies=await _hosts_with_copy(shared, known, members),
+        copies=copies,
         acceptances=acceptances,
     )
 
@@ -372,15 +374,6 @@ def _host_to_recover_on(held: Iterable[HeldHost], members: Iterable[Admission]) 
     confined = {member.host for member in members if member.is_confined}
     ages = {record.host: record.copy for record in held if record.copy and record.host not in confined}
     return newest_host({host: age for host, age in ages.items() if age.is_ahead})
-
-
-async def _hosts_with_copy(
-    store: Store, hosts: Iterable[HostState], members: list[Admission]
-) -> tuple[str, ...]:
-    """Return the managers, and the running hosts that keep a standby copy."""
-    reports = (await store.snapshot(keys.HOST_REPORTS)).items if members else {}
-    keepers = {host.host.name for host in hosts if host.health and keys.standby(host.host.name) in reports}
-    return tuple(sorted(member.host for member in members if member.is_manager or member.host in keepers))
 
 
 def overviews(store: Store) -> AsyncGenerator[Overview, None]:

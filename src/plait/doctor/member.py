@@ -29,11 +29,12 @@ from plait.model import copy_age, fault_kinds
 from plait.model.codec import encode
 from plait.model.copy_age import CopyAge
 from plait.model.entities import LiveHost, ProblemReport
+from plait.model.grants import Confinement
 from plait.model.messages import Message
 from plait.net.notify import Notifier
 from plait.retry import Retry
 from plait.store import keys
-from plait.store.api import Delete, Put, Store, StoreError
+from plait.store.api import Delete, Put, Store, StoreDenied, StoreError
 from plait.store.follow import Changes, Full, follow
 from plait.store.open import open_store
 from plait.tasks import closed_after, until_one_ends
@@ -78,7 +79,7 @@ def _name_store_in_gossip(driver: Driver, gossip: "GossipReach") -> None:
 
 
 class StandbyCopies(Part):
-    """Keeps a copy of the store on each manager, and on the first `KEEPERS` live hosts by name."""
+    """Keeps a copy of the store on each manager, and on the first `KEEPERS` unconfined live hosts by name."""
 
     def __init__(self, driver: Driver, files: Files) -> None:
         self._engine = driver.engine
@@ -105,7 +106,8 @@ class StandbyCopies(Part):
                 self._report("")
                 with suppress(StoreError, OSError):
                     await self._store.commit([], [Delete(keys.standby(self._host))])
-                    await keeper.protect_former()
+                    with suppress(StoreDenied):  # A confined host can't compare its copy with another store.
+                        await keeper.protect_former()
                     self._copies.set_aside()
                     self._note_copy(None)
             await self._pause()
@@ -125,10 +127,13 @@ class StandbyCopies(Part):
         return evidence.Evidence(frozenset(cards), copy_age.ages_in(cards))
 
     def _is_keeper(self) -> bool:
+        view = self._engine.view
+        confined = view.ids(Confinement)
         earlier = sum(
-            bool(each.version) and each.name < self._host for each in self._engine.view.all(LiveHost)
+            bool(each.version) and each.name < self._host and each.name not in confined
+            for each in view.all(LiveHost)
         )
-        return earlier < KEEPERS or self._files.is_manager
+        return (earlier < KEEPERS and self._host not in confined) or self._files.is_manager
 
     async def _while_keeper(self) -> None:
         while self._is_keeper():

@@ -40,6 +40,16 @@ CONFINED_QUOTA = FaultKind(
     "the confined host {host} has exceeded its quota in the store, and may not write",
     "examine it, then run 'plait host confine {host}'",
 )
+CONFINED_READS = _notice(
+    "confined-reads-secrets",
+    "the confined host {host} can still read user data, passwords' hashes and the URLs of notifications",
+    "upgrade it and all managers, and start its agent",
+)
+CONFINED_NO_COPY = _notice(
+    "confined-no-copy",
+    "only {keeper} has the cluster's current state, because a confined host keeps no standby copy",
+    "run a second host that is not confined, or copy /var/lib/plait/standby to another machine",
+)
 CONFINED_DUTY = FaultKind(
     "confined-duty",
     "other hosts drop packets of the confined host {host}, because {duty}",

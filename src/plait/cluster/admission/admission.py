@@ -17,22 +17,21 @@ from plait.cluster.admission.credentials import Credential, NotPermitted, anothe
 from plait.cluster.admission.join_protocol import AskToJoin, AskToRenew, AskToRevive
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import admission_writes
+from plait.cluster.etcd.manager_versions import older_managers
 from plait.cluster.pki import certificates
 from plait.intent.cluster.hosts import Hosts
 from plait.intent.cluster.mesh import leave_mesh
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import InUse, NotFound, Taken
 from plait.intent.label_objects import end_all_unused
-from plait.intent.lookup.known_hosts import older_agents
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.entities import SAFE_DEFAULTS
 from plait.model.grants import Grant
 from plait.model.membership import KEY_TAG_DIGITS, Admission, ClusterSettings, StoredJoinToken
 from plait.store import keys
 from plait.store.api import Delete, Item, KeyAt, Put, Store, Write
-from plait.store.reads import as_read, read_all, readable
+from plait.store.reads import as_read, readable
 
 LONGEST_NAME = 64 - len(certificates.MANAGER)
 """A certificate's common name has 64 characters at most (RFC 5280, appendix A.1)."""
@@ -96,8 +95,9 @@ async def admit(
         )
     digest = tokens.digest(asked.secret)
     key = certificates.key_of(asked.request.encode())
-    # An older manager would neither create such a user, nor renew its certificate.
-    key_tag = "" if await older_managers(store) else key[:KEY_TAG_DIGITS]
+    # An older manager would not renew the certificate of such a user, and reads for no confined host.
+    is_upgraded = not await older_managers(store)
+    key_tag = key[:KEY_TAG_DIGITS] if is_upgraded else ""
     admission = Admission(
         host=asked.host,
         public_key=key,
@@ -133,6 +133,10 @@ async def admit(
             is_read_only=known is not None and known.is_read_only,
             key_tag=known.key_tag if known and key in (known.public_key, known.proven_key) else key_tag,
         )
+        if member.is_confined and (
+            (known and known.reads_by_manager) or (is_upgraded and asked.reads_by_manager)
+        ):
+            member = msgspec.structs.replace(member, reads_by_manager=True)
         _check_confinement(member, permit, asked)
         writes = [
             *await admission_writes(reading := Reading(store), member),
@@ -266,13 +270,6 @@ async def managers(store: Store) -> list[Admission]:
     """Return the managers' records, including those whose promotion has not finished."""
     members = (decode(Admission, item.value) for item in (await store.snapshot(keys.ADMITTED)).items.values())
     return [member for member in members if member.is_manager]
-
-
-async def older_managers(store: Store) -> list[str]:
-    """Return the managers whose agents have a version before 0.6.0."""
-    older = await older_agents(store, SAFE_DEFAULTS)
-    members = readable(Admission, await read_all(store, map(keys.admitted, older)))
-    return [member.host for member in members if member.is_manager]
 
 
 async def confined_hosts(store: Store) -> list[str]:

@@ -10,6 +10,7 @@ After a recovery, the others may have another store, which must not follow this 
 import asyncio
 import ssl
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -28,15 +29,18 @@ from plait.cluster.admission.join_protocol import (
     AskToCommit,
     AskToDelete,
     AskToJoin,
+    AskToRead,
     AskToRenew,
     AskToRevive,
     Authorities,
     Authority,
     CommitOutcome,
     Deleted,
+    Records,
     Refused,
 )
 from plait.cluster.confinement.committing import Committer
+from plait.cluster.confinement.disclosure import disclosed
 from plait.cluster.confinement.upkeep import keep_confined
 from plait.cluster.etcd import learners, managing
 from plait.cluster.etcd.etcd import by_voter, service
@@ -67,9 +71,16 @@ log = structlog.get_logger("plait.manager")
 MAX_CONNECTIONS = 256
 
 _StoreQuestion = (
-    AskToJoin | AskToRenew | AskToRevive | AskForAuthority | AskToDelete | AskForHistory | AskToCommit
+    AskToJoin
+    | AskToRenew
+    | AskToRevive
+    | AskForAuthority
+    | AskToDelete
+    | AskForHistory
+    | AskToCommit
+    | AskToRead
 )
-_Answer = Authorities | Admitted | Authority | CommitOutcome | Deleted | History | Refused
+_Answer = Authorities | Admitted | Authority | CommitOutcome | Deleted | History | Records | Refused
 
 
 class Manager:
@@ -93,6 +104,7 @@ class Manager:
         self._users_of = partial(Users, etcd_port=etcd_port, unit=unit, turn=asyncio.Lock())
         self._connections = 0
         self._committer = Committer()
+        self._read_turns = defaultdict[str, asyncio.Lock](asyncio.Lock)
         name = certificates.common_name(files.server.certificate.read_bytes())
         self._host = name.removeprefix(certificates.MANAGER)
         self._rivals = RivalSearch(members.own.store, self._host)
@@ -181,6 +193,8 @@ class Manager:
                 return await asyncio.to_thread(lambda: history_of(standby.copy_of(snapshot)))
             case AskToCommit():
                 return await self._commit(member, _credential(writer), question)
+            case AskToRead():
+                return await self._read(member, _credential(writer), question)
             case never:
                 assert_never(never)
 
@@ -195,6 +209,16 @@ class Manager:
         if isinstance(outcome, Conflict):
             return CommitOutcome(failed=tuple(map(compares.index, outcome.failed)))
         return CommitOutcome(outcome.revision if outcome else None)
+
+    async def _read(self, member: EtcdMember, client: Credential, asked: AskToRead) -> Records:
+        host = await admission.authenticated(member.store, client)
+        if not host.is_confined:
+            return Records()
+        try:
+            async with self._read_turns[host.host]:
+                return Records(await disclosed(member.store, host, asked.prefixes, asked.keys))
+        except NotGranted as error:
+            return Records(refusal=(error.problem, error.way_out))
 
     async def _join(self, member: EtcdMember, asked: AskToJoin, address: str) -> Admitted:
         signer = self._files.signer()

@@ -24,7 +24,7 @@ from plait.model import checks
 from plait.model.membership import Recovery
 from plait.model.mesh import endpoint_text
 from plait.model.spelling import rounded_time_text
-from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, WrittenSince
+from plait.store.api import Compare, KeyAt, PrefixUnchanged, Revision, Snapshot, WrittenSince
 
 JOIN_PORT = 7950
 """The TCP port on which managers listen."""
@@ -33,7 +33,7 @@ MAX_BYTES = 1 << 16
 MAX_MEMBER_BYTES = 1 << 20
 """The maximum size of a member's request, which may be a commit."""
 _COMPARES = (KeyAt, WrittenSince, PrefixUnchanged)
-_MAX_HISTORY_BYTES = 64 << 20
+_MAX_RECORDS_BYTES = 64 << 20
 WITHIN_S = 10.0
 GREETS_WITHIN_S = 5.0
 CLOCKS_AGREE_S = certificates.TOLERANCE_S
@@ -73,7 +73,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     `lack_of_room` is the reason why the host can't be a manager; only the cluster knows whether its token
     makes it one. `takes_mesh` is true if its version of Plait takes the mesh's options from the response.
     A host that `returns` has flows from the cluster's former store, and accepts the present one.
-    One that `forwards` can send its commits to a manager.
+    One that `forwards` can send its commits to a manager. For `reads_by_manager`, see `Admission`.
     """
 
     secret: str
@@ -84,6 +84,7 @@ class AskToJoin(Question, frozen=True, tag="join"):
     takes_mesh: bool = False
     returns: bool = False
     forwards: bool = False
+    reads_by_manager: bool = False
 
 
 class AskToRenew(Question, frozen=True, tag="renew"):
@@ -142,6 +143,20 @@ class AskToCommit(Question, frozen=True, tag="commit"):
     @property
     def compares(self) -> list[Compare]:
         return [_COMPARES[kind](key, Revision(revision)) for kind, key, revision in self.conditions]
+
+
+class AskToRead(Question, frozen=True, tag="read"):
+    """A confined host's request for `prefixes`, or without any for `keys`, which etcd has refused."""
+
+    prefixes: tuple[str, ...] = ()
+    keys: tuple[str, ...] = ()
+
+
+class Records(msgspec.Struct, frozen=True):
+    """The `snapshots`, or a problem with its remedy. With neither, the host is not confined."""
+
+    snapshots: list[Snapshot] | None = None
+    refusal: tuple[str, str] | None = None
 
 
 class CommitOutcome(msgspec.Struct, frozen=True):
@@ -215,7 +230,7 @@ class NoAnswer(NotAdmitted):
     """This manager did not answer, but another one may."""
 
 
-A = TypeVar("A", Authorities, Admitted, Authority, CommitOutcome, Deleted, History)
+A = TypeVar("A", Authorities, Admitted, Authority, CommitOutcome, Deleted, History, Records)
 
 
 async def ask_unverified(address: str, port: int, greeting: Greeting | None = None) -> Authorities:
@@ -269,7 +284,7 @@ async def ask(
 
 async def _exchange(address: str, port: int, context: ssl.SSLContext, question: Question, kind: type[A]) -> A:
     at = endpoint_text(address, port)
-    writer, limit = None, _MAX_HISTORY_BYTES if kind is History else MAX_BYTES
+    writer, limit = None, _MAX_RECORDS_BYTES if kind in (History, Records) else MAX_BYTES
     try:
         async with asyncio.timeout(WITHIN_S):
             reader, writer = await asyncio.open_connection(address, port, ssl=context, limit=limit)

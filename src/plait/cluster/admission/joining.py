@@ -100,6 +100,7 @@ async def ask_to_join(token: Token, host: str, key: bytes, *, returns: bool = Fa
         takes_mesh=True,
         returns=returns,
         forwards=True,
+        reads_by_manager=True,
     )
     return await join_protocol.ask(token.address, token.port, question, Admitted, trusted=trusted)
 

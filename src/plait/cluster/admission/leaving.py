@@ -8,6 +8,7 @@ from pathlib import Path
 
 from plait.cluster import services
 from plait.cluster.admission import admission, joining
+from plait.cluster.admission.credentials import NotPermitted
 from plait.cluster.admission.join_protocol import AskToDelete, Deleted, NotAdmitted
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files
@@ -130,7 +131,7 @@ class Leaver:
         except managing.TwoClusters:
             if not self.is_forced:
                 raise
-        except (StoreError, admission.NotPermitted) as error:
+        except (StoreError, NotPermitted) as error:
             if not self.is_forced:
                 recovery = "if the managers are lost, run 'plait cluster recover', "
                 raise MachineError(
@@ -179,4 +180,4 @@ async def delete_by_manager(files: Files, host: str) -> None:
     try:
         await joining.ask_any(files, AskToDelete(host), Deleted)
     except NotAdmitted as error:
-        raise admission.NotPermitted(f"no manager could delete host {host!r}", str(error)) from None
+        raise NotPermitted(f"no manager could delete host {host!r}", str(error)) from None

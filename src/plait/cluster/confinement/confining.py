@@ -17,6 +17,7 @@ from plait.cluster.confinement.rights import (
 )
 from plait.cluster.etcd import etcd
 from plait.cluster.etcd.etcd_members import open_members
+from plait.cluster.etcd.manager_versions import can_read_by_manager
 from plait.cluster.etcd.users import Users
 from plait.cluster.files import of_store
 from plait.intent import Intent, IntentError, NotFound
@@ -97,9 +98,9 @@ async def confine(
             # With its token, the host could join again under another name.
             writes.append(Delete(keys.permit(member.permit)))
         own = merged([*kept, *grants])
-        writes += await admission_writes(
-            reading, replace(member, grants=own, is_limited=True, is_read_only=False)
-        )
+        by_manager = member.reads_by_manager or await can_read_by_manager(store, host)
+        after = replace(member, grants=own, is_limited=True, is_read_only=False, reads_by_manager=by_manager)
+        writes += await admission_writes(reading, after)
         return Plan(
             (own, await placed_grants(reading, host)), [*reading.compares.values()], () if is_dry else writes
         )
@@ -112,7 +113,9 @@ async def release(store: Store, host: str) -> None:
 
     async def make(failed: Failed) -> Plan[None]:
         member = await _member(reading := Reading(store), host)
-        writes = await admission_writes(reading, replace(member, grants=None, is_read_only=False))
+        writes = await admission_writes(
+            reading, replace(member, grants=None, is_read_only=False, reads_by_manager=False)
+        )
         return Plan(None, [*reading.compares.values()], [*writes, Delete(report_key(host))])
 
     await carry_out(store, make, f"host {host!r}")

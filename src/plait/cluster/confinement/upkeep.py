@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from plait.cluster.confinement.reading import Reading
 from plait.cluster.confinement.rights import confinement_writes, decoded, placed_grants
 from plait.cluster.etcd.key_ranges import own_folders
+from plait.cluster.etcd.manager_versions import can_read_by_manager
 from plait.cluster.etcd.reconciling import keep_reconciled
 from plait.intent import Intent, IntentError, Stale
 from plait.intent.closing import closed_group
@@ -107,6 +108,21 @@ async def update_all(store: Store) -> None:
                 if not isinstance(await store.commit(list(reading.compares.values()), writes), Conflict):
                     break
             await _provide_groups(store, reading, host)
+            await _hide_secrets(store, reading, host)
+
+
+async def _hide_secrets(store: Store, reading: Reading, host: str) -> None:
+    """Narrow the role of a host that an earlier version has confined. No later report of it undoes that."""
+    member = await reading.find(Admission, key := keys.admitted(host))
+    if (
+        member
+        and member.is_confined
+        and not member.reads_by_manager
+        and await can_read_by_manager(store, host)
+    ):
+        await store.commit(
+            [reading.compares[key]], [Put(key, encode(replace(member, reads_by_manager=True)))]
+        )
 
 
 async def _provide_groups(store: Store, reading: Reading, host: str) -> None:

@@ -5,12 +5,20 @@
     host:NAME   writes the records of that host; a confined host has only this role
     host        for hosts of an earlier version, which write `reach/` themselves: as member, and all records
 
-All hosts read everything. etcd grants ranges of keys, so the host's name comes first in its own keys.
+All hosts read everything, except that confined ones lack `HIDDEN`. etcd grants ranges of keys, so the host's
+name comes first in its own keys.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
-from plait.cluster.etcd.key_ranges import OF_HOSTS, OF_MANAGERS, confined_keys, member_keys, own_folders
+from plait.cluster.etcd.key_ranges import (
+    HIDDEN,
+    OF_HOSTS,
+    OF_MANAGERS,
+    confined_keys,
+    member_keys,
+    own_folders,
+)
 from plait.cluster.pki import certificates
 from plait.model.membership import Admission
 from plait.store import keys
@@ -31,7 +39,8 @@ def shared() -> dict[str, set[Range]]:
 
 def own(member: Admission) -> set[Range]:
     """Return the permissions of a host's own role."""
-    reading = {Range(keys.ROOT, _after(keys.ROOT), is_writable=False)} if member.is_confined else set()
+    hidden = HIDDEN if member.reads_by_manager else ()
+    reading = _around(hidden, is_writable=False) if member.is_confined else set()
     if member.is_read_only:
         return reading
     single = confined_keys(member.host) if member.is_confined else member_keys(member.host)
@@ -51,13 +60,18 @@ def of(member: Admission) -> set[str]:
     return {MEMBER, certificates.HOST + member.host} if member.is_limited else {EARLIER}
 
 
-def _all_but(read_only: Iterable[str]) -> set[Range]:
+def _all_but(read_only: Collection[str]) -> set[Range]:
     """Return disjoint ranges that cover all of Plait's keys, and are writable except for these prefixes."""
-    ranges, first = set(), keys.ROOT
-    for prefix in sorted(read_only):
-        ranges |= {Range(first, prefix, is_writable=True), Range(prefix, _after(prefix), is_writable=False)}
-        first = _after(prefix)
-    return ranges | {Range(first, _after(keys.ROOT), is_writable=True)}
+    return _around(read_only, is_writable=True) | {
+        Range(prefix, _after(prefix), is_writable=False) for prefix in read_only
+    }
+
+
+def _around(prefixes: Collection[str], *, is_writable: bool) -> set[Range]:
+    """Return the ranges of all of Plait's keys that have none of these prefixes."""
+    firsts = keys.ROOT, *map(_after, sorted(prefixes))
+    ends = *sorted(prefixes), _after(keys.ROOT)
+    return {Range(first, end, is_writable) for first, end in zip(firsts, ends, strict=True)}
 
 
 def _after(prefix: str) -> str:

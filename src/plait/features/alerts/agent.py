@@ -44,6 +44,7 @@ class Alerts(Part):
         self._is_cluster = of_store(driver.config.store) is not None
         self._has_watched = False
         self._role_changed = driver.engine.wakes_on("host")
+        self._confinement_changed = driver.engine.wakes_on("confinement")
         self._is_round_due = asyncio.Event()
         driver.engine.faults.on_component(self._on_component)
 
@@ -52,7 +53,25 @@ class Alerts(Part):
             self._is_round_due.set()
 
     async def run(self) -> None:
-        await until_one_ends(self._follow_receivers(), self._watch_when_needed())
+        await until_one_ends(self._keep_receivers(), self._watch_when_needed())
+
+    async def _keep_receivers(self) -> None:
+        """A confined host may not read the URLs, and forgets those that it has."""
+        while True:
+            if not self._is_confined():
+                await until_one_ends(self._follow_receivers(), self._until_confined(is_confined=True))
+                if not self._is_confined():
+                    return  # The store was closed.
+            self._use(None)
+            await self._until_confined(is_confined=False)
+
+    def _is_confined(self) -> bool:
+        return self._view.host in self._view.ids(Confinement)
+
+    async def _until_confined(self, *, is_confined: bool) -> None:
+        while self._is_confined() != is_confined:
+            self._confinement_changed.clear()
+            await self._confinement_changed.wait()
 
     async def _follow_receivers(self) -> None:
         async with aclosing(follow(self._driver.store, keys.SECRETS)) as events:

@@ -14,6 +14,7 @@ from plait.intent.errors import InUse, NotFound, some
 from plait.model.entities import Host
 from plait.model.grants import Grant
 from plait.model.host_uplink import is_private
+from plait.model.membership import Admission
 from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import BadParameter, Context, Operations, UsageError, names_of, timeout_option
@@ -21,6 +22,7 @@ from plait.operations.results import Columns, Result, detailed, named, tabulated
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import StoreDenied
+from plait.store.reads import readable
 
 KEY_COLUMNS = Columns(("name", "state", "made", "public_key"))
 
@@ -260,6 +262,7 @@ async def confine(
     application places there is granted, too.
     """
     from plait.cluster.confinement import confining
+    from plait.diagnose.confinement import copy_notices, hosts_with_copy
 
     if undo and (only or is_dry or any(given.values())):
         raise UsageError("--undo takes no other option", "leave the others out")
@@ -272,6 +275,10 @@ async def confine(
     if not is_dry:
         await confining.update_user(context.store_url, host)
         context.remark(f"host {host} is confined")
+        members = list(readable(Admission, (await context.store.snapshot(keys.ADMITTED)).items))
+        copies = await hosts_with_copy(context.store, await host_states(context.store), members)
+        for notice in copy_notices(copies, members):
+            context.warn(notice.text)
     rows = [_grant_row("host", grant) for grant in own]
     rows += (_grant_row("placement", grant) for grant in placed)
     shown = ("source", "networks", "names", "groups", "services", "sites", "published")

@@ -343,7 +343,7 @@ def _backups(seen: Overview) -> Iterator[str]:
     if seen.copies and any(host.held and not host.held.is_by_seal for host in seen.hosts):
         where = seen.hosts[0].newest_copy or "the host with the newest standby copy"
         yield f"to keep the changes that this store lacks, run 'plait cluster recover' on {where}"
-    elif len(seen.copies) == 1:
+    elif len(seen.copies) == 1 and all(one.code != fault_kinds.CONFINED_NO_COPY.code for one in seen.others):
         yield (
             f"warning: only {seen.copies[0]} has the cluster's current state: run a second host, or copy "
             "/var/lib/plait/standby to another machine"

@@ -26,7 +26,16 @@ from contextlib import aclosing
 from typing import Self
 
 from plait.retry import Retry
-from plait.store.api import ABSENT, Batch, Change, Compacted, Revision, StoreError, StoreUnavailable
+from plait.store.api import (
+    ABSENT,
+    Batch,
+    Change,
+    Compacted,
+    Revision,
+    StoreDenied,
+    StoreError,
+    StoreUnavailable,
+)
 from plait.store.etcd.client import WATCH, Endpoint, EtcdClient, Metadata, stream
 from plait.store.etcd.errors import explain, is_elsewhere_better, wants_new_login
 from plait.store.etcd.pb import etcd_pb2 as pb
@@ -327,7 +336,8 @@ class EtcdWatches:
             return False
         else:
             user = f" for user {self._client.user!r}" if self._client.user else ""
-            error = StoreError(f"etcd refuses to watch {watch.prefix!r}{user}: {reason or 'no reason given'}")
+            refusal = StoreDenied if "permission denied" in reason else StoreError
+            error = refusal(f"etcd refuses to watch {watch.prefix!r}{user}: {reason or 'no reason given'}")
         self._watches.pop(watch.number, None)
         watch.fail(error)
         return True

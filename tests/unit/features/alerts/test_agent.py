@@ -15,12 +15,14 @@ from plait.agent.switch.access import LocalSwitch
 from plait.agent.switch.underlay import Vtep
 from plait.cli.cluster.agent import load
 from plait.cluster.files import Files
-from plait.features.alerts.agent import Alerts, parts
+from plait.doctor.member import KEEPERS, StandbyCopies
+from plait.features.alerts.agent import _NOTE, Alerts, parts
 from plait.features.alerts.model import NOTIFIES, JournalRecord, Receivers
 from plait.features.alerts.records import JOURNAL, RECEIVERS
 from plait.lab.waiting import wait_until
 from plait.model.codec import decode, encode
 from plait.model.entities import LiveHost
+from plait.model.grants import Confinement
 from plait.model.view.records import Change
 from plait.store.api import Put, Store
 from plait.store.memory import MemoryStore
@@ -72,6 +74,32 @@ async def test_a_spare_host_keeps_the_url_and_reports_an_outage_after_a_boot(
             driver.engine.change([Change(LiveHost, "h1", None)])
             await asyncio.to_thread(wait_until, lambda: receiver.requests, "a message arrives")
     assert [news(request.body) for request in receiver.requests] == [{"+store-unreachable store"}]
+
+
+async def test_a_host_has_the_url_only_while_it_is_not_confined(tmp_path: Path) -> None:
+    store = MemoryStore()
+    await store.commit([], [Put(RECEIVERS, encode(Receivers(url="https://example.com/secret")))])
+    async with running(store, tmp_path, "h1", "h2", "h3") as driver:
+
+        def has_url() -> bool:
+            return bool(driver.own.records.notes(_NOTE, Receivers))
+
+        for confinement in (None, Confinement(host="h4"), None):
+            driver.engine.change([Change(Confinement, "h4", confinement)])
+            async with asyncio.timeout(20):
+                while has_url() != (confinement is None):  # noqa: ASYNC110 - the notes have no event
+                    await asyncio.sleep(0.01)
+
+
+async def test_a_confined_host_keeps_no_standby_copy_and_takes_no_keeper_s_place(tmp_path: Path) -> None:
+    async with running(MemoryStore(), tmp_path) as driver:
+        copies, keeps = StandbyCopies(driver, Files(tmp_path)), []
+        hosts = (LiveHost(name=f"g{n}", vtep=f"192.0.2.1{n}", version="1") for n in range(KEEPERS))
+        driver.engine.change(Change(LiveHost, host.name, host) for host in hosts)
+        for host in ("other", "g0", "h4"):
+            driver.engine.change([Change(Confinement, host, Confinement(host=host))])
+            keeps.append(copies._is_keeper())
+    assert keeps == [False, True, False]
 
 
 async def test_a_member_of_a_cluster_keeps_the_history_without_a_url(tmp_path: Path, monkeypatch) -> None:
