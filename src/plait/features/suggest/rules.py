@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
 from plait.features.devices.model import DEFAULT_GROUP
+from plait.features.suggest.edges import INTERNET, PRIVATE, Edge, Kind, Node, allowing, nodes_of
 from plait.features.suggest.recording import (
     UNSEEN,
     Connection,
