@@ -172,9 +172,9 @@ class Session(Context):
         url = self.store_url
         store: Store = open_store(url) if self.bundle is None else self.bundle.store()
         if url.startswith("etcds:"):
-            from plait.cluster.confinement.hidden_reads import with_hidden_reads
+            from plait.cluster.confinement.hidden_reads import HiddenReads
 
-            store = with_hidden_reads(url, store)
+            store = HiddenReads(url, store)
         return UnlessFrozen(self._around_store(store))
 
     def run(self, work: "Callable[[Intent], Awaitable[R]]") -> R:

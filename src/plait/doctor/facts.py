@@ -16,7 +16,7 @@ from plait.agent.api.calls import CallFailed, NoAgent, call
 from plait.agent.options.config import Config
 from plait.agent.state_cache_journal import CorruptView, replay
 from plait.agent.switch.underlay import underlay_address
-from plait.cluster.confinement.hidden_reads import with_hidden_reads
+from plait.cluster.confinement.hidden_reads import HiddenReads
 from plait.doctor.probes import ProbedPath
 from plait.doctor.switch_database import DatabaseReader
 from plait.intent.lookup import listing
@@ -205,7 +205,7 @@ async def gather_local(config: Config, living: Iterable[LiveHost], reader: Datab
 def opened_store(config: Config) -> AbstractAsyncContextManager[Store]:
     """Lend the store. Raises StoreError, also for a file that does not exist: opening would create it."""
     refuse_missing(config.store)
-    return closed_after(UnlessFrozen(with_hidden_reads(config.store, open_store(config.store))))
+    return closed_after(UnlessFrozen(HiddenReads(config.store, open_store(config.store))))
 
 
 async def _answer(question: Awaitable[T]) -> T | Exception:

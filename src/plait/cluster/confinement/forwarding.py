@@ -6,22 +6,12 @@ So a host needs no option and no restart when it is confined or released, and ot
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from plait.cluster.confinement.hidden_reads import with_hidden_reads
+from plait.cluster.confinement.hidden_reads import HiddenReads
 from plait.cluster.etcd.key_ranges import OF_HOSTS, OF_MANAGERS, is_own
 from plait.cluster.files import Files, of_store
 from plait.intent.errors import NotGranted
 from plait.store import keys
-from plait.store.api import (
-    Committed,
-    Compare,
-    Conflict,
-    Put,
-    Snapshot,
-    Store,
-    StoreDenied,
-    StoreUnavailable,
-    Write,
-)
+from plait.store.api import Committed, Compare, Conflict, Put, Store, StoreDenied, StoreUnavailable, Write
 
 Forward = Callable[[Sequence[Compare], dict[str, bytes | None]], Awaitable[Committed | Conflict | None]]
 """As `Committer.commit`."""
@@ -32,7 +22,7 @@ def for_member(url: str, store: Store) -> Store:
     """Return the store of that URL as this host can read and write it."""
     if (files := of_store(url)) is None:
         return store
-    return ForwardingStore(with_hidden_reads(url, store), files.read().host, Managers(files).commit)
+    return ForwardingStore(HiddenReads(url, store), files.read().host, _Managers(files).commit)
 
 
 class ForwardingStore:
@@ -68,29 +58,12 @@ class ForwardingStore:
         return bool(shared) and not is_hopeless and not has_lease
 
 
-class Managers:
+class _Managers:
     """Sends each commit to one manager only, because an unanswered one may have been applied."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
         self._address: str | None = None
-
-    async def read(self, prefixes: Sequence[str], wanted: Sequence[str]) -> list[Snapshot] | None:
-        """As `disclosure.disclosed`; None unless this host is a confined member."""
-        from plait.cluster.admission import join_protocol, joining
-
-        question = join_protocol.AskToRead(tuple(prefixes), tuple(wanted))
-        try:
-            answer = await joining.ask_any(self._files, question, join_protocol.Records)
-        except (join_protocol.NoAnswer, OSError) as error:
-            raise StoreUnavailable(
-                f"a confined host reads these keys through a manager, but {error}"
-            ) from None
-        except join_protocol.NotAdmitted:
-            return None
-        if answer.refusal is not None:
-            raise NotGranted(*answer.refusal)
-        return answer.snapshots
 
     async def commit(
         self, compares: Sequence[Compare], changes: dict[str, bytes | None]

@@ -9,35 +9,22 @@ Rule 2: a watch that etcd refuses ends with `Compacted` after a pause, so that i
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
 from plait.cluster.etcd.key_ranges import HIDDEN, PARTLY_HIDDEN, spans_hidden
-from plait.store.api import Batch, Compacted, Revision, Snapshot, Store, StoreDenied
+from plait.intent.errors import NotGranted
+from plait.store.api import Batch, Compacted, Revision, Snapshot, Store, StoreDenied, StoreUnavailable
 
-Disclose = Callable[[Sequence[str], Sequence[str]], Awaitable[list[Snapshot] | None]]
-"""As `disclosure.disclosed`, from prefixes and keys."""
 COMMAND_PAUSE_S, AGENT_PAUSE_S = 1.0, 10.0
 """Only commands watch the whole store, while they wait. An agent watches its guests' metadata."""
 
 
-def with_hidden_reads(url: str, store: Store) -> Store:
-    """Return the store of that URL as this host can read it."""
-
-    async def disclose(prefixes: Sequence[str], keys: Sequence[str]) -> list[Snapshot] | None:
-        from plait.cluster.confinement.forwarding import Managers
-        from plait.cluster.files import of_store
-
-        return None if (files := of_store(url)) is None else await Managers(files).read(prefixes, keys)
-
-    return HiddenReads(store, disclose)
-
-
 class HiddenReads:
-    """The store contract."""
+    """The store contract, for the `store` at `url`. A read also raises NotGranted."""
 
-    def __init__(self, store: Store, disclose: Disclose) -> None:
-        self._store, self._disclose = store, disclose
+    def __init__(self, url: str, store: Store) -> None:
+        self._url, self._store = url, store
         self.commit, self.first, self.close, self.problems = (
             store.commit,
             store.first,
@@ -81,6 +68,25 @@ class HiddenReads:
         is_hidden = any(map(spans_hidden, prefixes)) or any(
             key.startswith(HIDDEN) for key in (*prefixes, *keys)
         )
-        if not is_hidden or (snapshots := await self._disclose(prefixes, keys)) is None:
+        if not is_hidden or (snapshots := await _ask_manager(self._url, prefixes, keys)) is None:
             raise denial
         return snapshots
+
+
+async def _ask_manager(url: str, prefixes: Sequence[str], keys: Sequence[str]) -> list[Snapshot] | None:
+    """As `disclosure.disclosed`; None unless this host is a confined member of that store's cluster."""
+    from plait.cluster.admission import join_protocol, joining
+    from plait.cluster.files import of_store
+
+    if (files := of_store(url)) is None:
+        return None
+    question = join_protocol.AskToRead(tuple(prefixes), tuple(keys))
+    try:
+        answer = await joining.ask_any(files, question, join_protocol.Records)
+    except (join_protocol.NoAnswer, OSError) as error:
+        raise StoreUnavailable(f"a confined host reads these keys through a manager, but {error}") from None
+    except join_protocol.NotAdmitted:
+        return None
+    if answer.refusal is not None:
+        raise NotGranted(*answer.refusal)
+    return answer.snapshots

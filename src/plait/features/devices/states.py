@@ -28,7 +28,7 @@ HOST_DELETED = FaultKind("device-host-deleted", "its host {host!r} was deleted",
 OPEN = FaultKind(
     "device-open",
     "it is in no security group, so every endpoint of its networks can connect to it",
-    "run 'plait device set {device} --no-groups{project}', or give it a group with '--ingress allow'",
+    "run 'plait device set {device} --no-groups', or give it a group with '--ingress allow'",
     is_warning=True,
 )
 
@@ -117,8 +117,5 @@ def _open(state: DeviceState) -> Fault | None:
     """Return the fault of a device that an earlier version has added, or that has left its last group."""
     if state.port is None or state.condition == "expired" or named_groups(state.port):
         return None
-    device = state.device
-    return OPEN(
-        device=device.name,
-        project="" if device.project == DEFAULT_PROJECT else f" --project {device.project}",
-    )
+    name, project = state.device.name, state.device.project
+    return OPEN(device=name if project == DEFAULT_PROJECT else f"{name} --project {project}")

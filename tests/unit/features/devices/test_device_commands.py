@@ -320,7 +320,7 @@ def test_the_ports_of_a_device_in_several_networks_change_together(plait, ana):
         [name, "h2", ["plait-devices"]] for name in ("bob", "bob-blog", "bob-shop")
     ]
     assert plait("group", "member", "add", "admins", "bob").code == 0
-    assert ports("groups") == [[["admins", "plait-devices"]]] * 3
+    assert [sorted(groups) for (groups,) in ports("groups")] == [["admins", "plait-devices"]] * 3
     plait.ok("port", "delete", "bob-shop")
     assert plait.ok("device", "show", "bob", "-o", "json").json["other_networks"] == ["blog"]
     plait.ok("device", "delete", "bob")
