@@ -23,6 +23,7 @@ Ports and switching
 Tunnels and physical networks
     transport            tunnels, BFD and tunnel probes
     screen               source validation of tunnelled packets from confined hosts
+    tunnel_senders       source validation of unencrypted tunnels
     physical             physical networks, and the neighbours on them
     bare_metal           machines that are attached directly to a physical network
 
