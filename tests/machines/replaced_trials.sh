@@ -75,9 +75,9 @@ the_upgrade_guards_the_data() {
 }
 
 a_placement_alone_moves_nothing() {
-    move_is_refused h4 'cd shop; plait docker move --all' 'would get an empty copy'
+    move_is_refused h4 'cd shop; plait docker move --all' 'would get a separate copy'
     on h1 <<<'plait application place shop db h2 h4'
-    move_is_refused h4 'cd shop; sh deploy.sh' 'would get an empty copy'
+    move_is_refused h4 'cd shop; sh deploy.sh' 'would get a separate copy'
     on h1 <<<'plait application place shop db h4'
     move_is_refused h4 'cd shop; sh deploy.sh' 'still runs on h2'
     status_has h1 "belongs to h4, but its data is on h2.*'plait application place shop db h2'"
@@ -163,7 +163,7 @@ a_cut_off_database_returns() {
     block_tcp h4 -I
     within 180 "h4 is dead" status_has h2 '^h4 +dead'
     move_is_refused h2 'cd shop; plait docker move --add db' 'which is down'
-    move_is_refused h2 'cd shop; plait application place shop db h2; plait docker move' 'older or separate copy'
+    move_is_refused h2 'cd shop; plait application place shop db h2; plait docker move' 'be compared with it'
     on h2 <<<'docker volume rm shop_orders; data=/var/lib/postgresql/data
         docker run --rm -i -v shop_orders:$data postgres:15 tar -C $data -x <orders.tar
         cd shop; plait docker move --accept-data db'

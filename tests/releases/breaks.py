@@ -16,6 +16,17 @@ that does not open. Empty the list when you record the next release.
 
 BREAKS: dict[str, tuple[str, ...]] = {
     # One entry for each break, in any order.
+    "Copy data by `tar` or `rsync -a`, and add `--copied` to a script that restores a dead host's": (),
+    "Add `plait.no-data` or `:ro` to the writable logs and configuration of services that move or": (
+        "surface: python plait.intent.DataContents.is_data",
+        "surface: python plait.intent.DataContents.is_text",
+        "surface: python plait.intent.DataVolume.checkout",
+    ),
+    "Declare or accept the separate copies that `plait status` reports": (),
+    "Add `--accept-data SERVICE:PATH` to a deployment that gives a path another volume or folder": (),
+    "Name the services in a first move that joins a project which runs on this host already": (),
+    "Swap a host's services by `--remove` and then `--add`": (),
+    "Run `docker compose up -d` after `plait docker move --undo`": (),
     "Give a new Compose service its security groups first": (),
     "Move `plait.groups` from a service's `driver_opts` to its labels": (),
     "Add `--uses N` or `--lasts 1d` to a script that uses one token": (),

@@ -29,7 +29,7 @@ from plait.model.applications import (
     running_ports,
 )
 from plait.model.compose_projects import UNWATCHED, ProjectName
-from plait.model.entities import Port, Problem, RunState, ServiceReport
+from plait.model.entities import SAFE_DEFAULTS, Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.messages import Message
 from plait.model.policy import Group
@@ -73,6 +73,7 @@ async def application_problems(
         if at
     ]
     problems += idle.notices()
+    is_upgrading = any(state.live and SAFE_DEFAULTS not in state.live.abilities for state in hosts)
     for project in {application.project for application in applications}:
         ports = await container_ports(store, project)
         ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]
@@ -80,6 +81,7 @@ async def application_problems(
         groups = list(readable(Group, records))
         for application in (each for each in applications if each.project == project):
             deployment = _Deployment(application, reports, ports, held)
+            problems += (replace(one, is_notice=is_upgrading) for one in deployment.of_separate_copies())
             problems += deployment.problems(idle.just_stopped(ProjectName(project, application.name)))
             for name in open_services(application, ports, groups):
                 problems.append(
@@ -129,7 +131,6 @@ class _Deployment:
         return fault.of(Application.kind, self._application.name, self._application.project, seen_by=seen_by)
 
     def problems(self, just_stopped: Iterable[str]) -> Iterator[Problem]:
-        yield from self._of_separate_copies()
         absent = []
         for service in self._services:
             if problem := self._of_placement(service):
@@ -155,7 +156,7 @@ class _Deployment:
             )
             yield self._of_stopped(fault, [service], service.hosts)
 
-    def _of_separate_copies(self) -> Iterator[Problem]:
+    def of_separate_copies(self) -> Iterator[Problem]:
         for services, hosts, volumes in separate_copies(self._application, self._runs_on):
             yield self.problem(
                 fault_kinds.SEPARATE_DATA(

@@ -73,9 +73,8 @@ class Machine(NamedTuple):
 class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The files of a mount at `read_at`. Times are seconds since 1970, by the clock of their host.
 
-    `changed_at`: that of the newest file. `is_partial`: there may be more. `is_text`: the mount is a single
-    text file. `is_remote`: it is another machine's storage, and was not read. `digest`: equal for a copy of
-    the same files; "" if some were not read.
+    `changed_at`: that of the newest file. `is_partial`: there may be more. `is_remote`: it is another
+    machine's storage, and was not read. `digest`: equal for a copy of the same files; "" if some are unread.
     """
 
     read_at: float = 0
@@ -83,17 +82,12 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     size_bytes: int = 0
     changed_at: int = 0
     is_partial: bool = False
-    is_text: bool = False
     is_remote: bool = False
     digest: str = ""
 
     @property
     def is_empty(self) -> bool:
         return not (self.files or self.is_remote)
-
-    @property
-    def is_data(self) -> bool:
-        return not (self.is_empty or self.is_text)
 
     def __str__(self) -> str:
         if not self.files:
@@ -117,6 +111,18 @@ class DataMount(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaul
         return repr(f"{self.source}:{self.path}" if self.source else self.path)
 
 
+class WatchedFiles(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """A bind mount as its host has last seen it (`watched_files.py`). `source`: as in `DataMount`.
+
+    `digest`: as in `DataContents`; "" if it is not compared. `is_written`: a service may have changed it.
+    """
+
+    source: str
+    inode: int = 0
+    digest: str = ""
+    is_written: bool = False
+
+
 class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """The data of a service on one machine, at these `paths` of its containers (`service_data.py`).
 
@@ -125,7 +131,8 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     `term`: the number of the cluster's recoveries at that time.
     `first_hosts`: the other hosts of the service when its data was first recorded, while they stay placed.
     `mounts`: the volumes and folders at the `paths`. `former_names`: the service's names before a rename.
-    Version 0.3 drops these two when it writes the application, and the copy's host records `mounts` again.
+    `watched`: those of the mounts that are files or folders of the host.
+    Version 0.3 drops these when it writes the application, and the copy's host records `mounts` again.
     """
 
     service: str
@@ -138,6 +145,7 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     is_outdated: bool = False
     mounts: tuple[DataMount, ...] = ()
     former_names: tuple[str, ...] = ()
+    watched: tuple[WatchedFiles, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.host, "host")
@@ -191,9 +199,8 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
     Moves write all fields but the `holders` (`volume_files.py`).
     `services`: those that mount it in the Compose files; None until a move has seen these.
     `of_images`: all whose image had a `VOLUME` there. `plain`: those whose image is known to have none.
-    `is_no_data`: a label declares that. `needs_no_copy`: it is a single text file, or remote storage.
+    `is_no_data`: a label declares that. `needs_no_copy`: it is remote storage.
     `accepted`: each SERVICE@HOST that has a separate copy on purpose.
-    `checkout`: the `DataContents.digest` of a folder that has only the project's files; "" if it has others.
     """
 
     name: str
@@ -204,7 +211,6 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
     is_no_data: bool = False
     needs_no_copy: bool = False
     accepted: tuple[str, ...] = ()
-    checkout: str | None = None
 
     @property
     def is_anonymous(self) -> bool:

@@ -849,7 +849,7 @@ DATA_LEFT_BEHIND = FaultKind(
     is_planned=True,
     subject="{service}",
 )
-SEPARATE_DATA = _notice(
+SEPARATE_DATA = FaultKind(
     "application-separate-data",
     "{hosts} each have their own {volumes}, so the containers of {services} may see different data",
     "if they need the same, keep them on one host; else declare the path by the label plait.no-data, or "

@@ -2,14 +2,13 @@
 
 `volumes.py` derives each volume's holders from these copies, and decides whether a service may start.
 
-Data is the files in a writable volume or bind mount (`is_data`), unless the mount is known to be empty or
-a single text file (`DataContents.is_data`).
+Data is the files in a writable volume or bind mount (`is_data`).
 
 Rule 1: the first machine that runs a service with data has that data. A new placement does not move it.
 Rule 2: another machine gets it only by a handover, which makes the former copy outdated.
 Rule 3: a service that is placed on one host has one holder. No other copy starts or answers.
 Rule 4: beside a placed host that has the data, each further host of the placement may have its own copy.
-The hosts of the first deployment begin theirs freely. A later or outdated copy starts only by a move.
+It starts only by a move, unless it was placed before any host had data: its move then had nothing to record.
 Rule 5: a machine remembers its handover, and writes it again into a store from an older backup. It
 forgets the handover if the operator gives up the recovery that came before it.
 Rule 6: a new service on the volumes of one that has left the files gets that one's copies. While both names

@@ -1,10 +1,9 @@
 """The facts about an application's volumes that only a move has: its files, and its host's disk. Pure.
 
 Rule 1: one service's label declares a volume for all, except for one whose image may have a `VOLUME` there.
-Rule 2: the user accepts separate copies by `--accept-data`, or by placing their services before any has run.
-The word covers the services and hosts of that moment, while they stay placed.
-Rule 3: a folder has the checkout's files while they are as a move has first found them, unwritten.
-Rule 4: a service that takes the volumes of one that has left the files gets its copies, so that a handover
+Rule 2: the user accepts separate copies by `--accept-data`. The word covers the services and hosts of that
+moment, while they stay placed.
+Rule 3: a service that takes the volumes of one that has left the files gets its copies, so that a handover
 also cuts off the former name.
 """
 
@@ -42,23 +41,20 @@ class MountInFiles(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeFacts:
-    """`services`: all of the files. `have_run`: those of them that have run on some host.
+    """`services`: all of the files.
 
     `settled`: those that run already where they belong. `running`: all that run on other hosts.
-    `accepted`, `contents` and `unwritten` have the names of volumes, the last two of this `machine`.
+    `accepted` and `contents` have the names of volumes, the latter of this `machine`.
     """
 
     machine: Machine
     services: Collection[str]
     mounts: Sequence[MountInFiles] = ()
-    have_run: Collection[str] = ()
     settled: Collection[str] = ()
     running: Collection[str] = ()
     accepted: Collection[str] = ()
     contents: Mapping[str, DataContents | None] = field(default_factory=dict)
     """The contents of the measured volumes; None if one is missing."""
-    unwritten: Mapping[str, bool] = field(default_factory=dict)
-    """For a measured folder of the project: whether all its files are older than its containers."""
 
     def apply(self, placed: Application) -> Application:
         """Return an application, which has its new placement already, with these facts."""
@@ -93,8 +89,7 @@ class VolumeFacts:
         unseen = {name for holder in volume.holders for name in holder.services} - plain
         declaring = {mount.service for mount in mounts if mount.is_declared}
         users = {f"{name}@{host}" for name in services for host in ServiceData(placed, name).service.hosts}
-        is_new = not volume.holders and services.isdisjoint(self.have_run)
-        accepted = users if is_new or volume.name in self.accepted else users.intersection(volume.accepted)
+        accepted = users if volume.name in self.accepted else users.intersection(volume.accepted)
         is_spread = len({user.partition("@")[2] for user in accepted}) > 1
         contents = self.contents.get(volume.name)
         return replace(
@@ -105,33 +100,23 @@ class VolumeFacts:
             of_images=tuple(sorted(of_images)),
             plain=tuple(sorted(plain)),
             accepted=tuple(sorted(accepted)) if is_spread else (),
-            needs_no_copy=(contents.is_text or contents.is_remote) if contents else volume.needs_no_copy,
-            checkout=self._checkout(volume),
+            needs_no_copy=contents.is_remote if contents else volume.needs_no_copy,
         )
 
     def _measured(self, volume: DataVolume, holder: VolumeHolder) -> VolumeHolder | None:
         """A copy that no container uses ends with its files."""
         if holder.services or not holder.is_on(self.machine) or volume.name not in self.contents:
             return holder
-        if (contents := self.contents[volume.name]) is None or not contents.is_data:
+        if (contents := self.contents[volume.name]) is None or contents.is_empty:
             return None
         is_known = holder.contents and holder.contents == replace(contents, read_at=holder.contents.read_at)
         return holder if is_known else replace(holder, contents=contents)
-
-    def _checkout(self, volume: DataVolume) -> str | None:
-        """Apply rule 3."""
-        if volume.name not in self.unwritten:
-            return volume.checkout
-        contents = self.contents[volume.name]
-        digest = contents.digest if contents and contents.is_data else ""
-        is_unchanged = self.unwritten[volume.name] if volume.checkout is None else digest == volume.checkout
-        return digest if is_unchanged else ""
 
     def _mounts_of(self, *services: str) -> list[DataMount]:
         return [mount.mount for mount in self.mounts if mount.service in services]
 
     def _with_successors(self, placed: Application) -> Application:
-        """Apply rule 4."""
+        """Apply rule 3."""
         gone = sorted({copy.service for copy in placed.data_copies}.difference(self.services))
         for name in sorted(self.services):
             data = ServiceData(placed, name)

@@ -4,9 +4,8 @@ Rule 1: a volume has one record, whichever services mount it. It outlasts them w
 Rule 2: the holders follow from the services' copies (`service_data.py`), which agents of all versions write.
 So `with_holders` is also the migration, and a reader needs no stored record to be current.
 Rule 3: `arrival` decides for every start: by a move, by a move back, and by plain Docker.
-Rule 4: a service needs the copy that it has used last, or else one that another service has lost. It does
-not need the copy of a service with which it shares the volume, unless its image has a `VOLUME`
-there.
+Rule 4: a service needs the copy that it has used last, or else one that another service has lost, or else
+that of a service with which it shares the volume.
 Rule 5: a volume that its label declares as no data has no holders.
 
 `docs/design/applications.md` has the reasons.
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 
 from plait.model.applications import Application, DataCopy, DataMount, DataVolume, Machine, VolumeHolder
 from plait.model.service_data import ServiceData
+from plait.model.watched_files import digests_on, is_written, unchanged_digests
 
 NO_DATA = "plait.no-data"
 """The label of a service with the paths that are no data, or of which each host has its own."""
@@ -185,11 +185,15 @@ class Arrival:
     def needs_move(self) -> bool:
         """Whether it may start only after a move has checked the volumes.
 
-        A further host of the first deployment begins its copy freely.
+        A host that was placed before any had data needs none. Neither does one that shares unchanged files.
         """
         if self.data.needs_move(self.machine):
             return True
-        return bool(self.needs) and not (self.is_further and self.data.is_further_host(self.machine.host))
+        application = self.data.application
+        needs = [
+            n for n in self.needs if not (n.is_further and unchanged_digests(application, n.mount.source))
+        ]
+        return bool(needs) and not (self.is_further and self.data.is_further_host(self.machine.host))
 
 
 def arrival(application: Application, service: str, machine: Machine, mounts: Iterable[DataMount]) -> Arrival:
@@ -226,14 +230,28 @@ def _need(data: ServiceData, machine: Machine, mount: DataMount, volume: DataVol
         is_further = machine.host not in hosts and not hosts.isdisjoint(data.service.hosts)
         if is_here(holders) or (is_further and is_here(left)):
             return None
-        if not used:  # Only the service's own record is in `mount`.
-            mount = replace(mount, contents=holders[0].contents if len(holders) == 1 else None)
-        return Need(mount, volume, holders, is_further)
-    holders = [h for h in volume.current if not {*h.services}.isdisjoint(volume.of_images)] or volume.current
-    is_database = data.name in volume.of_images and f"{data.name}@{machine.host}" not in volume.accepted
-    if is_database and holders and not is_here(holders):
-        return Need(mount, volume, holders, is_further=True)
-    return None
+    else:
+        holders = volume.current
+        if not holders or is_here(holders) or f"{data.name}@{machine.host}" in volume.accepted:
+            return None
+        others = (holder for holder in holders if holder.host != machine.host)
+        is_further = any(data.application.services_of(h.host).intersection(h.services) for h in others)
+    if not used:  # Only the service's own record is in `mount`.
+        mount = replace(mount, contents=holders[0].contents if len(holders) == 1 else None)
+    if not is_further and _has_arrived(data.application, machine, mount):
+        return None
+    return Need(mount, volume, holders, is_further)
+
+
+def _has_arrived(application: Application, machine: Machine, mount: DataMount) -> bool:
+    """Whether a machine has taken these files over with another service, which may have written since."""
+    copies, digest = application.data_copies, mount.contents and mount.contents.digest
+    here = {copy.service for copy in copies if copy.machine == machine and not copy.is_outdated}
+    taken = (m for copy in copies if copy.is_outdated and copy.service in here for m in copy.mounts)
+    return any(
+        m.source and m.source == mount.source and m.contents and m.contents.digest == digest != ""
+        for m in taken
+    )
 
 
 def _is_unseen_successor(data: ServiceData, named: Iterable[DataMount], volume: DataVolume) -> bool:
@@ -315,11 +333,9 @@ def separate_copies(application: Application, runs_on: Mapping[str, Collection[s
         users = {(name, h.host) for h in volume.holders for name in h.services if not h.is_outdated}
         users = {(name, host) for name, host in users if host in runs_on.get(name, ())}
         services, hosts = {name for name, _ in users}, {host for _, host in users}
-        accepted = {*volume.accepted}
-        for copy in application.data_copies:
-            if copy.service in services and copy.first_hosts:
-                accepted.update(f"{copy.service}@{host}" for host in (copy.host, *copy.first_hosts))
-        is_accepted = accepted.issuperset(map("@".join, users))
-        if len(hosts) > 1 and not (is_accepted or volume.needs_no_copy):
+        digests = digests_on(application, hosts, volume.name)
+        is_unwritten = not is_written(application, volume.name)
+        is_alike = volume.needs_no_copy if "" in digests else is_unwritten or len(digests) == 1
+        if len(hosts) > 1 and not (is_alike or {*volume.accepted}.issuperset(map("@".join, users))):
             volumes[tuple(sorted(services)), tuple(sorted(hosts))].append(volume.name)
     return [SeparateCopies(*users, names) for users, names in sorted(volumes.items())]

@@ -101,7 +101,7 @@ def test_with_its_logs_declared_only_the_move_of_the_database_is_refused_once(se
     sql(h1, "INSERT INTO tickets DEFAULT VALUES")
     before, job = (h1.running(), h2.running()), h1.engine.docker("inspect", "-f{{.State}}", "notes-migrate-1")
     refusal = h2.move("--add", "db", code=1)
-    assert ("would get a second copy" in refusal, h1.running(), h2.running()) == (True, *before)
+    assert ("would get a separate copy" in refusal, h1.running(), h2.running()) == (True, *before)
     for folder in folders:
         folder.write({".env": "VERSION=3"})
     printed = paste(h1, refusal)
@@ -121,7 +121,7 @@ def test_with_its_logs_declared_only_the_move_of_the_database_is_refused_once(se
     servers.wait_until_well()
 
 
-def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the_application(
+def test_a_replica_that_writes_is_a_problem_until_it_is_accepted_and_one_command_ends_the_application(
     servers, folders
 ):
     h1, h2 = folders
@@ -130,7 +130,10 @@ def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the
         (folder.path / "files").mkdir()
         folder.write({"compose.yaml": f"{{services: {{{web}}}, volumes: {{kept: }}}}", "files/a": "a"})
         folder.move("web")
-    status = wait_until(lambda: "each have their own './files'" in (text := notices(h1)) and text, "a notice")
+    servers.wait_until_well()
+    h2.compose("exec", "-T", "web", "sh", "-c", "echo b >/files/a")
+    (status,) = wait_until(servers.problems, "the copies are reported", timeout_s=60, every_s=1)
+    assert "each have their own './files'" in status
     before, (arguments, host) = (
         h1.running(),
         re.search(r"'plait docker move ([^']*)' on (h\d)", status).groups(),
@@ -154,6 +157,46 @@ def test_a_second_copy_is_a_notice_until_it_is_accepted_and_one_command_ends_the
     servers.wait_until_well()
     h1.move()
     assert set(h1.running()) == {"web"}
+
+
+def test_no_move_starts_a_service_on_another_home_a_cut_copy_or_a_checkouts_file(folders):
+    h1, h2 = folders
+    db = f"db: {{{SERVER}, volumes: ['~/rows:/data', './db.json:/db.json']}}"
+    homes = [{"HOME": str(folder.path / "admin")} for folder in folders]
+    for folder in folders:
+        folder.write({"compose.yaml": f"services: {{{db}}}", "db.json": "{}"})
+    h1.move(**homes[0])
+    h1.compose("exec", "-T", "db", "sh", "-c", "seq 1000 >/data/rows; echo '{1}' >/db.json", **homes[0])
+    before = h1.running()
+    refusal = h1.move(code=1, HOME=str(h1.path / "root"))
+    assert ("admin/rows, but the files now give it" in refusal, h1.running()) == (True, before)
+    printed = h1.move("--remove", "db", **homes[0])
+    (h2.path / "admin/rows").mkdir(parents=True)
+    (h2.path / "admin/rows/rows").write_text("1\n")
+    refusal = h2.move("--add", "db", code=1, **homes[1])
+    assert (refusal.count("has other files or dates"), "'./db.json:/db.json'" in printed) == (2, True)
+    h1.run("cp", "-a", "admin", "db.json", str(h2.path))
+    assert "take over the data of db" in h2.move("--add", "db", **homes[1])
+
+
+def test_a_namesake_stays_apart_with_its_volume_by_the_printed_option(servers, folders):
+    h1, h2 = folders
+    files = (
+        f"{{services: {{app: {{{SERVER}}}, db: {{{SERVER}, volumes: ['rows:/data']}}}}, volumes: {{rows: }}}}"
+    )
+    for folder in folders:
+        folder.write({"compose.yaml": files})
+        folder.compose("up", "-d")
+        folder.compose("exec", "-T", "db", "sh", "-c", f"echo {folder.engine.host.name} >/data/note")
+    h1.move()
+    before, (option,) = h2.running(), re.findall("'(driver_opts: .*?)'", h2.move(code=1))
+    h2.write({"compose.override.yaml": f"networks: {{default: {{{option}}}}}"})
+    for _ in range(2):
+        h2.move()
+    assert ({h1.note() for _ in range(5)}, {h2.note() for _ in range(5)}) == ({"h1"}, {"h2"})
+    assert (h2.running(), h2.drivers()) == (before, {"plait"})
+    servers.wait_until_well()
+    h2.move("--undo")
 
 
 def test_a_volume_of_a_file_that_an_env_file_names_is_mounted_and_stays_guarded_after_an_end(

@@ -233,7 +233,7 @@ def test_the_second_host_starts_no_second_database(notes, folders):
     assert "service 'db' runs on h1" in h2.move(code=1)
     h2.write(notes.files())
     assert "service 'db' runs on h1" in h2.move(code=1)
-    assert "would get an empty copy" in h2.move("--all", code=1)
+    assert "would get a separate copy" in h2.move("--all", code=1)
     assert "begin a separate copy of db" in h2.move("--all", "--accept-data=db", "--dry-run")
     h2.move("app")
     h2.compose("down")

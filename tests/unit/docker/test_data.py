@@ -1,5 +1,7 @@
 """Only the machine with a service's data starts it, and only one copy answers."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 from tests.histories.servers import LABELS, VOLUME, on_servers, settle
@@ -8,12 +10,14 @@ from plait.apps.balance import is_healthy
 from plait.diagnose.status import overview
 from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
-from plait.model.applications import DataMount
-from plait.model.entities import LiveHost
+from plait.model.applications import DataContents, DataMount
+from plait.model.codec import encode
+from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change
 from plait.model.volume_files import MountInFiles, VolumeFacts
 from plait.model.volumes import separate_copies
+from plait.model.watched_files import Disk, unchanged_digests
 from plait.store import keys
 from plait.store.api import Put
 
@@ -244,7 +248,7 @@ async def test_a_service_that_no_move_has_seen_does_not_start_on_another_hosts_v
     await cluster.place("h1")
     await h1.deploy(mounts=(orders,))
     assert "has the volumes of db, whose data is on h1" in await h2.deploy(labels=renamed, mounts=(orders,))
-    assert await h2.deploy(labels=renamed, mounts=(orders | {"Destination": "/backup"},)) == ""
+    assert "separate copy" in await h2.deploy(labels=renamed, mounts=(orders | {"Destination": "/backup"},))
     assert await h1.deploy(labels=renamed, mounts=(orders,)) == ""
 
 
@@ -298,16 +302,65 @@ async def test_a_declared_volume_is_neither_recorded_nor_guarded(cluster, h1, h2
 
 @pytest.mark.parametrize("is_placed_first", [True, False])
 @on_servers
-async def test_copies_that_ran_before_their_placement_are_a_notice(cluster, h1, h2, is_placed_first):
+async def test_separate_copies_are_a_problem_once_all_hosts_are_upgraded(cluster, h1, h2, is_placed_first):
     if is_placed_first:
         await cluster.place("h1", "h2")
     for server in (h1, h2):
-        await server.deploy(mounts=(VOLUME | {"Name": "shop_orders"},))
+        assert await server.deploy(mounts=(VOLUME | {"Name": "shop_orders"},)) == ""
     await cluster.place("h1", "h2")
     stored = await cluster.intent.applications.get("shop")
     found = separate_copies(replace(stored, volumes=()), {"db": ["h1", "h2"]})
-    assert [copies.volumes for copies in found] == ([] if is_placed_first else [["shop_orders"]])
+    assert [copies.volumes for copies in found] == [["shop_orders"]]
     assert separate_copies(stored, {"db": ["h1"]}) == []
+    for upgraded in ([], ["h1"], ["h1", "h2"]):
+        for name in ("h1", "h2"):
+            live = LiveHost(
+                name=name, vtep=f"192.0.2.{name[1]}", abilities=(SAFE_DEFAULTS,) * (name in upgraded)
+            )
+            await cluster.intent.store.commit([], [Put(keys.host(name), encode(live))])
+        assert ("application-separate-data" in await remedies(cluster)) == (len(upgraded) == 2)
+    assert (h1.runs, h2.runs) == (True, True)
+
+
+@on_servers
+async def test_the_agent_records_whether_a_service_has_changed_a_bind_mount(cluster, h1, h2, monkeypatch):
+    async def in_this_thread(work, *arguments):  # Virtual time does not wait for another.
+        return work(*arguments)
+
+    async def unchanged() -> set[str]:
+        await asyncio.sleep(30)
+        return unchanged_digests((await cluster.data()).application, "/etc/db.json")
+
+    monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
+    files, inodes = {"/etc/db.json": DataContents(files=1, digest="first")}, {"/etc/db.json": 1}
+    watch = h1.agent.plugin._containers.guard.data.watch
+    watch.disk = Disk(files.get, lambda *_: True, inodes.get)
+    running = asyncio.create_task(watch.run())
+    await cluster.place("h1")
+    await h1.deploy(mounts=(VOLUME | {"Type": "bind", "Source": "/etc/db.json"},))
+    assert await unchanged() == {"first"}
+    files["/etc/db.json"], inodes["/etc/db.json"] = DataContents(files=1, digest="replaced"), 2
+    assert await unchanged() == {"replaced"}
+    files["/etc/db.json"] = DataContents(files=1, digest="written")
+    assert await unchanged() == set()
+    watch.disk = None  # A written mount of a single host is not read again.
+    await h1.deploy(mounts=(VOLUME | {"Type": "bind", "Source": "/etc/db.json"},))
+    assert (await unchanged(), running.done()) == (set(), False)
+    running.cancel()
+
+
+@on_servers
+async def test_a_one_off_container_ends_the_contents_that_a_move_has_recorded(cluster, h1, h2):
+    orders, empty = VOLUME | {"Name": "shop_orders"}, DataContents(read_at=1)
+    await cluster.place("h1")
+    await h1.deploy(mounts=(orders,))
+    await h1.remove()
+    left = [DataMount(path="/data", source="shop_orders", contents=empty)]
+    await cluster.intent.applications.change_data("shop", "db", lambda data: data.left_on(h1.machine, left))
+    await settle()
+    assert (await cluster.data()).mounts == left
+    await h1.deploy(mounts=(orders,), labels=LABELS | {"com.docker.compose.oneoff": "True"})
+    assert (await cluster.data()).mounts == [replace(left[0], contents=None)]
 
 
 @on_servers

@@ -127,15 +127,15 @@ def setup(session: Session, file: Path, undo: bool, if_harmless: bool) -> None:
     "accepted_data",
     metavar="SERVICE[:PATH]",
     multiple=True,
-    help="Use this host's volumes for a service whose data is or was on another machine, even if they are "
-    "empty or older, or a second copy. With PATH, only the one at that path of its container (repeatable).",
+    help="Start a service with this host's volumes as they are, even if they are empty, differ from its "
+    "data, or are a separate copy. With PATH, only the one at that path of its container (repeatable).",
 )
 @click.option(
     "--copied",
     "has_copied",
     is_flag=True,
-    help="The files here are the current copy of data whose former host has not measured it, for example "
-    "because it has died. An empty volume is still refused.",
+    help="The files here are a complete and current copy of data that can't be compared, for example because "
+    "its host has died. An empty volume is still refused.",
 )
 @click.option(
     "--remove-orphans",
@@ -175,12 +175,12 @@ def move(
     containers that stay as they are. Later runs deploy, as 'docker compose up -d' does. It writes
     compose.plait.yaml, with which Compose leaves the services of other hosts out.
 
-    A service starts only on a host that has its data. The label plait.no-data lists its paths that need no
-    copy, such as a folder of logs.
+    Every writable mount is data, and a service starts only on its data or on an equal copy. The label
+    plait.no-data lists its paths that need no copy, such as a folder of logs.
     """
     from plait.docker.compose.client import find_compose
+    from plait.docker.compose.findings import DataRefusal
     from plait.docker.compose.folder import find_folder
-    from plait.docker.compose.handover import DataRefusal
     from plait.docker.compose.moving import Mover
     from plait.docker.compose.reading import read_project
     from plait.docker.compose.request import Choice, Request
@@ -226,7 +226,7 @@ def move(
     try:
         outcome = mover.move_back(request) if undo else mover.move(request, renumber=renumber)
     except DataRefusal as refusal:
-        for line in refusal.lines:
+        for line in (*refusal.lines, *refusal.other_paths):
             remark(line)
         raise
     rows = [service._asdict() for service in outcome.services]

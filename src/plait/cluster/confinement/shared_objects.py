@@ -181,10 +181,14 @@ async def check_application(commit: Commit, before: Application | None, after: A
     places = [(copy.service, copy.host) for copy in after.data_copies]
     commit.require(places == sorted(set(places)), action)
     known = {(copy.service, copy.host): (copy.mounts, copy.former_names) for copy in before.data_copies}
+    watched = {(copy.service, copy.host): copy.watched for copy in before.data_copies}
     for copy in after.data_copies:
         # Version 0.3 drops both fields. A former name would let a later handover move another service's data.
         mounts, names = known.get((copy.service, copy.host), ((), ()))
         commit.require(copy.host == commit.host or copy.mounts in (mounts, ()), action)
+        commit.require(
+            copy.host == commit.host or copy.watched in (watched.get((copy.service, copy.host)), ()), action
+        )
         own_names = {copy.service, *names, *ServiceData(before, copy.service).other_names}
         commit.require({*copy.former_names} <= own_names, action)
     renamed = _former_names(before, commit.host)
@@ -213,5 +217,5 @@ def _former_names(application: Application, host: str) -> set[str]:
 
 
 def _without_mounts(application: Application) -> Application:
-    copies = (replace(copy, mounts=(), former_names=()) for copy in application.data_copies)
+    copies = (replace(copy, mounts=(), former_names=(), watched=()) for copy in application.data_copies)
     return replace(application, data_copies=tuple(copies))

@@ -7,10 +7,13 @@ reading    asks Compose, Docker, the agent and the store
 contents   measures a volume or a folder
 facts      their answers
 request    the user's arguments
-decision   the services of this host, with all refusals and warnings; it uses the next eight
+decision   the services of this host, with all refusals and warnings; it uses those up to grants
 placing    the application that a move stores
 declarations  the label plait.no-data, and the facts about volumes in that application
-handover   the check of the data that it takes over from another machine
+handover   the data guard: the data that it takes over from another machine
+switches   the same on one host, if the files give a path another source
+sharing    the same for services that share a volume
+findings   the one refusal of these three
 departure  the data that it leaves behind
 orphans    the containers of services that the files lack
 restrictions  the check that no service loses its restrictions, as by a rename

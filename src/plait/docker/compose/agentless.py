@@ -74,6 +74,8 @@ def plan_move(
     planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
     planned += steps.retire(project.containers_of(decision.elsewhere if bridges else decision.leaving))
     planned += steps.record_data(decision.departures)
+    if decision.deploys or stale:
+        planned += steps.switch_sources(project, decision.switches)
     planned += steps.restore_policies(project, decision.touched)
     planned += steps.stop(stale)
     if bridges:

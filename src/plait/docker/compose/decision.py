@@ -9,13 +9,24 @@ from dataclasses import dataclass, replace
 
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import declarations, grants, handover, obstacles, orphans, restrictions
+from plait.docker.compose import (
+    declarations,
+    grants,
+    handover,
+    obstacles,
+    orphans,
+    restrictions,
+    sharing,
+    switches,
+)
 from plait.docker.compose.departure import Departure, announcement, departures
 from plait.docker.compose.facts import ClusterFacts, Project, is_retired, services_of
+from plait.docker.compose.findings import DataRefusal
 from plait.docker.compose.folder import FolderState, Texts
-from plait.docker.compose.handover import Handover, handovers
+from plait.docker.compose.handover import Handover
 from plait.docker.compose.placing import Placement, mode_of
 from plait.docker.compose.request import Choice, Request
+from plait.docker.compose.switches import Switch
 from plait.frontends.engines import options
 from plait.model.applications import Application, Mode
 from plait.model.checks import Invalid
@@ -24,8 +35,8 @@ from plait.model.docker import (
     COMPOSE_HASH,
     DRIVER,
     OVERRIDE_FILE,
+    plait_name,
 )
-from plait.model.messages import Message
 from plait.model.service_data import ServiceData
 
 
@@ -54,10 +65,12 @@ class Decision:
     warnings: list[str]
     handovers: list[Handover]
     departures: list[Departure]
+    switches: list[Switch]
+    """The running services that go on with a copy of their data."""
 
     @property
     def needs_image(self) -> set[str]:
-        """The check of a further copy needs its image, too."""
+        """A label declares an image's `VOLUME` only if the move has seen that image."""
         return self.started | {handover.service for handover in self.handovers if handover.is_separate}
 
     @property
@@ -94,12 +107,14 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         config, placement.networks, images=project.images, missing_groups=cluster.missing_groups
     )
     placed = placement(stored)
-    project, former = project.as_declared_in(placed), stored.services_of(host)
+    project, former = project.as_recorded_in(placed, host), stored.services_of(host)
     if cluster.confined:
         grants.check_move(cluster.confined, stored, placed)
     here = placed.services_of(host) & config.services.keys()
     if request.choice is Choice.AS_BEFORE and host not in stored.hosts:
-        _refuse_copies(project, cluster, placed, has_bridge=has_bridge)
+        _refuse_copies(project, cluster, placed, request, has_bridge=has_bridge)
+    if request.choice is Choice.EXACTLY:
+        _refuse_swap(project, cluster, placed, request)
     obstacles.check_split(config, here)
     restrictions.check_options(project, placement.networks, here)
     restrictions.check_renames(project, cluster, placed)
@@ -122,7 +137,14 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     arriving = chosen | (wanted - former) | request.accepted_services
     orphans.check(project, chosen, request)
     orphans.check_undeployed(project, chosen, here - chosen if request.is_only else (), request)
-    taken = handovers(project, cluster, placed, arriving, request)
+    taken, findings = handover.judge(project, cluster, placed, arriving, request)
+    switched = list(switches.find(project, cluster, placed, arriving, request))
+    findings += (switch.finding(project) for switch in switched if not switch.is_copied(project))
+    named = {(finding.service, finding.paths) for finding in findings}
+    shared = sharing.findings(project, cluster, placed, request, arriving=arriving, leaving=leaving)
+    findings += (f for f in shared if not any(f.service == s and f.paths[0] in paths for s, paths in named))
+    if findings:
+        raise DataRefusal(findings, project, request)
     left = list(departures(project, cluster, placed, leaving, request))
     taken_away = {
         name for name in leaving & (former | request.named | project.running) if not cluster.live_hosts(name)
@@ -134,12 +156,12 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         spared = services_of(c for c in project.own if c.has_run or not c.state.error)
         started -= set(spared).difference(unfinished or ())
     obstacles.check_images(project, placement.networks, started)
-    warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here, request)]
+    warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
     warnings += declarations.warnings(project)
     warnings += (
         f"job {name!r} is not run again, because a service that it needs leaves" for name in sorted(skipped)
     )
-    warnings += (*orphans.warnings(project, request), *handover.warnings(project, placed, arriving, request))
+    warnings += (*orphans.warnings(project, request), *switches.warnings(project, placed, arriving, request))
     if behind := " ".join(services_of(project.in_renamed_networks(chosen - started))):
         command = f"docker compose up -d --force-recreate {behind}"
         warnings.append(f"containers stay in a network that the files have renamed: run '{command}'")
@@ -161,6 +183,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         warnings=warnings,
         handovers=taken,
         departures=left,
+        switches=[switch for switch in switched if switch.service in project.running],
     )
 
 
@@ -221,37 +244,52 @@ def _plait_networks(project: Project, networks: NetworkPlan) -> dict[str, str]:
     return by_user | networks.networks
 
 
-def _refuse_copies(project: Project, cluster: ClusterFacts, placed: Application, *, has_bridge: bool) -> None:
-    """Refuse another host's service that nobody has named. An override file may be a copy of its own."""
+def _refuse_copies(
+    project: Project, cluster: ClusterFacts, placed: Application, request: Request, *, has_bridge: bool
+) -> None:
+    """Refuse another host's service that nobody has named. An override file may be a copy of its own.
+
+    A project that runs on this host's bridges may be only a namesake, such as a staging copy.
+    """
     wanted = placed.services_of(cluster.host) & project.wanted
     for service in placed.services:
         runs_on = cluster.runs_on.get(service.name)
-        hosts = runs_on or sorted({*service.hosts} - {cluster.host})
-        has_copy_already = service.name in project.running and (has_bridge or runs_on)
-        if service.name in wanted and hosts and not has_copy_already:
-            verb = "runs on" if runs_on else "belongs to"
-            raise Invalid(
-                f"service {service.name!r} {verb} {', '.join(hosts)}", "name the services of this host"
-            )
+        hosts = ", ".join(runs_on or sorted({*service.hosts} - {cluster.host}))
+        has_joined = service.name in project.running and runs_on and not has_bridge
+        if service.name not in wanted or not hosts or has_joined:
+            continue
+        problem = f"service {service.name!r} {'runs on' if runs_on else 'belongs to'} {hosts}"
+        if not (has_bridge and any(container.has_run for container in project.own)):
+            raise Invalid(problem, "name the services of this host")
+        join = replace(request, choice=Choice.EXACTLY, named=frozenset(wanted)).command()
+        raise Invalid(
+            f"project {project.config.name!r} has run here by itself, but its {problem}",
+            f"to keep them apart, with all volumes, give each network in the files here "
+            f"'driver_opts: {{{options.PROJECT}: {plait_name(f'{project.config.name}-{cluster.host}')}}}' "
+            f"and run this again; to join them, so that clients reach the containers of both, run '{join}'",
+        )
 
 
-def _warnings(
-    project: Project, cluster: ClusterFacts, placed: Application, here: set[str], request: Request
-) -> Iterator[str]:
+def _refuse_swap(project: Project, cluster: ClusterFacts, placed: Application, request: Request) -> None:
+    """Refuse a list that adds a service and leaves a running one without any host, as without `--add`."""
+    added = request.named - cluster.stored.services_of(cluster.host) - {*services_of(project.own)}
+    unplaced = {service.name for service in placed.services if not service.hosts}
+    dropped = {name for name in project.running & unplaced if not cluster.live_hosts(name)}
+    if added and dropped:
+        add = replace(request, choice=Choice.ADD).command()
+        raise Invalid(
+            f"this list adds {', '.join(sorted(added))}, and would stop {', '.join(sorted(dropped))}, "
+            "which no other host runs",
+            f"to keep those, run '{add}'; to take them away, first pass them to --remove",
+        )
+
+
+def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here: set[str]) -> Iterator[str]:
     config, former = project.config, cluster.stored.services_of(cluster.host)
     if here != former:
-        yield from obstacles.split_volumes(project, here)
         yield from obstacles.split_addresses(config, here)
     for name in sorted(config.services):
         data, own = ServiceData(placed, name), project.containers_of([name])
-        others = ", ".join(sorted({*data.service.hosts} - {cluster.host}))
-        mounts = project.mounts_in(own) or project.data_mounts(name)
-        if others and name in here - former - request.accepted_data and project.has_data(mounts):
-            undo = request.other(Choice.REMOVE, [name]).command()
-            yield Message(
-                f"service {name!r} also belongs to {others}, and the copy here has data of its own",
-                f"clients reach BOTH, so for a database, run '{undo}' at once",
-            )
         has_other_copy = cluster.runs_on.get(name) or {*data.hosts} - {cluster.host}
         retiring = project.mounts_in(container for container in own if not is_retired(container))
         if name not in here and has_other_copy and project.has_data(retiring):

@@ -6,7 +6,7 @@ from dataclasses import replace
 from json import dumps
 from posixpath import normpath
 
-from plait.docker.compose.facts import ClusterFacts, Project, services_of
+from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.request import Request
 from plait.model.applications import Application, DataMount
 from plait.model.messages import Message
@@ -27,6 +27,10 @@ def label_line(project: Project, service: str, paths: Iterable[str]) -> str:
     before = entries(project.config.services[service].labels.get(NO_DATA, ""))
     value = ",".join(dict.fromkeys((*before, *(path.replace("$", "$$") for path in paths))))
     return f"{NO_DATA}: {value if re.fullmatch(r'[A-Za-z0-9/,._-]+', value) else dumps(value)}"
+
+
+def offer(project: Project, service: str, paths: Iterable[str]) -> str:
+    return f"if it is no data, give {service!r} the label '{label_line(project, service, paths)}'"
 
 
 def _declared(project: Project, service: str) -> list[str]:
@@ -61,6 +65,7 @@ def warnings(project: Project) -> Iterator[str]:
 def _mounts(project: Project, service: str) -> Iterator[MountInFiles]:
     declared, of_image = _declared(project, service), project.image_volumes(service)
     mounts = [mount.recorded for mount in project.mounts(service) if mount.is_writable]
+    declared += (mount.path for mount in project.mounts(service) if mount.location in project.volatile)
     in_files = {normpath(mount.target) for mount in project.config.services[service].volumes}
     mounts += (DataMount(path=p) for p in sorted({*of_image, *declared} - in_files) if p.startswith("/"))
     for mount in mounts:
@@ -77,26 +82,20 @@ def volume_facts(project: Project, cluster: ClusterFacts, request: Request) -> V
         machine=project.machine(cluster.host),
         services=frozenset(services),
         mounts=mounts,
-        have_run=elsewhere.union(services_of(container for container in project.own if container.has_run)),
         settled=project.running & cluster.stored.services_of(cluster.host),
         running=elsewhere,
-        accepted={mount.volume for mount in mounts if request.accepts(mount.service, mount.mount.path)},
+        accepted={mount.volume for mount in mounts if mount.service in request.accepted_data},
     )
 
 
 def measured(project: Project, placed: Application, facts: VolumeFacts) -> VolumeFacts:
     """Add the contents of the few volumes whose records depend on them."""
-    names, unwritten, here = set[str](), {}, placed.services_of(facts.machine.host)
+    names, here = set[str](), placed.services_of(facts.machine.host)
     for volume in (volume for volume in placed.volumes if not (volume.is_anonymous or volume.is_no_data)):
-        users, location = volume.services or (), project.location_of(volume.name)
         is_shared = any(holder.host != facts.machine.host for holder in volume.current)
         if any(holder.is_on(facts.machine) and not holder.services for holder in volume.holders) or (
-            is_shared and here.intersection(users) and not volume.accepted
+            is_shared and here.intersection(volume.services or ()) and not volume.accepted
         ):
             names.add(volume.name)
-        containers = [container for container in project.containers_of(users) if container.has_run]
-        if volume.of_images and volume.name.startswith("./") and volume.checkout != "" and containers:
-            names.add(volume.name)
-            unwritten[volume.name] = project.is_older(location, min(c.created_at_s for c in containers))
     contents = {name: project.contents(project.location_of(name)) for name in names}
-    return replace(facts, contents=contents, unwritten=unwritten)
+    return replace(facts, contents=contents)

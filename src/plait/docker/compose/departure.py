@@ -5,18 +5,21 @@ Rule 2: the contents are recorded after the stop, because a program may save its
 Rule 3: the command accepts no data, because the user may run it before the copy.
 """
 
+import dataclasses
 import shlex
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running
-from plait.docker.compose.handover import advice
+from plait.docker.compose.findings import option
 from plait.docker.compose.request import Choice, Request
-from plait.model.applications import Application, DataMount, Machine, Mode
+from plait.model.applications import Application, DataMount, Machine, Mode, WatchedFiles
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
+from plait.model.watched_files import with_watched
 
 
 class Departure(NamedTuple):
@@ -25,10 +28,17 @@ class Departure(NamedTuple):
     service: str
     machine: Machine
     mounts: Sequence[LocalMount]
+    watched: Mapping[str, WatchedFiles]
     is_due: bool = True
 
     def measured(self, project: Project) -> list[DataMount]:
         return [replace(mount.recorded, contents=project.contents(mount.location)) for mount in self.mounts]
+
+    def record(self, project: Project) -> Callable[[ServiceData], ServiceData]:
+        """Measure the mounts, and return the change of the service's record."""
+        mounts, project = self.measured(project), dataclasses.replace(project, watched=self.watched)
+        seen = [project.look(mount) for mount in self.mounts if mount.location.startswith("/")]
+        return lambda data: with_watched(data.left_on(self.machine, mounts), self.machine, seen)
 
 
 def departures(
@@ -45,7 +55,7 @@ def departures(
         if project.containers_of(data.other_names) or not mounts:
             mounts = [_find(project, name, recorded, mounts) for recorded in data.mounts]
         if mounts and (name in project.running or in_use.isdisjoint(mount.location for mount in mounts)):
-            departure = Departure(name, machine, mounts)
+            departure = Departure(name, machine, mounts, project.watched)
             is_stopping = name in project.running and any(mount.location for mount in mounts)
             yield departure._replace(is_due=is_stopping or _is_due(project, data, departure))
 
@@ -59,12 +69,12 @@ def _find(project: Project, service: str, recorded: DataMount, used: Sequence[Lo
 
 
 def _is_due(project: Project, data: ServiceData, departure: Departure) -> bool:
-    """A stopped service gets a first record only for data that no checkout can bring."""
+    """A stopped service gets a first record only for files that it has written."""
     if data.current:
-        known = {mount.path: str(mount.contents) for mount in data.mounts}
-        return any(m.contents and str(m.contents) != known.get(m.path) for m in departure.measured(project))
-    outside = [mount for mount in departure.mounts if not mount.is_in_project]
-    return data.service.mode is Mode.SERVER and not data.service.hosts and project.has_data(outside)
+        known = {m.path: m.contents and replace(m.contents, read_at=0) for m in data.mounts}
+        measured = departure.measured(project)
+        return any(m.contents and replace(m.contents, read_at=0) != known.get(m.path) for m in measured)
+    return data.service.mode is Mode.SERVER and not data.service.hosts and project.has_data(departure.mounts)
 
 
 def announcement(
@@ -102,13 +112,14 @@ def _needs(project: Project, departure: Departure) -> Iterator[tuple[str, str, s
     for used in departure.mounts:
         contents, mount = project.contents(used.location), project.counterpart(name, used.recorded)
         path, shown = (mount or used).path, str(contents or "size unknown")
-        remedy = advice(project, name, path, mount)
+        copy = "copy it" if mount and mount.source else "name a volume for it and copy it"
+        remedy = f"{copy}, or add {option(name, path)} to start without it; {offer(project, name, [path])}"
         if used.location and not used.source:
             shown += f", in the volume {used.location}"
-        if contents is not None and contents.is_text and mount is not None:
-            if used.is_in_project:
+        if mount is not None and project.is_unchanged(used):
+            if used.source.startswith("./"):
                 continue
-            remedy = "the next host needs this file, too"
+            remedy = "the next host needs the same files"
         elif contents is not None and contents.is_empty:
             if used.source or name not in project.running:
                 continue

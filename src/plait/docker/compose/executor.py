@@ -22,7 +22,6 @@ from plait.docker.compose.steps import Step
 from plait.intent import Intent, IntentError, NotFound
 from plait.model.checks import Invalid
 from plait.model.docker import plait_name
-from plait.model.service_data import ServiceData
 from plait.net.docker.engine import DockerEngine
 from plait.store.api import StoreError
 
@@ -52,6 +51,8 @@ class Executor:
             case steps.RecordData(departures):
                 for departure in departures:
                     self._record_data(departure)
+            case steps.CompareCopies():
+                step.check(reading.with_contents(self.project, clients))
             case steps.Leave():
                 self._leave(step)
             case steps.Guard(moved) | steps.NoteLabels(moved):
@@ -107,8 +108,7 @@ class Executor:
 
     def _record_data(self, departure: Departure) -> None:
         """A failure leaves the contents unknown, which counts as data."""
-        mounts = departure.measured(reading.with_contents(self.project, self.clients))
-        edit = partial(ServiceData.left_on, machine=departure.machine, mounts=mounts)
+        edit = departure.record(reading.with_contents(self.project, self.clients))
         try:
             with suppress(NotFound):
                 name = plait_name(self.project.config.name)

@@ -1,38 +1,35 @@
 """All that the planners know of a project, on this host and in the cluster. Pure."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from os.path import normpath
-from pathlib import PurePath
+from math import inf
+from os.path import join, normpath, relpath
 from typing import NamedTuple
 
 from plait.docker.adoption.records import HostState
 from plait.docker.compose.client import Config, Network
 from plait.docker.compose.folder import FolderState
 from plait.intent.policy.connections import Connection
-from plait.model.applications import Application, DataContents, DataMount, Machine
+from plait.model.applications import Application, DataContents, DataMount, Machine, WatchedFiles
 from plait.model.docker import MACHINE_NETWORK
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.membership import Admission
 from plait.model.policy import Group
 from plait.model.service_data import is_data, source_name
 from plait.model.volumes import volume_name
+from plait.model.watched_files import Disk, known_on
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
 
 
 class LocalMount(NamedTuple):
-    """A `DataMount` on this host. `location`: a volume's name or an absolute path; "" if it has none.
-
-    `is_in_project`: its files may have come with a checkout, or with an early copy of the project's folder.
-    """
+    """A `DataMount` on this host. `location`: a volume's name or an absolute path; "" if it has none."""
 
     path: str
     source: str
     location: str
-    is_in_project: bool = False
     is_writable: bool = True
 
     @property
@@ -56,10 +53,12 @@ class Project:
     hashes: Mapping[str, str]
     """By service, Compose's digest of its settings under the present override file."""
     agent: HostState | None
-    contents: Callable[[str], DataContents | None] = field(default=lambda _: None)
-    """By location; None if it is missing or unreadable. Reading is slow, so it waits for the first use."""
-    is_older: Callable[[str, float], bool] = field(default=lambda *_: False)
-    """Whether all files in a folder are older than a time, in seconds since 1970."""
+    disk: Disk = field(default_factory=Disk)
+    """Reading contents is slow, so it waits for the first use."""
+    volatile: Collection[str] = ()
+    """The locations that keep no files: sockets, devices and volumes in memory."""
+    watched: Mapping[str, WatchedFiles] = field(default_factory=dict)
+    """By source, the records of all that this host holds."""
     no_data: Collection[str] = ()
     """The names of the volumes that are declared as no data. `data_mounts` and `mounts_in` skip them."""
     compose_version: tuple[int, ...] = ()
@@ -119,8 +118,7 @@ class Project:
             location = volume.name if volume else mount.source and normpath(mount.source.replace("$$", "$"))
             if is_data(mount.type, location):
                 path, source = normpath(mount.target), source_name(location, str(folder.files[0].parent))
-                is_inside = PurePath(location).is_relative_to(folder.path)
-                mounts.append(LocalMount(path, source, location, is_inside, not mount.read_only))
+                mounts.append(LocalMount(path, source, location, not mount.read_only))
         return mounts
 
     def data_mounts(self, service: str) -> list[LocalMount]:
@@ -129,8 +127,14 @@ class Project:
     def _is_data(self, service: str, mount: LocalMount) -> bool:
         return mount.is_writable and volume_name(service, mount.recorded) not in self.no_data
 
-    def as_declared_in(self, application: Application) -> "Project":
-        return replace(self, no_data={volume.name for volume in application.volumes if volume.is_no_data})
+    def as_recorded_in(self, application: Application, host: str) -> "Project":
+        machine = self.machine(host)
+        held = (v.name for v in application.volumes if any(holder.is_on(machine) for holder in v.current))
+        return replace(
+            self,
+            no_data={volume.name for volume in application.volumes if volume.is_no_data},
+            watched={name: known_on(application, machine, name) for name in held},
+        )
 
     def image_volumes(self, service: str) -> set[str]:
         """Return the paths of the `VOLUME`s in a service's image, if this host has that."""
@@ -139,6 +143,14 @@ class Project:
     def location_of(self, source: str) -> str:
         """Return the `LocalMount.location` of a `DataMount.source`."""
         return normpath(self.files.folder.files[0].parent / source) if source.startswith("./") else source
+
+    def former_location(self, source: str) -> str:
+        """Return a source's location at this host's last move, which may have run in another folder."""
+        moved = (self.agent.moved or {}).get(self.config.name) if self.agent else None
+        location, folder = self.location_of(source), self.files.folder.path
+        if moved is None or not source.startswith("./"):
+            return location
+        return normpath(join(moved.folder, relpath(location, folder)))
 
     def counterpart(self, service: str, recorded: DataMount) -> LocalMount | None:
         """Return the mount of the files that has a recorded one's source, or else its path."""
@@ -152,17 +164,37 @@ class Project:
         for container in (container for container in containers if container.has_run or also_new):
             for mount in container.data_mounts:
                 source = mount.recorded(container.origin.folder).source
-                own = LocalMount(mount.destination, source, mount.location, source.startswith("./"))
+                own = LocalMount(mount.destination, source, mount.location)
                 if self._is_data(container.origin.service, own):
                     by_path[own.path] = (
                         own if by_path.get(own.path, own) == own else own._replace(location="")
                     )
         return [by_path[path] for path in sorted(by_path)]
 
+    def contents(self, location: str) -> DataContents | None:
+        """Return None if it is missing or unreadable."""
+        return self.disk.contents(location)
+
+    def look(self, mount: LocalMount) -> WatchedFiles:
+        """Return whether a service has changed a mount here. No checkout brings a volume's files."""
+        if not mount.location.startswith("/"):
+            return WatchedFiles(source=mount.source, is_written=True)
+        users = (
+            c for c in self.containers if c.has_run and mount.location in (m.location for m in c.data_mounts)
+        )
+        known = self.watched.get(mount.source, WatchedFiles(source=mount.source))
+        unused = 0 if mount.source in self.watched else inf  # A removed container may have written there.
+        created_at = min((container.created_at_s for container in users), default=unused)
+        return self.disk.look(known, mount.location, created_at=created_at)
+
+    def is_unchanged(self, mount: LocalMount) -> bool:
+        """Whether a mount has files, and no service has changed them."""
+        return bool(self.look(mount).digest)
+
     def has_data(self, mounts: Iterable[LocalMount]) -> bool:
-        """Whether one of these mounts may have data."""
-        contents = (self.contents(mount.location) for mount in mounts)
-        return any(files is None or files.is_data for files in contents)
+        """Whether one of these mounts may have files that a service has written."""
+        changed = (self.contents(mount.location) for mount in mounts if not self.is_unchanged(mount))
+        return any(files is None or not files.is_empty for files in changed)
 
     def driver(self, network: str) -> str | None:
         """None: Docker has no such network."""

@@ -86,14 +86,15 @@ class Mover:
     def move_back(self, request: Request) -> Outcome:
         """Restore the bridges, and run the whole project here, unless another host has its data."""
         project, caller = self.project, self.clients.caller
-        host, stored, networks = "", None, NetworkPlan()
+        host, stored, others, networks = "", None, set[str](), NetworkPlan()
         with suppress(Invalid, StoreError):
             host = project.agent.host if project.agent else reading.agentless_host(project, self.clients)
         with suppress(StoreError):
-            stored = caller.run(partial(reading.read_application, project))
+            cluster = self._read_cluster(host)
+            stored, others = cluster.stored, others.union(*map(cluster.live_hosts, cluster.runs_on))
         if adopted := tuple(name for name in undoing.own_bridges(project.config) if name in project.adopted):
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
-        plan = undoing.plan_undo(project, host, stored, networks, request)
+        plan = undoing.plan_undo(project, host, stored, networks, request, others=others if host else ())
         self._carry_out(plan)
         return self._outcome(plan, host, {})
 

@@ -46,15 +46,6 @@ def check_split(config: Config, here: Collection[str]) -> None:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
 
 
-def split_volumes(project: Project, here: Collection[str]) -> Iterator[str]:
-    """Yield a warning for each volume or folder with data that two hosts would use."""
-    services = project.config.services
-    for source in sorted({mount.source for name in services for mount in project.data_mounts(name)} - {""}):
-        users = {name in here: name for name in services for m in project.mounts(name) if m.source == source}
-        if len(users) == 2:
-            yield f"{users[True]!r} and {users[False]!r} no longer share {source}: each host has its own"
-
-
 def split_addresses(config: Config, here: Collection[str]) -> Iterator[str]:
     """Yield a warning for each service in the host's network that loses the fixed addresses of others."""
     fixed = [

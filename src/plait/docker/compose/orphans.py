@@ -44,7 +44,7 @@ def _conflicts(project: Project, starting: Collection[str], request: Request) ->
         }
         for name in sorted(name for name in starting if not _has_run_beside(project, name, orphan)):
             for mount in (m for m in project.data_mounts(name) if used & {m.source, m.location}):
-                if not ((contents := project.contents(mount.location)) and contents.is_text):
+                if not project.is_unchanged(mount):
                     problem = f"service {name!r} would start on {mount.recorded}"
                     yield f"{problem}, which the orphan container {orphan.name} still uses"
                     break

@@ -84,6 +84,8 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     if not joins:
         planned += steps.retire(leaving)
     planned += steps.record_data(decision.departures)
+    if decision.deploys:
+        planned += steps.switch_sources(project, decision.switches)
     planned += steps.restore_policies(project, decision.touched)
     if planned or not is_deployed(project, decision.started):
         planned += start(project, decision, scales={})

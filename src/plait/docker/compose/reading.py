@@ -16,7 +16,7 @@ from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import HostState, ProjectSource
 from plait.docker.compose import agentless, grants
 from plait.docker.compose.client import Compose, Config, Network, find_compose
-from plait.docker.compose.contents import is_older, read_contents
+from plait.docker.compose.contents import read_contents
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.folder import ProjectFolder, is_override
 from plait.docker.compose.request import Request
@@ -34,6 +34,8 @@ from plait.model.docker import (
 from plait.model.entities import LiveHost
 from plait.model.host_uplink import ABILITY
 from plait.model.volumes import with_holders
+from plait.model.watched_files import Disk
+from plait.net import folders
 from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
@@ -119,8 +121,8 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         images=clients.docker(partial(_images, config)),
         hashes=hashes,
         agent=agent,
-        is_older=is_older,
         compose_version=compose.version,
+        volatile=_volatile(config),
     )
     return with_contents(project, clients), replace(clients, texts=texts)
 
@@ -213,9 +215,14 @@ async def read_cluster(project: Project, host: str, intent: Intent) -> ClusterFa
 
 def with_contents(project: Project, clients: Clients) -> Project:
     """Return the project with the contents that its volumes and folders have from now on."""
-    return replace(
-        project, contents=cache(lambda at: clients.docker(partial(read_contents, project.config, at)))
-    )
+    contents = cache(lambda at: clients.docker(partial(read_contents, project.config, at)))
+    return replace(project, disk=Disk(contents, cache(folders.is_older), folders.inode))
+
+
+def _volatile(config: Config) -> set[str]:
+    bound = (m.source for service in config.services.values() for m in service.volumes if m.type == "bind")
+    in_memory = (v.name for v in config.volumes.values() if v.driver_opts.get("type") == "tmpfs")
+    return {*filter(folders.is_special, bound), *in_memory}
 
 
 async def _missing_groups(config: Config, intent: Intent) -> dict[str, str]:

@@ -1,8 +1,8 @@
 """The user's arguments of a move, and the command lines that messages suggest. Pure."""
 
 import shlex
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from collections.abc import Collection
+from dataclasses import dataclass
 from enum import Enum, auto
 from os.path import normpath
 
@@ -49,11 +49,6 @@ class Request:
 
     def accepts(self, service: str, path: str) -> bool:
         return service in self.accepted_data or path in self.accepted_paths(service)
-
-    def accepting(self, words: Iterable[str], *, has_copied: bool) -> "Request":
-        return replace(
-            self, accepted_data=self.accepted_data.union(words), has_copied=self.has_copied or has_copied
-        )
 
     def other(self, choice: Choice = Choice.AS_BEFORE, named: Collection[str] = ()) -> "Request":
         """Return another move of the same project, which touches only the services that it names."""

@@ -19,6 +19,7 @@ from plait.docker.compose.handover import Handover
 from plait.docker.compose.override import images_file
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
+from plait.docker.compose.switches import Switch
 from plait.frontends.engines.labels import is_for_agent
 from plait.model.applications import Application
 from plait.model.checks import Invalid
@@ -89,6 +90,24 @@ class RecordData:
 
     def __str__(self) -> str:
         return f"record the data of {', '.join(departure.service for departure in self.departures)}"
+
+
+@dataclass(frozen=True, slots=True)
+class CompareCopies:
+    """A service may write while it stops, so its new sources are compared again afterwards."""
+
+    switches: Sequence[Switch]
+
+    def __str__(self) -> str:
+        return f"compare {', '.join(f'{s.new.location} with {s.former.location}' for s in self.switches)}"
+
+    def check(self, project: Project) -> None:
+        """Raises Invalid."""
+        for switch in (switch for switch in self.switches if not switch.is_copied(project)):
+            raise Invalid(
+                f"service {switch.service!r} is stopped, but {switch.former.location} has changed meanwhile",
+                f"set {switch.new.location} aside, copy the data again, and repeat this command",
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,6 +234,7 @@ Step = (
     | Place
     | TakeData
     | RecordData
+    | CompareCopies
     | Leave
     | Guard
     | NoteLabels
@@ -324,6 +344,12 @@ def remove_orphans(project: Project, request: Request) -> Iterator[Step]:
 def record_data(departures: Iterable[Departure]) -> Iterator[Step]:
     if due := [departure for departure in departures if departure.is_due]:
         yield RecordData(due)
+
+
+def switch_sources(project: Project, switches: Sequence[Switch]) -> Iterator[Step]:
+    if switches:
+        yield from stop(project.containers_of([switch.service for switch in switches]))
+        yield CompareCopies(switches)
 
 
 def restore_policies(project: Project, services: Collection[str]) -> Iterator[Step]:

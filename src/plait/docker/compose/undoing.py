@@ -1,19 +1,20 @@
 """The steps of `plait docker move --undo`. They need no store. Pure.
 
-Rule 1: the whole project runs here afterwards, unless another host has its data. Then nothing runs here,
-because a database would start empty.
+Rule 1: the whole project runs here afterwards, unless another host has its data or may still run it, because
+a database would start empty, or a worker twice. Then nothing is added here, and only a host with data keeps
+its containers.
 Rule 2: the override file is removed last. Until then it names this host's services and those to start, which
 an interrupted run has removed from the store and from Docker.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import declarations, obstacles, orphans, steps
 from plait.docker.compose.client import Config
 from plait.docker.compose.departure import departures
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running, services_of
-from plait.docker.compose.handover import arrival_here, data_path, offer
+from plait.docker.compose.handover import DataPath, arrival_here
 from plait.docker.compose.override import has_added_resolver
 from plait.docker.compose.request import Choice, Request
 from plait.docker.compose.steps import Plan, Step
@@ -35,9 +36,18 @@ def own_bridges(config: Config) -> list[str]:
 
 
 def plan_undo(
-    project: Project, host: str, stored: Application | None, networks: NetworkPlan, request: Request
+    project: Project,
+    host: str,
+    stored: Application | None,
+    networks: NetworkPlan,
+    request: Request,
+    *,
+    others: Collection[str],
 ) -> Plan:
-    """`stored` None: the store is unavailable. `networks` restores the adopted bridges. Raises Invalid."""
+    """`stored` None: the store is unavailable. `others`: the other hosts that run the project.
+
+    `networks` restores the adopted bridges. Raises Invalid.
+    """
     config, files = project.config, project.files
     # A move without adoption has defined these networks in the override file.
     of_file = [n for n in own_bridges(config) if project.driver(n) == DRIVER and n not in project.adopted]
@@ -48,7 +58,7 @@ def plan_undo(
         host=host, stored=stored or Application(id="unknown", name=plait_name(config.name))
     )
     known = declarations.volume_facts(project, cluster, request).apply(cluster.stored)
-    project = project.as_declared_in(known)
+    project = project.as_recorded_in(known, host)
     arrivals = {name: arrival_here(project, cluster, known, name) for name in config.services}
     here = {
         name
@@ -61,12 +71,13 @@ def plan_undo(
     obstacles.check_strangers(of_file, orphans.staying_strangers(project, request))
     obstacles.check_variables(config, stale)
     networks.check()
-    if missing_data:
+    reason = f"another host has the data of {missing_data}" if missing_data else ""
+    if others and not (reason or project.has_data(project.mounts_in(project.containers_of(here)))):
+        reason = f"the project still runs on {', '.join(sorted(others))}"
+    wanted = set() if reason else project.wanted
+    if reason:
         warnings: list[str] = [
-            Message(
-                f"nothing is started here, because another host has the data of {missing_data}",
-                "don't run 'docker compose up' here",
-            )
+            Message(f"nothing is started here, because {reason}", "don't run 'docker compose up' here")
         ]
         started: list[str] = []
         leaving = list(departures(project, cluster, known, here, request))
@@ -80,7 +91,16 @@ def plan_undo(
         stale = [container for container in stale if container.has_anonymous_volumes]
     else:
         warnings = list(networks.warnings)
-        started = _started(project, here, stale)
+        if (others or stored is None) and (absent := ", ".join(sorted(wanted - here - project.running))):
+            wanted, lacking = wanted & (here | project.running), {}
+            where = (
+                f"the project still runs on {', '.join(sorted(others))}"
+                if others
+                else "the store does not answer"
+            )
+            remedy = "run 'docker compose up -d' once no other host runs them, and this one has their data"
+            warnings.append(Message(f"this host does not start {absent}, because {where}", remedy))
+        started = _started(project, wanted, here, stale)
         ending = list(steps.stop(stale))
         warnings += (
             f"service {name!r} starts without another host's files in its image's volume {path!r}"
@@ -109,7 +129,7 @@ def plan_undo(
         scales = steps.scales(project, project.containers_of(started))
         planned.append(steps.Start(started, scales, deploys=False, with_dependencies=False))
     planned.append(steps.WriteFiles(files.unmoved, "remove"))
-    return Plan(steps=planned, warnings=warnings, here=[] if missing_data else sorted(project.wanted))
+    return Plan(steps=planned, warnings=warnings, here=sorted(wanted))
 
 
 def _placed_here(project: Project, host: str, stored: Application | None) -> set[str]:
@@ -125,12 +145,12 @@ def _lacking(project: Project, arrival: Arrival) -> list[str]:
     data, needed = arrival.data, [need.mount for need in arrival.needs]
     if not (needed or data.service.hosts) and data.current == [data.copy_on(arrival.machine)]:
         return []
-    in_files = [mount.recorded for mount in project.data_mounts(data.name)]
+    in_files = [mount.recorded for mount in project.data_mounts(data.name) if not project.is_unchanged(mount)]
     if not data.service.hosts:  # A new service may take a volume that this host has.
         left = {v.name for v in data.application.volumes if any(h.is_on(arrival.machine) for h in v.left)}
         in_files = [mount for mount in in_files if mount.source not in left]
     recorded = needed or data.mounts or in_files
-    return [path.path for mount in recorded if (path := data_path(project, data.name, mount)).has_data]
+    return [path.path for mount in recorded if (path := DataPath(project, data, mount)).has_data]
 
 
 def _missing_data(
@@ -152,7 +172,9 @@ def _missing_data(
         paths = ", ".join(str(mount.recorded) for _, mount in declared)
         placed = [name for name in missing if ServiceData(stored, name).service.hosts]
         fetch = request.other(Choice.REMOVE, placed) if placed else request.other(Choice.ADD, missing)
-        label = offer(project, missing[0], [mount.path for name, mount in declared if name == missing[0]])
+        label = declarations.offer(
+            project, missing[0], [mount.path for name, mount in declared if name == missing[0]]
+        )
         raise Invalid(
             f"this host has the data of {', '.join(own)}, but not that of {', '.join(missing)} ({paths})",
             f"{label}; to give the project up, take {', '.join(own)} away with --remove; "
@@ -185,12 +207,12 @@ def _stale(project: Project, here: set[str]) -> list[Container]:
     return stale
 
 
-def _started(project: Project, here: set[str], stale: Sequence[Container]) -> list[str]:
+def _started(project: Project, wanted: set[str], here: set[str], stale: Sequence[Container]) -> list[str]:
     """Return the services that come back, are missing, or stop for their recreation."""
     interrupted = running(stale)
     untouched = here.intersection(services_of(c for c in project.own if c not in interrupted))
     unfinished = project.config.services.keys() & (project.files.before.undo_starts or ())
-    return sorted(project.wanted - untouched | unfinished)
+    return sorted(wanted - untouched | unfinished)
 
 
 def _leave(project: Project, host: str, stored: Application | None) -> Iterator[Step]:

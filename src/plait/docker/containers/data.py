@@ -4,19 +4,22 @@ It records the data of its containers in their applications, and keeps other hos
 of its view. `placement.py` applies the verdicts to its own containers.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from math import inf
 
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers.mount_watch import BindMount, MountWatch
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import Intent, IntentError
 from plait.intent.cluster.applications import read_term, running_hosts
-from plait.model.applications import Application, DataCopy, DataMount, Machine
+from plait.model.applications import Application, DataCopy, DataMount, Machine, WatchedFiles
 from plait.model.entities import Endpoint, LiveHost, Network
 from plait.model.service_data import ServiceData
 from plait.model.view.screening import confined_hosts
 from plait.model.volumes import Arrival, after_inspection, arrival, data_among, with_holders, without_no_data
+from plait.model.watched_files import known_on, with_watched
 from plait.net.docker.containers import ComposeOrigin, Container
 from plait.store import keys
 
@@ -42,6 +45,11 @@ class DataKeeper:
         """By project and name, with their volumes' holders."""
         self._containers: dict[str, dict[str, Container]] = {}
         """By key and id, the last inspections of the containers that have run."""
+        self._seen: dict[str, dict[str, WatchedFiles]] = {}
+        """By key and source, the last looks at the bind mounts of these containers."""
+        self._one_off_at: dict[str, float] = {}
+        """By key, the last start by `docker compose run`, which may write after a move has measured."""
+        self.watch = MountWatch(self._bind_mounts, self._note_files)
         self.on_change: Callable[[], None] = lambda: None
 
     def note_machine(self, id: str) -> None:
@@ -67,6 +75,7 @@ class DataKeeper:
         if self._known != before[1] and self._site.others is not None:
             self._site.others.withhold(self._hides)
         if (self._stored.keys(), self._known) != before:
+            self.watch.wake()
             self.on_change()
 
     def _read_service(self, key: str, handover: DataCopy | None) -> None:
@@ -116,17 +125,50 @@ class DataKeeper:
 
     # -- recording
 
-    def note(self, container: Container, projects: Iterable[str]) -> None:
+    def note(self, container: Container, projects: Collection[str]) -> None:
         """Take an inspection. `projects`: those in which its application may be."""
         if container.has_run and (key := self._key(container.origin, projects)):
             self._containers.setdefault(key, {})[container.id] = container
             self._record_later(key)
+            self.watch.wake()
         else:
             self.forget(container.id)
+        origin = ComposeOrigin.of({**container.labels, "com.docker.compose.oneoff": "False"})
+        if container.is_one_off and container.has_run and (key := self._key(origin, projects)):
+            self._one_off_at[key] = max(container.state.started_at_s, self._one_off_at.get(key, 0))
+            self._record_later(key)
 
     def forget(self, id: str) -> None:
         for key in [key for key, containers in self._containers.items() if id in containers]:
             del self._containers[key][id]
+            if not self._containers[key]:
+                self._seen.pop(key, None)
+            self._record_later(key)
+
+    def _bind_mounts(self) -> Iterator[BindMount]:
+        """Yield those that no service has changed yet, and those that the status compares among hosts."""
+        for key, data in self._known.items():
+            own, created_at = data.copy_on(self.machine), dict[tuple[str, str], float]()
+            for container in self._containers.get(key, {}).values() if own in data.current else ():
+                for mount in (mount for mount in container.data_mounts if mount.type == "bind"):
+                    place = mount.recorded(container.origin.folder).source, mount.source
+                    created_at[place] = min(created_at.get(place, inf), container.created_at_s)
+            for source, (path, time_s) in {
+                source: (path, at) for (source, path), at in created_at.items()
+            }.items():
+                volume = self._applications[data.application.project, data.application.name].volume_named(
+                    source
+                )
+                stored = known_on(data.application, self.machine, source)
+                known = self._seen.get(key, {}).get(source, stored)
+                known = replace(known, is_written=known.is_written or stored.is_written)
+                is_compared = len(volume.current) > 1 and not volume.accepted
+                if not volume.is_no_data and (is_compared or known.digest or not known.is_written):
+                    yield BindMount(key, path, known, time_s, is_compared)
+
+    def _note_files(self, key: str, files: WatchedFiles) -> None:
+        if self._containers.get(key) and self._seen.setdefault(key, {}).get(files.source) != files:
+            self._seen[key][files.source] = files
             self._record_later(key)
 
     def _record_later(self, key: str) -> None:
@@ -143,6 +185,8 @@ class DataKeeper:
     def _observed(self, key: str, data: ServiceData) -> ServiceData:
         if key in self._known and (own := self._known[key].copy_on(self.machine)) and not own.is_outdated:
             data = data.remembering(own)
+        if own := data.copy_on(self.machine) if key in self._one_off_at else None:
+            data = data.mounted(self.machine, own.without_contents().mounts, started_at=self._one_off_at[key])
         containers = sorted(self._containers.get(key, {}).values(), key=lambda c: c.state.started_at_s)
         mounts = [mount.recorded(c.origin.folder) for c in containers for mount in c.data_mounts]
         mounts = data_among(data.application, data.name, mounts)
@@ -152,7 +196,8 @@ class DataKeeper:
         data = data.observed(self.machine, paths, runs=any(c.state.running for c in containers))
         if not mounts or self._awaits_upgrade(_WITHOUT_MOUNTS):
             return data
-        return data.mounted(self.machine, mounts, started_at=containers[-1].state.started_at_s)
+        data = data.mounted(self.machine, mounts, started_at=containers[-1].state.started_at_s)
+        return with_watched(data, self.machine, self._seen.get(key, {}).values())
 
     async def _record(self, key: str) -> bool:
         if self._awaits_upgrade(_WITHOUT_DATA):

@@ -155,6 +155,8 @@ class ContainerFollower:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read_events())
             group.create_task(self._follow_services())
+            if self._site.ask_docker is None:  # A controller can't read its hosts' files.
+                group.create_task(self.guard.data.watch.run())
 
     async def note_move(self, request: dict[str, Any]) -> None:
         """Answer the call of `plait docker move`. Raises NotNow."""

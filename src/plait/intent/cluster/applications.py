@@ -238,7 +238,7 @@ class Applications(NamedObjects[Application]):
             elif lacks:
                 review.warnings.append(
                     f"service {service!r} gets separate data on {lacks}, and clients reach all copies: "
-                    f"a database needs the move's option '--accept-data {service}'; to move it, see {GUIDE}"
+                    f"that needs the move's option '--accept-data {service}'; to move it, see {GUIDE}"
                 )
         return review
 

@@ -15,6 +15,7 @@ from plait.docker.compose.contents import read_contents
 from plait.docker.compose.request import Choice
 from plait.model.applications import DataCopy
 from plait.model.checks import Invalid
+from plait.model.watched_files import Disk
 from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 
@@ -39,7 +40,7 @@ def place_on_h2(world: World) -> None:
 
 def plan(world: World, content=EMPTY, *, on="h2", down=(), **more) -> list[str]:
     host = world.hosts[on]
-    project = dataclasses.replace(host.project(), contents=lambda _: content)
+    project = dataclasses.replace(host.project(), disk=Disk(lambda _: content))
     cluster = dataclasses.replace(host.cluster(), down=down)
     return list(map(str, host.plan("db", project=project, cluster=cluster, **more).steps))
 
@@ -50,7 +51,9 @@ def test_no_word_starts_a_service_that_runs_on_a_live_former_host(world, copies)
     world.stored = replace(world.stored, data_copies=copies)
     with refused("still runs on h1"):
         plan(world, FILES, accepted=["db"])
-    assert TAKEN in plan(world, FILES, down=["h1"])
+    with refused("can't be compared.*\n.*run 'plait docker move db --copied'"):
+        plan(world, FILES, down=["h1"])
+    assert TAKEN in plan(world, FILES, down=["h1"], has_copied=True)
 
 
 @pytest.mark.parametrize("starts", [True, False])
@@ -63,16 +66,17 @@ def test_empty_volumes_need_the_word(world, starts):
         plan(world, accepted=["app"])
 
 
-@pytest.mark.parametrize("has_container", [True, False])
-def test_files_that_may_be_the_hosts_own_need_the_word(world, has_container):
+@pytest.mark.parametrize("files", [FILES, TEXT])
+@pytest.mark.parametrize("past", ["none", "a container", "an outdated copy"])
+def test_files_that_cannot_be_compared_need_the_word(world, past, files):
     world.hosts["h1"].move("app")
-    if has_container:
+    if past == "a container":
         world.hosts["h2"].up("db")
-    else:
+    elif past == "an outdated copy":
         world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
-    with refused("older or separate copy"):
-        plan(world, FILES)
-    assert TAKEN in plan(world, TEXT)
+    with refused("can't be compared"):
+        plan(world, files)
+    assert TAKEN in plan(world, files, has_copied=True)
 
 
 @pytest.mark.parametrize("former_id", ["other", ""])
@@ -82,12 +86,14 @@ def test_a_reinstalled_host_needs_its_data_also_with_the_id_of_a_disk_image(worl
     world.hosts["h1"].instances, world.hosts["h1"].moved = [], {}
     with refused("the machine that was h1 before"):
         plan(world, on="h1")
-    assert "start db" in plan(world, FILES, on="h1")
+    assert "start db" in plan(world, FILES, on="h1", has_copied=True)
 
 
 def test_a_further_copy_is_placed_before_it_joins_and_needs_the_word_beside_a_dead_host(world):
     world.hosts["h2"].up("db")
-    steps = plan(world)
+    with refused("would get a separate copy"):
+        plan(world)
+    steps = plan(world, accepted=["db"])
     assert steps.index("place db on h2") < steps.index("join network shop_default")
     with refused("plait application place shop db h2"):
         plan(world, down=["h1"])
@@ -127,7 +133,11 @@ async def test_only_files_are_content(tmp_path):
     assert [await read(location) for location in ("new", "", f"{tmp_path}/absent")] == [None] * 3
     assert (await read("nfs")).is_remote
     bound = {name: await read(f"{tmp_path}/{name}") for name in ("copied", "checkout", "nginx.conf", "a.db")}
-    assert [name for name in bound if bound[name].is_data] == ["copied", "a.db"]
+    assert [name for name in bound if bound[name].digest and bound[name].files] == [
+        "copied",
+        "nginx.conf",
+        "a.db",
+    ]
     assert [name for name in bound if bound[name].is_empty] == ["checkout"]
 
 
@@ -149,11 +159,10 @@ async def test_only_a_copy_has_the_same_digest(tmp_path, size_bytes):
     assert not await is_copy()
 
 
-@pytest.mark.parametrize("obstacle", ["an unreadable folder", "too many files"])
-async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch, obstacle):
+async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch):
     """With a digest it could count as an exact copy, although the unread files differ."""
 
-    def scandir(path, real=os.scandir):  # Root can read a folder of any mode.
+    def listdir(path, real=os.listdir):  # Root can read a folder of any mode.
         if path == f"{tmp_path}/private":
             raise PermissionError(path)
         return real(path)
@@ -163,10 +172,7 @@ async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch, obstacl
         (tmp_path / name).write_bytes(b"\0")
     whole = await read_contents(config_of(), str(tmp_path), None)
     assert (whole.files, whole.is_partial, bool(whole.digest)) == (2, False, True)
-    if obstacle == "too many files":
-        monkeypatch.setattr("plait.docker.compose.contents._MOST_FILES", 1)
-    else:
-        monkeypatch.setattr(os, "scandir", scandir)
+    monkeypatch.setattr(os, "listdir", listdir)
     partly = await read_contents(config_of(), str(tmp_path), None)
     assert (partly.files, partly.is_partial, partly.digest) == (1, True, "")
 
@@ -174,7 +180,7 @@ async def test_a_partly_read_folder_has_no_digest(tmp_path, monkeypatch, obstacl
 def test_files_in_the_projects_folder_and_anonymous_volumes_need_the_word(world):
     world.hosts["h1"].move("app")
     world.config = config_of(app={}, db=mounting("./data:/data"))
-    with refused("'./data:/data' may be an older or separate copy.*'plait.no-data: /data'"):
+    with refused("'./data:/data' can't be compared.*'plait.no-data: /data'"):
         plan(world, FILES)
     world.config = config_of(app={}, db={"volumes": [MOUNT]})
     world.stored = replace(world.stored, data_copies=(replace(ON_H1, paths=("/config", "/data")),))
@@ -188,39 +194,38 @@ def test_an_empty_second_copy_needs_the_word_however_it_is_placed(world, choice)
     if choice is Choice.AS_BEFORE:
         world.stored = world.stored.with_host("h2", ["db"])
     move = partial(world.hosts["h2"].plan, *(["db"] if choice is Choice.ADD else []), choice=choice)
-    with refused("stays on h1, and would get an empty copy"):
+    with refused("stays on h1, and would get a separate copy"):
         move()
     assert SEPARATE in map(str, move(accepted=["db"]).steps)
 
 
 @pytest.mark.parametrize("copies", [(replace(ON_H1, first_hosts=("h2",)),), ()])
-def test_only_the_hosts_of_the_first_deployment_begin_empty_without_the_word(world, copies):
-    world.stored = replace(world.stored, data_copies=())
-    with refused("would get an empty copy"):
-        plan(world)
+def test_a_host_of_the_first_deployment_needs_the_word_once_another_has_data(world, copies):
     world.stored = replace(world.stored.with_host("h2", ["db"]), data_copies=copies)
-    assert "start db" in plan(world)
+    with refused("would get a separate copy"):
+        plan(world)
+    assert "start db" in plan(world, accepted=["db"])
 
 
 def test_the_refusal_of_an_outdated_second_copy_names_the_host_that_stays(world):
-    assert SEPARATE in plan(world, FILES)
     world.stored = replace(world.stored, data_copies=(ON_H1, replace(ON_H1, host="h2", is_outdated=True)))
-    with refused("stays on h1, and would get an outdated copy"):
+    with refused("stays on h1, and would get a separate copy"):
         plan(world, FILES)
     with refused(r"h1, which is down.*\n.*'plait application place shop db h2'"):
         plan(world, FILES, down=["h1"])
     place_on_h2(world)
-    with refused("older or separate copy"):
+    with refused("can't be compared"):
         plan(world, FILES, down=["h1"])
     assert TAKEN in plan(world, FILES, down=["h1"], accepted=["db"])
 
 
-def test_a_further_copy_that_runs_is_recorded_and_a_stopped_one_needs_the_word(world):
+def test_an_unrecorded_further_copy_needs_the_word_whether_or_not_it_runs(world):
     world.stored = world.stored.with_host("h2", ["db"])
     world.hosts["h2"].up("db")
-    assert SEPARATE in plan(world)
+    with refused("would get a separate copy"):
+        plan(world)
     world.hosts["h2"].instances[0].status = "exited"
-    with refused("would get an outdated copy"):
+    with refused("would get a separate copy"):
         plan(world, FILES)
     world.config = config_of(app={}, db={})
     assert SEPARATE not in plan(world)

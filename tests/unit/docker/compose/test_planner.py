@@ -209,7 +209,7 @@ def test_a_new_host_starts_no_copy_that_nobody_has_named():
     h1.instances.clear()
     with pytest.raises(Invalid, match="'db' belongs to h1"):
         h2.plan()
-    assert "the copy here has data of its own" in h2.plan("db").warnings[0]
+    assert h2.plan("db").here == ["db"]
 
 
 def test_a_host_that_is_down_keeps_its_services_and_is_named():
@@ -296,12 +296,12 @@ def test_a_move_back_starts_no_empty_database(has_store):
     h1, h2 = split()
     for host in (h2, h1):
         host.take(host.plan_undo(has_store=has_store).steps)
-    assert (h1.running(), h2.instances, h1.driver) == (["db", "web"], [], "bridge")
+    assert (h1.running(), h2.instances, h1.driver) == (["db", "web"][: 1 + has_store], [], "bridge")
     assert "is not moved" in str(h1.plan_undo().failure)
 
 
 def test_a_move_back_is_refused_if_two_hosts_have_data():
-    h1, _ = split(files=NAMED)
+    h1, _ = split(files=mounting("uploads:/uploads"))
     with pytest.raises(Invalid, match="has the data of db, but not that of files"):
         h1.plan_undo()
 

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 from tests.support.tiers import sized
-from tests.unit.docker.compose.world import ANONYMOUS, NAMED, Host, Instance, World, config_of
+from tests.unit.docker.compose.world import ANONYMOUS, Host, Instance, World, config_of, mounting
 
 from plait.docker.compose.request import Choice
 from plait.docker.compose.steps import Plan
@@ -21,7 +21,7 @@ def random_world(random: Random) -> World:
             settings["profiles"] = ["debug"]
         elif services and random.random() < 0.3:
             settings["depends_on"] = {"a": {}}
-        services[name] = settings | random.choice([{}, {}, ANONYMOUS, NAMED])
+        services[name] = settings | random.choice([{}, {}, ANONYMOUS, mounting(f"{name}:/data")])
     world = World(
         config_of(**services), without_agent=random.sample(["h1", "h2", "h3"], random.randint(0, 2))
     )
@@ -98,6 +98,8 @@ def test_a_first_move_keeps_scales_and_stopped_services_over_any_interruption(se
         for instance in host.of([name]) if random.random() < 0.5 else ():
             instance.status = "exited"
     named = random.sample(services, random.randint(1, len(services)))
+    if set(host.running()) - set(named):  # A list that also adds a service is refused.
+        named = [name for name in named if host.of([name])] or host.running()[:1]
     command = methodcaller("plan", *named)
     if random.random() < 0.3:
         world.stored = command(host).placed  # An operator has placed the services beforehand.

@@ -25,7 +25,7 @@ from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
 from plait.model.service_data import ServiceData
 
-DB = mounting("orders:/data")
+DB, CONF = mounting("orders:/data"), {"/shop/a.conf": TEXT}
 
 
 def leave(host: Host, *services: str) -> list[str]:
@@ -34,8 +34,9 @@ def leave(host: Host, *services: str) -> list[str]:
     return [line for line in plan.warnings if "stays on this host" in line or "plait docker move" in line]
 
 
-def test_empty_mounts_and_text_files_need_neither_a_copy_nor_a_word():
-    h1, h2 = hosts({"/shop/a.conf": TEXT}, db=DB, app=mounting("./logs:/logs", "./a.conf:/a.conf"))
+def test_empty_mounts_and_unchanged_files_need_neither_a_copy_nor_a_word():
+    h1, h2 = hosts({}, checkout=CONF, db=DB, app=mounting("./logs:/logs", "./a.conf:/a.conf"))
+    h2.disk.clear()
     assert leave(h1, "app") == ["some services have no host: run 'plait docker move --add app --only' on one"]
     with refused("'./a.conf:/a.conf' is empty here"):
         h2.plan("app")
@@ -43,9 +44,8 @@ def test_empty_mounts_and_text_files_need_neither_a_copy_nor_a_word():
     assert "start app" in h2.move("app")
 
 
-def test_a_service_with_only_a_text_file_is_deployed_elsewhere_while_it_runs():
-    h1, h2 = hosts({"/shop/a.conf": TEXT}, app=mounting("./a.conf:/a.conf"))
-    h2.disk |= h1.disk
+def test_a_service_with_only_an_unchanged_file_is_deployed_elsewhere_while_it_runs():
+    h1, h2 = hosts({}, checkout=CONF, app=mounting("./a.conf:/a.conf"))
     h1.world.stored = h1.world.stored.with_host("h1", ())
     assert "start app" in h2.move("app")
 
@@ -62,10 +62,11 @@ def test_the_first_host_lists_all_paths_with_a_command_that_works_after_the_copy
         pasted(h2, command)
     assert len(raised.value.lines) == 3
     h2.disk |= disk | {"orders": replace(FILES, size_bytes=7, digest="b")}
+    with refused("here 7 bytes in 3 files, .*; on h1 4,096 bytes .* 2027-01-15"):
+        pasted(h2, command)
+    h2.disk |= disk
     *_, taken = (step.handover for step in pasted(h2, command).steps if isinstance(step, steps.TakeData))
-    assert re.fullmatch(
-        "/data: here 7 bytes in 3 files, .*; on h1 4,096 bytes .* 2027-01-15 .* DIFFER", taken.evidence[0]
-    )
+    assert re.fullmatch("/data: here 4,096 bytes in 3 files, .*; on h1 4,096 bytes .*", taken.evidence[0])
     h1.disk |= h2.disk
     pasted(h1, leave(h2, "app", "cache", "db")[-1])
     assert h1.running() == ["app", "cache", "db", "web"]
@@ -81,7 +82,7 @@ def test_no_printed_command_starts_a_database_before_its_copy(source, early):
         h1, h2 = h2, h1
     h2.disk[source], command = early, leave(h1, "db")[-1]
     for _ in range(2):
-        with refused("copy it.*, or add '--accept-data db:/data'") as raised:
+        with refused("copy .*, or add '--accept-data db:/data'") as raised:
             pasted(h2, command)
         command = raised.value
     assert [h2.plan("db", accepted=[word]).here for word in ("db", "db:/data")] == [["db"], ["db"]]
@@ -118,7 +119,9 @@ def test_one_refusal_has_all_services_and_a_word_accepts_only_its_path():
     with refused("'./b:/a/b'.*\n.*'./c:/a'") as raised:
         h2.plan("app", "worker", accepted=["app:/a/"])
     assert "no effect on '/typo'" in str(h2.plan("app", accepted=["app", "app:/typo"]).warnings)
-    assert pasted(h2, raised.value).here == ["app", "worker"]
+    h1.disk |= h2.disk
+    pasted(h1, raised.value)
+    assert h2.plan("app", "worker").here == ["app", "worker"]
 
 
 def test_the_command_of_a_refusal_accepts_no_empty_volume():
@@ -130,8 +133,8 @@ def test_the_command_of_a_refusal_accepts_no_empty_volume():
     with refused("is empty here"):
         pasted(h2, raised.value)
     h2.disk["orders"] = FILES
-    with refused("make sure that it is current"):
-        h2.plan("db")
+    with refused("only if the files here are complete") as raised:
+        h2.plan("db", cluster=dataclasses.replace(h2.cluster(), down=["h1"]))
     assert pasted(h2, raised.value).here == ["db"]
 
 
@@ -139,13 +142,13 @@ def test_no_word_for_a_copy_overrules_the_former_hosts_record():
     h1, h2 = hosts({"/shop/data": FILES}, db=mounting("./data:/data"))
     leave(h1, "db")
     h2.disk["/shop/data"] = replace(FILES, digest="older")
-    with refused("DIFFER"):
+    with refused("has other files or dates"):
         h2.plan("db", has_copied=True)
 
 
 def test_the_word_for_a_path_begins_no_second_copy():
     _, h2 = hosts({"orders": FILES}, db=DB)
-    with refused("would get an empty copy"):
+    with refused("would get a separate copy"):
         h2.plan("db", accepted=["db:/data"])
 
 
@@ -175,10 +178,7 @@ def test_an_interrupted_move_records_the_data_of_removed_containers():
 
 @pytest.mark.parametrize("logs", [EMPTY, FILES])
 def test_a_move_back_has_the_same_definition_of_data(logs):
-    h1, h2 = hosts(
-        {"orders": FILES, "/shop/a.conf": TEXT}, db=DB, web=mounting("./a.conf:/a", "./logs:/logs")
-    )
-    h2.disk["/shop/a.conf"] = TEXT
+    h1, h2 = hosts({"orders": FILES}, checkout=CONF, db=DB, web=mounting("./a.conf:/a", "./logs:/logs"))
     pasted(h2, leave(h1, "web")[-1])
     h2.disk["/shop/logs"] = logs
     if logs is FILES:
@@ -231,7 +231,7 @@ def test_a_move_back_starts_no_successor_beside_its_orphan():
 def test_a_dead_hosts_copy_is_superseded_under_its_former_name():
     h1, h2 = hosts({"orders": FILES}, db=DB)
     h1.world.config, h2.disk = config_of(postgres=DB), h1.disk
-    plan = h2.plan("postgres", cluster=dataclasses.replace(h2.cluster(), down=["h1"]))
+    plan = h2.plan("postgres", cluster=dataclasses.replace(h2.cluster(), down=["h1"]), has_copied=True)
     h1.instances.clear()
     h2.take(plan.steps)
     assert ServiceData(h1.world.stored, "db").is_superseded(h1.project().machine("h1"))
@@ -240,16 +240,14 @@ def test_a_dead_hosts_copy_is_superseded_under_its_former_name():
 def test_services_that_share_a_volume_on_purpose_move_and_deploy():
     h1, h2 = hosts({"orders": FILES}, db=DB, old=DB)
     h1.world.config = config_of(db=DB, old=DB, backup=DB)
-    assert "start backup" in h2.move("backup")
+    assert "start backup" in h2.move("backup", accepted=["backup"])
     h1.world.config = config_of(db=DB, backup=DB)
     h1.move()
     assert (h1.running(), h2.move()[-1:], h2.running()) == (["db", "old"], ["start backup"], ["backup"])
 
 
-def test_a_replaced_volume_is_named():
+def test_a_volume_at_another_path_is_named():
     h1, _ = hosts({"orders": FILES}, db=DB)
-    h1.world.config = config_of(db=mounting("new:/data"))
-    assert "its data there was in orders" in str(h1.plan().warnings)
     h1.world.config = config_of(db=mounting("orders:/var"))
     assert "but its data was at '/data'" in " ".join(h1.plan().warnings)
 

@@ -49,8 +49,9 @@ def in_status(world: World) -> list[tuple]:
 
 @pytest.mark.parametrize("copy", [None, OLDER, FILES])
 @pytest.mark.parametrize("is_running", [False, True])
-def test_a_further_copy_of_an_images_volume_is_refused_and_the_printed_commands_move_it(copy, is_running):
-    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES, db=DB, web={})
+@pytest.mark.parametrize("volumes", [POSTGRES, {}])
+def test_a_further_copy_is_refused_and_the_printed_commands_move_it(copy, is_running, volumes):
+    h1, h2 = hosts({"/shop/data": FILES}, image_volumes=volumes, db=DB, web={})
     h1.move()
     h2.disk["/shop/data"] = copy
     if is_running:
@@ -64,72 +65,111 @@ def test_a_further_copy_of_an_images_volume_is_refused_and_the_printed_commands_
     assert (h1.running(), h2.running()) == (["web"], ["db"])
 
 
-def test_a_record_of_the_last_release_is_judged_by_the_image_that_the_move_fetches():
+def test_a_record_without_volumes_guards_the_data_too():
     h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES, db=DB)
     h1.world.stored = replace(h1.world.stored, volumes=())
     with refused("first run 'plait docker move --remove db --only' on h1"):
         h2.plan("db")
     h2.disk |= h1.disk
     for starts in (True, False):
-        with refused("would get a second copy"):
+        with refused("would get a separate copy"):
             h2.plan("db", starts=starts)
 
 
-def test_an_exact_copy_of_the_checkout_starts_until_the_service_has_written_there():
-    h1, h2 = hosts({"/shop/conf": FILES}, image_volumes={"web": ["/conf"]}, web=mounting("./conf:/conf"))
-    h1.checkout = dict(h1.disk)
-    h2.disk["/shop/conf"] = FILES
-    with refused("a second copy"):  # h1 has not measured its own yet.
+@pytest.mark.parametrize("volumes", [{"web": ["/conf"]}, {}])
+def test_a_replica_of_the_checkout_starts_until_the_service_has_written_there(volumes):
+    h1, h2 = hosts({}, checkout={"/shop/conf": FILES}, image_volumes=volumes, web=mounting("./conf:/conf"))
+    assert (h2.plan("web").here, h2.plan("web").warnings) == (["web"], [])
+    h2.check_out({"/shop/conf": OLDER})
+    with refused("a separate copy"):
         h2.plan("web")
-    h1.move()
+    h1.check_out({"/shop/conf": OLDER})  # The user's edit is no service's.
+    h1.watch()
     assert h2.plan("web").here == ["web"]
-    h2.disk["/shop/conf"] = OLDER
-    with refused("a second copy"):
-        h2.plan("web")
-    h1.disk["/shop/conf"] = OLDER
+    h1.disk["/shop/conf"] = FILES
+    h1.watch()
     for older in ({}, dict(h1.disk)):  # A recreated container is newer than the files that it has written.
-        h1.checkout = older
-        h1.move()
+        h1.check_out(older)
+        h1.watch()
         for h2.disk["/shop/conf"] in (FILES, OLDER):
-            with refused("a second copy"):
+            with refused("a separate copy"):
                 h2.plan("web")
 
 
-def test_another_service_gets_no_further_copy_of_its_images_volume():
+def test_the_files_of_a_host_without_an_agent_may_have_changed():
+    h1, h2, _ = World(config_of(web=LOGS), without_agent=["h1"], has_data=True).hosts.values()
+    for host in (h1, h2):
+        host.check_out({"/shop/logs": FILES})
+    h1.move("web")
+    with refused("a separate copy"):
+        h2.plan("web")
+
+
+def test_an_idle_database_does_not_pass_for_a_checkout_on_its_next_host():
+    h1, h2, h3 = World(config_of(db=DB, web={}), has_data=True).hosts.values()
+    h1.has_agent = False  # Nothing has watched it there.
+    h1.move("db", "web")
+    h1.disk["/shop/data"] = FILES
+    h1.move("db", **REMOVE)
+    for host in (h2, h3):
+        host.check_out({"/shop/data": FILES})  # A copy keeps the old dates.
+    h2.move("db")
+    with refused("a separate copy"):
+        h3.plan("db")
+
+
+def test_another_service_gets_no_further_copy_of_a_shared_volume():
     h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES | {"twin": ["/data"]}, db=DB)
     h1.world.config = config_of(db=DB, twin=DB, backup=DB)
-    assert h2.plan("backup").here == ["backup"]
-    with refused("'twin' would get an empty copy of a volume that stays on h1") as raised:
+    with refused("'backup' would get a separate copy"):
+        h2.plan("backup")
+    with refused("'twin' would get a separate copy of a volume that stays on h1") as raised:
         h2.plan("twin")
     assert str(raised.value).endswith("run 'plait docker move --add twin --only' on h1")
     h2.move("backup", accepted=["backup"])  # Its empty folder is no copy of the database.
-    with refused("'twin' would get an empty copy"):
+    with refused("'twin' shares ./data with 'db', which belongs to h1"):
         h2.plan("twin", **ADD)
     h2.move("twin", **ADD, accepted=["twin"])
     assert (h2.running(), in_status(h1.world), h2.plan().here) == (["backup", "twin"], [], ["backup", "twin"])
 
 
-def test_a_placement_before_the_first_deployment_is_the_users_word():
+def test_the_word_before_the_first_deployment_lasts():
     h1, h2, _ = World(config_of(db=DB), has_data=True).hosts.values()
-    h1.world.image_volumes = POSTGRES
-    for starts in (False, True):
-        for host in (h1, h2):
-            host.move("db", starts=starts)
+    h1.move("db", starts=False)
+    h2.move("db", starts=False, accepted=["db"])
+    for host in (h1, h2):
+        host.move("db")
     assert (h1.running(), h2.running(), in_status(h1.world)) == (["db"], ["db"], [])
 
 
-def test_another_further_copy_starts_and_is_in_the_status_until_it_is_accepted():
-    h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS)
-    h2.disk["/shop/logs"] = OLDER
-    assert "clients reach BOTH" in str(h2.plan("app").warnings)
-    assert "clients reach BOTH" not in str(h2.plan("app", accepted=["app"]).warnings)
-    h2.move("app")
-    assert in_status(h1.world) == [(("app",), ("h1", "h2"), ["./logs"])]
+def test_copies_that_run_already_deploy_and_are_in_the_status_until_they_are_accepted():
+    h1, h2, h3 = World(config_of(app=LOGS), has_data=True).hosts.values()
+    for host in (h1, h2):
+        host.move("app", starts=False)
+    for host in (h1, h2):
+        host.up("app")
+    assert (h2.plan().here, in_status(h1.world)) == (["app"], [(("app",), ("h1", "h2"), ["./logs"])])
     assert h1.move(accepted=["app"], is_only=True) == ["place app on h1"]
     assert in_status(h1.world) == []
-    (h3 := h1.world.hosts["h3"]).disk["/shop/logs"] = OLDER
-    h3.move("app")
-    assert in_status(h1.world) == [(("app",), ("h1", "h2", "h3"), ["./logs"])]
+    with refused("would get a separate copy"):
+        h3.plan("app")
+
+
+def test_replicas_of_a_checkout_are_in_the_status_while_a_service_has_made_them_differ():
+    h1, h2 = hosts({}, checkout={"/shop/logs": TEXT}, app=LOGS)
+    h2.move("app")
+
+    def is_reported() -> bool:
+        h1.watch(), h2.watch()
+        return bool(in_status(h1.world))
+
+    assert not is_reported()
+    h1.check_out({"/shop/logs": FILES})  # A deployment has reached only one host so far.
+    assert not is_reported()
+    h1.disk["/shop/logs"] = OLDER
+    assert is_reported()
+    h2.disk["/shop/logs"] = OLDER  # The user has edited both in place.
+    assert not is_reported()
 
 
 def test_the_word_for_a_handover_accepts_no_later_second_copy():
@@ -137,31 +177,35 @@ def test_the_word_for_a_handover_accepts_no_later_second_copy():
     h1.move("app", **REMOVE)
     h2.move("app", accepted=["app"])
     (h3 := h1.world.hosts["h3"]).disk["/shop/logs"] = OLDER
-    h3.move("app")
-    assert in_status(h1.world) == [(("app",), ("h2", "h3"), ["./logs"])]
+    with refused("stays on h2, and would get a separate copy"):
+        h3.plan("app")
 
 
-@pytest.mark.parametrize("contents", [TEXT, replace(EMPTY, is_remote=True)])
-def test_a_text_file_and_remote_storage_are_no_separate_data(contents):
-    h1, h2 = hosts({"/shop/logs": contents}, app=LOGS)
+def test_remote_storage_is_no_separate_data():
+    h1, h2 = hosts(
+        {"logs": replace(EMPTY, is_remote=True)}, app=mounting("logs:/logs"), web=mounting("logs:/a")
+    )
     h2.disk |= h1.disk
     h2.move("app")
-    assert (h2.running(), in_status(h1.world)) == (["app"], [])
+    assert (h2.running(), in_status(h1.world), h1.plan("app").here) == (["app"], [], ["app"])
 
 
-def test_the_refusal_of_a_replica_has_one_line_and_its_command_is_accepted():
+def test_sockets_and_volumes_in_memory_are_no_data():
+    h1, h2 = hosts({}, app=LOGS)
+    assert (
+        h2.move("app", project=dataclasses.replace(h2.project(), volatile={"/shop/logs"}))[-1] == "start app"
+    )
+    assert in_status(h1.world) == []
+
+
+def test_the_refusal_of_a_replica_has_one_line_and_its_option_is_accepted():
     h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS)
-    with refused("would get an empty copy") as raised:
+    with refused("would get a separate copy") as raised:
         h2.plan("app", **ADD, accepted=["app:/logs"])
-    assert len(raised.value.lines) == 1
-    pasted(h2, raised.value)
+    (line,) = raised.value.lines
+    assert ("add '--accept-data app'" in line, "--accept-data" in str(raised.value)) == (True, False)
+    h2.move("app", **ADD, accepted=["app"])
     assert (h1.running(), h2.running(), in_status(h1.world)) == (["app"], ["app"], [])
-
-
-def test_a_volume_that_two_hosts_would_use_is_named():
-    h1, _ = hosts({}, a=mounting("up:/a", "./c:/c:ro"), b=mounting("up:/b:ro", "./c:/c:ro"))
-    shared = [line for line in h1.plan("a").warnings if "share" in line]
-    assert shared == ["'a' and 'b' no longer share up: each host has its own"]
 
 
 # -- the label
@@ -185,6 +229,8 @@ def test_a_declared_folder_needs_no_copy_and_no_word_for_any_of_its_services(tex
         host.take((plan := host.plan(*named)).steps)
         assert [line for line in plan.warnings if "no host" not in line and "'/tmp'" not in line] == []
     assert (world.stored.data_copies, in_status(world)) == ((), [])
+    for host in (h3, h2):
+        host.take(host.plan_undo().steps)
     assert h1.plan_undo().here == ["app", "web", "worker"]
 
 
@@ -192,14 +238,14 @@ def test_the_guard_returns_when_the_label_goes():
     h1, h2 = hosts({"/shop/logs": FILES}, app=LOGS | no_data("/logs"))
     h1.world.config = config_of(app=LOGS)
     h1.move()
-    with refused("would get an empty copy"):
+    with refused("would get a separate copy"):
         h2.plan("app")
 
 
 def test_only_its_own_label_declares_an_images_volume():
     services = {"db": DB, "backup": DB | no_data("/data"), "cache": no_data("/dump")}
     h1, h2 = hosts({"/shop/data": FILES}, image_volumes=POSTGRES | {"cache": ["/dump"]}, **services)
-    with refused("would get an empty copy"):
+    with refused("would get a separate copy"):
         h2.plan("db")
     assert h1.world.stored.volume_named("cache:/dump").is_no_data
     h1.world.config = config_of(**services | {"db": DB | no_data("/data")})
@@ -213,7 +259,7 @@ def test_no_label_of_another_service_declares_the_data_of_an_image_that_no_move_
         replace(h1.world.stored, volumes=()),
         config_of(db=DB, backup=DB | no_data("/data")),
     )
-    h2.move("backup")
+    h2.move("backup", accepted=["backup"])
     with refused("is empty here"):
         h2.plan("db", **ADD)
 
@@ -265,7 +311,7 @@ def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data
     if has_own_data:
         world.config = config_of(db=DB, store=LOGS)
         h2.move("store")
-    world.config = config_of(db={}, store=mounting("./data:/rows", "./logs:/logs"), other=LOGS)
+    world.config = config_of(db={}, store=mounting("./data:/rows", "./logs:/logs"), other=mounting("./a:/a"))
     with refused("'store' has the volumes of 'db', which still runs on h1") as raised:
         h2.plan("store", **ADD)
     pasted(h1, raised.value)
@@ -276,13 +322,13 @@ def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data
     for h2.disk["/shop/data"] in (None, OLDER):
         with refused("the data of service 'store' is on h1, and './data:/rows'"):
             h2.plan("store", **ADD)
-    assert h2.plan("other").here == ["other"]
+    assert "other" in h2.plan("other", **ADD, is_only=True).here
     h2.disk["/shop/data"] = FILES
     assert "take over the data of store from h1" in h2.move("store", **ADD)
     h2.disk["/shop/data"] = OLDER
     h2.move("store", **REMOVE)
     world.config = config_of(db=DB)
-    with refused("the data of service 'db' is on h2, and './data:/data' may be an older"):
+    with refused("the data of service 'db' is on h2, and './data:/data' has other files"):
         h1.plan()
 
 
@@ -290,13 +336,15 @@ def test_a_folder_keeps_its_guard_when_it_passes_to_another_service(has_own_data
 def test_a_folder_that_passes_on_is_guarded_although_another_service_shares_it(backup_on):
     h1, h2 = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db=DB, backup=DB)
-    h1.world.hosts[backup_on].move("backup", **ADD)
+    h1.world.hosts[backup_on].move("backup", **ADD, accepted=["backup"])
     h1.world.config = config_of(db={}, store=DB, backup=DB)
     h1.move()
     with refused("the data of service 'store' is on h1, and './data:/data' is empty"):
         h2.plan("store", **ADD)
     forgotten = dataclasses.replace(h2.cluster(), stored=without_service(h1.world.stored, "db"))
-    assert "store" in h2.plan("store", **ADD, cluster=forgotten).here
+    assert (
+        "store" in h2.plan("store", **ADD, cluster=forgotten, accepted=["store"] * (backup_on == "h1")).here
+    )
     h2.disk |= h1.disk
     h2.move("store", **ADD, accepted=["store:/data"])
     assert ("db" in h1.plan().here, "store" in h2.plan().here) == (True, True)
@@ -331,12 +379,13 @@ def test_a_move_back_finds_the_folder_that_a_new_service_takes():
     assert h1.plan_undo().here == ["app", "db", "store"]
 
 
-def test_an_anonymous_volume_that_the_files_replace_is_named():
+def test_an_anonymous_volume_that_the_files_replace_is_refused():
     h1, _ = hosts({}, db=mounting("/data"))
     h1.disk[volume := h1.instances[0].volume] = FILES
     assert f"in the volume {volume}" in str(h1.plan("db", **REMOVE).warnings)
     h1.world.config = config_of(db=DB)
-    assert f"its data is in volume {volume}" in str(h1.plan().warnings)
+    with refused(f"its data at '/data' in {volume}, but the files now give it /shop/data"):
+        h1.plan()
 
 
 def test_a_label_that_services_share_needs_the_mount_in_one_of_them():
@@ -351,7 +400,7 @@ def test_a_service_that_takes_a_folder_begins_no_copy_on_its_other_hosts():
     h1.move()
     world.stored = world.stored.with_host("h1", ["db", "store"]).with_host("h2", ["store"])
     h1.move()
-    with refused("would get an empty copy"):
+    with refused("would get a separate copy"):
         h2.plan()
 
 
@@ -364,14 +413,14 @@ def test_recorded_contents_end_when_another_service_takes_the_folder():
     h1.disk["/shop/data"] = OLDER
     h1.move("store", **REMOVE)
     h1.world.config = config_of(db=DB)
-    with refused("may be an older or separate copy"):
+    with refused("can't be compared"):
         h2.plan("db")
 
 
 def test_a_forgotten_service_takes_only_its_own_copies_along():
     h1, h2 = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db=DB, backup=DB)
-    h2.move("backup")
+    h2.move("backup", accepted=["backup"])
     rest = without_service(h1.world.stored, "db")
     assert [holder.host for holder in rest.volume_named("./data").holders] == ["h2"]
 

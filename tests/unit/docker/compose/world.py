@@ -9,6 +9,7 @@ import shlex
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
+from math import inf
 from pathlib import Path
 
 import msgspec
@@ -23,14 +24,15 @@ from plait.docker.adoption.records import Adoption, HostState
 from plait.docker.compose import agentless, planner, steps, undoing
 from plait.docker.compose.client import Config
 from plait.docker.compose.facts import ClusterFacts, Project
+from plait.docker.compose.findings import DataRefusal
 from plait.docker.compose.folder import FolderState, ProjectFolder, Texts
-from plait.docker.compose.handover import DataRefusal
 from plait.docker.compose.override import Resolver
 from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Application, DataContents, Machine
 from plait.model.docker import COMPOSE_HASH
 from plait.model.service_data import ServiceData
 from plait.model.volumes import after_inspection, data_among, taken_over, with_holders
+from plait.model.watched_files import Disk, known_on, with_watched
 from plait.net.docker.containers import Container
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.objects import Image
@@ -41,7 +43,7 @@ ANONYMOUS, NAMED = (
     {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]},
 )
 EMPTY, FILES = DataContents(), DataContents(files=3, size_bytes=4096, changed_at=1_800_000_000, digest="a")
-TEXT = DataContents(files=1, size_bytes=20, is_text=True)
+TEXT = DataContents(files=1, size_bytes=20, digest="t")
 BLANK = Application(id="a", name="shop")
 _FOLDER = ProjectFolder(Path("/shop"), (Path("/shop/compose.yaml"),), (), None, ":", False, False, False)
 _NUMBERS = count()
@@ -148,6 +150,7 @@ class Host:
     """By a volume's name or a folder's path."""
     checkout: dict[str, DataContents] = field(default_factory=dict)
     """The contents that are older than all containers."""
+    inodes: dict[str, int] = field(default_factory=dict)
 
     def running(self) -> list[str]:
         return sorted(
@@ -175,9 +178,21 @@ class Host:
             images={name: self._image(name) for name in self.images},
             hashes=dict.fromkeys(config.services, "hash"),
             agent=agent if self.has_agent else None,
-            contents=self.disk.get,
-            is_older=lambda folder, _: self.disk.get(folder) == self.checkout.get(folder),
+            disk=self._disk(),
         )
+
+    def _disk(self) -> Disk:
+        return Disk(
+            self.disk.get,
+            lambda path, at: at == inf or self.disk.get(path) in (None, EMPTY, self.checkout.get(path)),
+            lambda path: self.inodes.get(path, 1),
+        )
+
+    def check_out(self, files: dict) -> None:
+        """Replace files as git does."""
+        self.disk |= files
+        self.checkout |= files
+        self.inodes |= {path: next(_NUMBERS) + 2 for path in files}
 
     def _image(self, service: str) -> Image:
         volumes = dict.fromkeys(self.world.image_volumes.get(service, ()))
@@ -240,8 +255,14 @@ class Host:
         networks = NetworkPlan(obstacles=[*obstacles])
         if self.has_agent and self.driver == "plait":
             networks.steps.append(NetworkStep("undo", self._adoption()))
+        stored, others = self.world.stored, set().union(*self.cluster().runs_on.values())
         return undoing.plan_undo(
-            self.project(), self.name, self.world.stored if has_store else None, networks, Request()
+            self.project(),
+            self.name,
+            stored if has_store else None,
+            networks,
+            Request(),
+            others=others if has_store else (),
         )
 
     def move(self, *named, **more) -> list[str]:
@@ -267,6 +288,18 @@ class Host:
             self._record_as_agent()
         return list(map(str, planned))
 
+    def watch(self) -> None:
+        """Look at the bind mounts, as the agent does every few seconds."""
+        machine = Machine(self.name, "")
+        for instance in (each for each in self.instances if self.has_agent and each.status != "created"):
+            for mount in (mount for mount in instance.inspected().data_mounts if mount.type == "bind"):
+                stored, source = with_holders(self.world.stored), mount.recorded("/shop").source
+                is_compared = len(stored.volume_named(source).current) > 1
+                known = known_on(stored, machine, source)
+                seen = self._disk().look(known, mount.source, created_at=1, needs_digest=is_compared)
+                data = with_watched(ServiceData(self.world.stored, instance.service), machine, [seen])
+                self.world.stored = data.application
+
     def _record_as_agent(self) -> None:
         machine = Machine(self.name, "")
         for instance in self.instances:
@@ -276,6 +309,7 @@ class Host:
                 before = ServiceData(self.world.stored, instance.service)
                 data = before.observed(machine, [mount.path for mount in mounts], runs=True)
                 self.world.stored = after_inspection(before, data.mounted(machine, mounts, started_at=1))
+        self.watch()
 
     def _take(self, step: steps.Step) -> None:
         world = self.world
@@ -298,7 +332,9 @@ class Host:
             case steps.RecordData(departures):
                 for left in departures:
                     data = ServiceData(world.stored, left.service)
-                    world.stored = data.left_on(left.machine, left.measured(self.project())).application
+                    world.stored = left.record(self.project())(data).application
+            case steps.CompareCopies():
+                step.check(self.project())
             case steps.RemoveOrphans(containers):
                 removed = {container.id for container in containers}
                 self.instances = [each for each in self.instances if each.name not in removed]
@@ -375,12 +411,15 @@ class Host:
         self.driver, self.network = driver, f"n{next(_NUMBERS)}"
 
 
-def hosts(disk: dict, *, image_volumes=(), **services: dict) -> tuple[Host, Host]:
-    """h1 runs all services, with these contents."""
+def hosts(disk: dict, *, image_volumes=(), checkout=(), **services: dict) -> tuple[Host, Host]:
+    """h1 runs all services, which have written these contents. Both hosts have the `checkout`."""
     h1, h2, _ = World(config_of(**services), has_data=True).hosts.values()
     h1.world.image_volumes.update(image_volumes)
+    for host in (h1, h2):
+        host.check_out(dict(checkout))
     h1.move(*h1.project().active)
     h1.disk |= disk
+    h1.watch()
     return h1, h2
 
 
