@@ -51,7 +51,8 @@ _TYPES = {
     "intent.services.service_spec": "HealthCheckChange ServiceSpec",
     "intent.services.service_state": "BackendState ServiceState",
     "model.applications": (
-        "Application ApplicationService DataContents DataCopy DataMount DataVolume Machine Mode VolumeHolder"
+        "Application ApplicationService DataContents DataCopy DataMount DataVolume Machine Mode VolumeHolder "
+        "WatchedFiles"
     ),
     "model.checks": "Invalid",
     "model.containers": "Egress",
