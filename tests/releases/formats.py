@@ -164,7 +164,8 @@ def _write_export(folder: Path) -> bytes:
 
 
 def _read_export(file: Path) -> Any:
-    return [each.object.key for each in manifest.read([(file.name, file.read_text())], "default")]
+    entries = manifest.read([(file.name, file.read_text())], "default")
+    return [each.object.key for each in entries if isinstance(each, manifest.Statement)]
 
 
 def _write_order(folder: Path) -> bytes:
