@@ -136,7 +136,16 @@ def _write_records(folder: Path) -> bytes:
 def _read_records(file: Path) -> Any:
     lines = map(json.loads, file.read_bytes().splitlines())
     entities = (codec.decode(type_at(key), json.dumps(fields).encode()) for key, fields in lines)
-    return [msgspec.structs.replace(each, extra=()) for each in entities]
+    return _by_field([msgspec.structs.replace(each, extra=()) for each in entities])
+
+
+def _by_field(value: Any) -> Any:
+    """Name the fields of structs, also of those stored as arrays, to tell a new one from a change."""
+    if isinstance(value, msgspec.Struct):
+        value = msgspec.structs.asdict(value)
+    if isinstance(value, dict):
+        return {name: _by_field(field) for name, field in value.items()}
+    return list(map(_by_field, value)) if isinstance(value, list | tuple) else value
 
 
 def _released_copy(folder: Path) -> standby.Copy:
@@ -173,7 +182,8 @@ def _write_order(folder: Path) -> bytes:
 
 
 def _read_order(file: Path) -> Any:
-    return repr(import_module("plait.controller.docker.host_uplink").read_order(file))
+    order = import_module("plait.controller.docker.host_uplink").read_order(file)
+    return msgspec.to_builtins(order, str_keys=True)
 
 
 # -- journals

@@ -9,7 +9,7 @@ from plait.model.entities import Entity
 from plait.model.services import Service
 
 
-class LabelNeed(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True, omit_defaults=True):
+class LabelNeed(msgspec.Struct, frozen=True, gc=False, order=True, array_like=True):
     """A service that a label names in a `network` (an id), or without one a group of domains.
 
     `use`: a feature's object for that service, which a container of `workload` asks for with the settings
