@@ -65,4 +65,5 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Apply each file with rules once before you edit it": (),
     "Declare a virtual IP by `--address-pair`": (),
     "Exempt unencrypted tunnels from source NAT": (),
+    "Open or block each published service that passes your rules in `DOCKER-USER`": (),
 }

@@ -10,6 +10,7 @@ An external client is in no security group.
 
 from collections.abc import Collection
 from copy import copy
+from ipaddress import ip_address
 from typing import NamedTuple
 
 import msgspec
@@ -38,7 +39,7 @@ from plait.model import fault_kinds, spelling
 from plait.model.checks import Invalid
 from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, FloatingAddress, Publication
-from plait.model.host_uplink import PROXY, Listener, is_host_uplink, version_of
+from plait.model.host_uplink import PROXY, Listener, addresses_of, is_host_uplink, version_of
 from plait.model.policy import Protocol
 from plait.model.routers import Router
 from plait.model.topology import Route, Topology, span
@@ -251,13 +252,16 @@ class _IngressCheck:
     async def _kept_closed(self, host: str, asked: Listener) -> str:
         """Return a host's notice that it does not serve a published port: only it knows its firewall."""
         port, version = f"{asked.number}/{asked.protocol}", version_of(asked.address)
-        wanted = fault_kinds.PORT_KEPT_CLOSED(port=port, version=version, rule="")
+        own = {*addresses_of(self._stored.hosts.get(host)), asked.address}
+        is_forwarded = self._entering.client not in own and not ip_address(self._entering.client).is_loopback
+        subject = fault_kinds.PORT_KEPT_CLOSED(port=port, version=version, rule="").subject
+        codes = [fault_kinds.PORT_KEPT_CLOSED.code]
+        if is_forwarded:
+            codes.append(fault_kinds.PORT_BLOCKED.code)
         notices = (
             notice for health in (await self._records.healths([host])).values() for notice in health.notices
         )
-        return next(
-            (n.text for n in notices if (n.code, n.subject) == (wanted.kind.code, wanted.subject)), ""
-        )
+        return next((n.text for n in notices if n.code in codes and n.subject == subject), "")
 
     async def _by_number(
         self, network: Network, holders: Collection[str | None], *, at: str, remedy: str

@@ -99,7 +99,8 @@ TOPICS = (
     Topic(
         "External networks",
         "how-to/external-networks.md",
-        "addresses-outside bridge-missing floating gateway published-no-uplink uplinks",
+        "addresses-outside bridge-missing floating gateway published-blocked published-evades-rule "
+        "published-no-uplink uplinks",
     ),
     Topic("Remains of ML2/OVS and OVN", "how-to/openstack-migration.md", "bridge-uncontrolled former"),
     Topic("BGP neighbors", "how-to/evpn.md", "bgp border"),

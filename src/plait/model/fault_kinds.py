@@ -448,6 +448,19 @@ PORT_KEPT_CLOSED = _notice(
     "to serve it there, open it for all clients in that host's firewall, or publish it again",
     subject="{port} IPv{version}",
 )
+PORT_BLOCKED = _notice(
+    "published-blocked",
+    "published port {port} is blocked for IPv{version}, because rule '{rule}' blocks its containers",
+    "to open it for all clients, run '{to_open}', and add that to the saved rules",
+    subject="{port} IPv{version}",
+)
+PORT_EVADES_RULE = _warning(
+    "published-evades-rule",
+    "published port {port} is open for IPv{version} as before the upgrade, although rule '{rule}' blocks its "
+    "containers",
+    "run '{to_block}' to block it, or '{to_open}' to keep it open, and add that to the saved rules",
+    subject="{port} IPv{version}",
+)
 UPLINK_UNSAVED = _warning(
     "host-uplink-unsaved",
     "the relay can't write {file} ({reason}), so after a restart it needs a controller for the host uplink",

@@ -21,6 +21,7 @@ from tests.lab.test_costs import traced
 from tests.support.flowwatch import FlowWatch
 
 from plait.agent.host_uplink.machine import CHECK_S
+from plait.agent.host_uplink.ports import EXEMPT_FILE
 from plait.features.suggest.recording import decoded
 from plait.lab import netns
 from plait.lab.image import IMAGE
@@ -56,6 +57,30 @@ def test_rules_in_docker_user_hold_for_a_container_s_address_and_port(stage: Sta
         with rules(host, "DOCKER-USER", f"-s {box.address} -j DROP"):
             assert is_silent(box.namespace, FAR_V4, 7000)
         assert ask(box.namespace, FAR_V4, 7000) == ("far", host.address)
+
+
+def test_rules_in_docker_user_hold_for_a_published_service_at_every_host(ours: Stage) -> None:
+    ours.network("web")
+    h1, h2 = ours.host, ours.other.host
+    with rules(h1, "DOCKER-USER", *CLOSED), rules(h2, "DOCKER-USER", *CLOSED):
+        labels = "--label=plait.service=shop:80:8000", "--label=plait.publish=8002:80"
+        with serving(ours.start("one", "web", *labels).namespace, "one", 8000):
+            for host in (h1, h2):
+                assert soon(host.namespace, "127.0.0.1", 8002)
+                assert is_silent(ours.far, host.address, 8002)
+            wait_until(lambda: problems(h1).count("8002/tcp is blocked") == 2, "status has the notices")
+            place, rule = re.search("run 'iptables -I DOCKER-USER ([0-9]+) ([^']*)'", problems(h1)).groups()
+            h2.run("iptables", "-I", "DOCKER-USER", place, *rule.split())
+            try:
+                assert soon(ours.far, h2.address, 8002) == ("one", FAR_V4)
+            finally:
+                h2.run("iptables", "-D", "DOCKER-USER", *rule.split())
+            wait_until(lambda: is_silent(ours.far, h2.address, 8002), "the port is blocked again")
+            h1.kill_agent()
+            (h1.directory / "state" / EXEMPT_FILE).unlink()  # An earlier version has not written it.
+            ours.lab.start_agents(**OPTIONS)
+            assert soon(ours.far, h1.address, 8002)
+            wait_until(lambda: "8002/tcp is open" in problems(h1), "status has the problem")
 
 
 def test_a_ban_in_docker_user_ends_open_connections(stage: Stage) -> None:

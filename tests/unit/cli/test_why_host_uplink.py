@@ -11,7 +11,7 @@ from plait.agent.host_uplink import ports
 from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import HostSnatAddresses
-from plait.model.fault_kinds import FIREWALL_DROPS_EGRESS
+from plait.model.fault_kinds import FIREWALL_DROPS_EGRESS, PORT_BLOCKED
 from plait.model.faults import Fault
 from plait.model.host_uplink import ABILITY, Listener
 from plait.model.messages import Message
@@ -94,6 +94,12 @@ def test_a_published_port_may_pass_while_the_hosts_firewall_closes_it(server, nu
     report(server, *(faults := closing(Protocol.TCP, numbers)))
     (condition,) = may_pass(server, "internet", f"{HOST}:8080")[0]["conditions"]
     assert condition.endswith(faults[0].text)
+
+
+def test_a_port_that_docker_user_blocks_passes_only_from_its_host(server) -> None:
+    report(server, notice := PORT_BLOCKED(port="8080/tcp", version=4, rule="-j DROP", to_open="iptables"))
+    assert server("why", "internet", f"{HOST}:8080", "-o", "json").json["reason"].endswith(notice.text)
+    assert server("why", "--from-outside", HOST, HOST, "--port", "8080", "-o", "json").json["reason"] is None
 
 
 def test_egress_may_pass_while_the_hosts_firewall_drops_it(server) -> None:

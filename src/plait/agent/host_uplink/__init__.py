@@ -4,6 +4,7 @@ desired       the view --> what the host is to have
 kernel        that state --> the link, nftables and forwarding
 firewall      the host's own firewall --> Plait's rules in it, and warnings
 missed_rules  the operator's firewall rules --> warnings
+hidden_targets the published services that those rules would block at their containers
 earlier_ports the published ports that an upgrade must not open
 ports         published ports --> the process that holds them
 machine       the task that drives all this by an order, and follows other programs' changes

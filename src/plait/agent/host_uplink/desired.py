@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from plait.model.addresses import PODS_NETWORK
 from plait.model.entities import LiveHost, Network
@@ -15,6 +16,7 @@ from plait.model.host_uplink import (
     tunnel_ports,
     version_of,
 )
+from plait.model.topology import span
 from plait.model.view.lens import Lens
 from plait.model.view.records import EarlierPublications, RoutedSubnet
 from plait.model.view.routed_subnets import candidates
@@ -23,12 +25,23 @@ from plait.net.host_uplink.relay import Port
 from plait.net.host_uplink.ruleset import Target
 
 
+class HiddenTarget(NamedTuple):
+    """The subnet and the port that the switch forwards a published port to.
+
+    `name`: that of the published port, with its numbers. It stays when labels publish that port again.
+    """
+
+    name: str
+    prefix: str
+    number: int
+
+
 @dataclass(frozen=True, slots=True)
 class HostPort:
     """A port of the host for a published port (an id). `is_translated`: NAT serves it, not only the relay.
 
     `is_bound`: the container's engine holds it instead of the relay, or its address is not the host's.
-    `is_earlier`: see `earlier_ports.py`.
+    `is_earlier`: see `earlier_ports.py`. `hidden`: see `hidden_targets.py`.
     """
 
     publication: str
@@ -38,6 +51,7 @@ class HostPort:
     is_translated: bool
     is_bound: bool = False
     is_earlier: bool = False
+    hidden: HiddenTarget | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,6 +114,8 @@ def _host_ports(
     if publication.routed_from and not (service and lens.takes_part(service.network)):
         return
     network = None if service is None else lens.network(service.network)
+    if service is not None and not (network and lens.subnets(service.network)):
+        return  # The host could not judge its port yet.
     is_of_pods = network is not None and network.name == PODS_NETWORK
     inside = {version_of(ip) for ip in (publication.inside if service is None else service.ips)}
     is_earlier = publication.id in (lens.get(EarlierPublications, "") or EarlierPublications()).ids
@@ -110,9 +126,10 @@ def _host_ports(
             continue
         is_translated = version in reached and listener.address != "::1"
         target_version = version if version in reached else reached[0]
-        target = _routed_target(lens, publication, target_version) or Target(
-            exits[target_version], publication.number, GATEWAY[target_version]
-        )
+        routed = _routed_target(lens, publication, target_version)
+        target = routed or Target(exits[target_version], publication.number, GATEWAY[target_version])
+        is_hidden = is_translated and not (routed or is_of_pods or publication.routed_from)
+        hidden = _hidden_target(lens, publication, version) if is_hidden else None
         relayed = Port(
             *listener,
             target.address,
@@ -122,7 +139,28 @@ def _host_ports(
         )
         target = target._replace(routed_from=publication.routed_from, is_of_pods=is_of_pods)
         is_bound = publication.is_bound or bool(publication.routed_from)
-        yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound, is_earlier)
+        yield HostPort(publication.id, listener, relayed, target, is_translated, is_bound, is_earlier, hidden)
+
+
+def _hidden_target(lens: Lens, publication: Publication, version: int) -> HiddenTarget | None:
+    """Return the target of a service's port, or of another host's endpoint, in a network that hosts route.
+
+    The firewall misses `-p` in other networks, too, and `missed_rules.py` reports that.
+    """
+    id, addresses, number = publication.port_network, publication.inside, publication.target_port
+    if (service := lens.service(publication.service or "")) is not None:
+        targets = {(port.protocol, port.number): port.target for port in service.ports}
+        id, addresses = service.network, tuple(service.ips)
+        number = targets.get((publication.protocol, number), number)
+    elif lens.port(publication.port or "") is not None:
+        return None
+    if (network := lens.network(id or "")) is None or not network.is_host_routed:
+        return None
+    name = f"{publication.project} {publication.name} {publication.public_number} {number}"
+    for subnet in lens.subnets(network.id):
+        if subnet.version == version and any(map(span(subnet.prefix).covers, map(span, addresses))):
+            return HiddenTarget(name, subnet.prefix, number)
+    return None
 
 
 def _routed_target(lens: Lens, publication: Publication, version: int) -> Target | None:

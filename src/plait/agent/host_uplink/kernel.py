@@ -2,7 +2,7 @@
 
 import re
 import shutil
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
@@ -47,14 +47,25 @@ class KernelUplink:
             raise LinkUnusable(f"device {link.TO_SWITCH} can't be isolated from its host: {reason}")
         self.addresses, self.link_local = link.public_addresses(), link.link_local_addresses()
 
-    def ensure_rules(self, desired: DesiredUplink, held: Sequence[HostPort], *, is_suspect: bool) -> None:
-        """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`."""
+    def ensure_rules(
+        self,
+        desired: DesiredUplink,
+        held: Sequence[HostPort],
+        *,
+        is_suspect: bool,
+        closed: Collection[HostPort] = (),
+    ) -> None:
+        """Translate and forward. `is_suspect`: another program may have changed rules. Raises `UNUSABLE`.
+
+        The ports that are `closed` serve only the host itself.
+        """
         if shutil.which("nft") is None:
             raise NamespaceUnusable("nft is missing: apt-get install nftables")
         bridges = _engines_bridges(self.named_bridges)
         ruleset = Ruleset(
             exits=desired.exits,
             published={port.listener: port.target for port in held if port.is_translated},
+            closed=frozenset(port.listener for port in held if port in closed),
             tunnel_ports=desired.tunnel_ports,
             mesh=self._mesh,
             closed_devices=(HOST_NETWORKS, *bridges),

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from plait.agent.host_uplink.desired import DesiredUplink, HostPort
 from plait.agent.host_uplink.earlier_ports import closed_ports
 from plait.agent.host_uplink.firewall import HostFirewall
+from plait.agent.host_uplink.hidden_targets import HiddenTargets
 from plait.agent.host_uplink.kernel import KernelUplink, remove_from_kernel
 from plait.agent.host_uplink.orders import Order, Report
 from plait.agent.host_uplink.ports import HeldPorts, Refusal
@@ -100,6 +101,7 @@ class UplinkMachine:
         self._ports = ports
         self._kernel = kernel
         self._firewall = firewall
+        self._hidden = HiddenTargets(ports.state_dir)
         self._order: Order | None = None
         self._applied: DesiredUplink | None = None
         self._earlier: list[HostPort] = []
@@ -125,6 +127,7 @@ class UplinkMachine:
     def leave(self) -> None:
         """Remove all that a stopped process has left of the host uplink. Blocks; raises `UNUSABLE`."""
         self._ports.release(monotonic())
+        self._hidden.forget()
         remove_from_kernel(self._kernel.owner)
 
     async def run(self) -> None:
@@ -178,18 +181,22 @@ class UplinkMachine:
         if before is None or "link" in suspects or _link_settings(before) != _link_settings(wanted):
             await to_its_end(partial(kernel.ensure_link, wanted, is_userspace=order.is_userspace))
             self._update(is_linked=True, addresses=kernel.addresses, link_local=kernel.link_local)
-        held = ports.held
+        held, closed = ports.held, self._hidden.closed
+        is_reread = "firewalls" in suspects or self._firewall.has_legacy_changed()
+        if before is None or before.ports != wanted.ports or is_reread:
+            await to_its_end(partial(self._hidden.judge, wanted.ports, is_suspect=is_reread))
         if before is None or before.ports != wanted.ports or ports.refused or not ports.is_alive():
             await to_its_end(partial(ports.hold, wanted.ports, monotonic()))
             self._update(held=frozenset(port.publication for port in ports.held), refused=ports.refused)
         # Docker's switching forwarding on for IPv6 causes no notice.
         settings = forwarding.settings()
         is_changed = bool(suspects) or (before, held, self._forwarding) != (wanted, ports.held, settings)
-        if is_changed:
-            await to_its_end(partial(kernel.ensure_rules, wanted, ports.held, is_suspect="table" in suspects))
+        if is_changed or closed != self._hidden.closed:
+            ensure = partial(kernel.ensure_rules, wanted, ports.held, closed=self._hidden.closed)
+            await to_its_end(partial(ensure, is_suspect="table" in suspects))
             self._forwarding = settings
         self._update(translated=_publications(wanted), routing=order.routing)
-        if is_reread := "firewalls" in suspects or self._firewall.has_legacy_changed():
+        if is_reread:
             await to_its_end(self._firewall.open)
             if self._firewall.bridges != kernel.named_bridges:
                 kernel.named_bridges = self._firewall.bridges
@@ -206,7 +213,8 @@ class UplinkMachine:
             subnets = self._order.container_subnets if self._order else ()
             with suppress(*UNUSABLE):  # The link is gone. `_reconcile` restores it, and asks again.
                 await to_its_end(partial(self._firewall.judge, self._ports.held, subnets))
-            self._update(warnings=(*self._firewall.faults, *dict.fromkeys(self._closed.values())))
+            of_ports = *self._hidden.faults, *dict.fromkeys(self._closed.values())
+            self._update(warnings=(*self._firewall.faults, *of_ports))
 
     async def _wait_for_change(self, applied: Order, *, after_notices: bool) -> None:
         """Return when the order has changed, when a notice has come, or within `CHECK_S`."""

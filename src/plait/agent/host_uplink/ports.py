@@ -23,7 +23,7 @@ from plait.net.host_uplink import relay
 from plait.net.process_id import ProcessId
 
 FREE_FOR_S = 60.0
-PID_FILE = "host-ports.pid"
+PID_FILE, EXEMPT_FILE = "host-ports.pid", "host-ports.exempt"
 _CONTESTED = "host-ports.contested"
 _MOST_INHERITED = 32
 _ANSWERS_WITHIN_S = 60.0
@@ -43,7 +43,7 @@ class HeldPorts:
         self.refused: dict[str, Refusal] = {}
         """The published ports (ids) that lack a port of the host."""
         self._control = control
-        self._state_dir = state_dir
+        self.state_dir = state_dir
         self._own_ports = own_ports
         self._child: programs.Child | None = None
         self._free_since: dict[str, float | None] = dict.fromkeys(self._read_contested())
@@ -72,7 +72,7 @@ class HeldPorts:
                 contested[_key(port)] = None
         if contested.keys() != self._free_since.keys():
             write_secret(
-                self._state_dir / _CONTESTED, "".join(f"{key}\n" for key in sorted(contested)).encode()
+                self.state_dir / _CONTESTED, "".join(f"{key}\n" for key in sorted(contested)).encode()
             )
         refused: dict[str, Refusal] = {}
         for port, reason in reasons.items():
@@ -83,7 +83,7 @@ class HeldPorts:
     def release(self, now: float) -> None:
         """Hold no port, which ends the process, and remove its files."""
         self.hold((), now)
-        for file in (self._control, self._state_dir / PID_FILE, self._state_dir / _CONTESTED):
+        for file in (self._control, *(self.state_dir / name for name in (PID_FILE, _CONTESTED, EXEMPT_FILE))):
             with suppress(OSError):
                 file.unlink()
 
@@ -104,7 +104,7 @@ class HeldPorts:
         """Return whether the process runs, or need not."""
         if all(port.is_bound for port in self.held):
             return True
-        process = ProcessId.read(self._state_dir / PID_FILE)
+        process = ProcessId.read(self.state_dir / PID_FILE)
         return process is not None and process.alive
 
     def _reason_to_wait(
@@ -133,7 +133,7 @@ class HeldPorts:
         if self._child is not None:
             self._child.poll()
         elif ports and not self.held:  # The process is a previous agent's.
-            reexec.renew(self._state_dir / PID_FILE)
+            reexec.renew(self.state_dir / PID_FILE)
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_ANSWERS_WITHIN_S)
             try:
@@ -173,12 +173,12 @@ class HeldPorts:
                 descriptors=[control.fileno(), *inherited],
             )
         with suppress(OSError):  # Without the file, each round of the host uplink asks the process.
-            ProcessId.of_child(self._child.pid).write(self._state_dir / PID_FILE)
+            ProcessId.of_child(self._child.pid).write(self.state_dir / PID_FILE)
         return len(inherited) == len(ports)
 
     def _read_contested(self) -> list[str]:
         try:
-            return (self._state_dir / _CONTESTED).read_text(errors="replace").splitlines()
+            return (self.state_dir / _CONTESTED).read_text(errors="replace").splitlines()
         except OSError:
             return []
 

@@ -25,9 +25,11 @@ from plait.agent.host_uplink.orders import Machine, Order, Report
 from plait.agent.part import DevicePart, Turn
 from plait.agent.replica.replica import Replica
 from plait.intent.errors import NotUp, Taken
+from plait.model import fault_kinds
 from plait.model.docker import DockerNetwork
-from plait.model.entities import LiveHost, Network, Port
+from plait.model.entities import SAFE_DEFAULTS, LiveHost, Network, Port
 from plait.model.external import Publication
+from plait.model.faults import Fault
 from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
 from plait.model.messages import Message
 from plait.model.view.records import Change, Key, KeyKind, RouteClaim, RoutedSubnet, Uplinks
@@ -314,7 +316,12 @@ class HostUplink(DevicePart):
         if (fields := self._own_fields()) != self._described:
             self._described = fields
             self._on_addresses()
-        self._engine.faults.set("firewall", *report.warnings)
+        warnings = report.warnings
+        if any(map(_is_new, warnings)) and not all(
+            SAFE_DEFAULTS in host.abilities for host in self._engine.view.all(LiveHost)
+        ):
+            warnings = tuple(fault for fault in warnings if not _is_new(fault))
+        self._engine.faults.set("firewall", *warnings)
         state = Message.joined(dict.fromkeys(self._problems(report))) or "ok"
         if self._ordered and report.applied is None and not report.fault:
             state = self._state or _FIRST_PASS  # A relay that is silent keeps its last state.
@@ -347,6 +354,11 @@ class HostUplink(DevicePart):
     @property
     def _has_port(self) -> bool:
         return PHYSICAL in dict((self._engine.view.get(Uplinks, "") or Uplinks()).ofports)
+
+
+def _is_new(fault: Fault) -> bool:
+    """Whether a fault waits until all hosts are upgraded, so that it stops no upgrade."""
+    return fault.kind.code == fault_kinds.PORT_EVADES_RULE.code
 
 
 def _keys_of(claim: RouteClaim) -> tuple[str, str]:

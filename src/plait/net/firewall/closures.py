@@ -6,15 +6,15 @@ Plait overrides none of these decisions (`forward_rules.py`), so each fault has 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import groupby
+from itertools import groupby, starmap
 from typing import NamedTuple
 
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.host_uplink import DEVICE, Listener, version_of
-from plait.net.firewall.forward_rules import behind_docker, later_refusal, without_kept
+from plait.net.firewall.forward_rules import behind_docker, later_refusal, operators_part, without_kept
 from plait.net.firewall.listing import NFT, Chain, Table
-from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet
+from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, Unnamed
 from plait.net.firewall.rules import Decision, Drop, decisions, estimate, insertion
 
 _LONGEST_RULE = 200
@@ -40,6 +40,33 @@ class Published(NamedTuple):
             original_port=self.listener.number,
             states=TRANSLATED,
         )
+
+
+class Evasion(NamedTuple):
+    """A `rule` that misses a published port, with the commands that open and that block that port."""
+
+    rule: str
+    to_open: str
+    to_block: str
+
+
+def evasion(tables: Iterable[Table], port: Published, prefix: str, number: int) -> Evasion | None:
+    """Return the rule that would refuse a stranger, if the host saw a port's real subnet and `number`.
+
+    None if a rule refuses the stranger as it is, because the firewall then decides about that port.
+    """
+    seen, found = port.packet(), None
+    real = replace(seen, destination=Unnamed(prefix), port=number)
+    chains = _chains(table for table in tables if seen.version in table.versions)
+    for table, base in starmap(operators_part, chains):
+        if estimate(decisions(table, base, seen)).verdict == DROP:
+            return None
+        if found is None and (refusal := estimate(decisions(table, base, real))).verdict == DROP:
+            rules = (
+                _rule_ahead(table, refusal, _of_ports(port, port), verdict) for verdict in (ACCEPT, DROP)
+            )
+            found = Evasion(refusal.rule[:_LONGEST_RULE], *rules)
+    return found
 
 
 def unreadable(tables: Iterable[Table]) -> Iterator[Fault]:
@@ -132,7 +159,9 @@ def _admit_egress(table: Table, base: Chain, refusal: Decision) -> str:
     commands = []
     for nft, flag, direction in (("iifname", "-i", "original"), ("oifname", "-o", "reply")):
         of_iptables = f"{flag} {DEVICE} -m conntrack --ctdir {direction.upper()}"
-        commands.append(_accepting(table, refusal, (f"{nft} {DEVICE} ct direction {direction}", of_iptables)))
+        commands.append(
+            _rule_ahead(table, refusal, (f"{nft} {DEVICE} ct direction {direction}", of_iptables))
+        )
     later = later_refusal(table, base, refusal, Packet(device=DEVICE, version=None))
     return _run("; ".join(commands)) if later is None else _exempt(f"the device {DEVICE}", later)
 
@@ -149,14 +178,20 @@ def _admit_ports(table: Table, base: Chain, refusal: Decision, ends: tuple[Publi
         return f"run '{command}', which opens every published port that leads to a port {inside}"
     if later := later_refusal(table, base, refusal, replace(first.packet(), device=None, source=None)):
         return _exempt("the port", later)
+    return _run(_rule_ahead(table, refusal, _of_ports(first, last)))
+
+
+def _of_ports(first: Published, last: Published) -> tuple[str, str]:
+    """Return the matches of nft and of iptables for a range of published ports."""
+    protocol, numbers = first.listener.protocol, (first.listener.number, last.listener.number)
     of_nft = f"oifname {DEVICE} meta l4proto {protocol} ct original proto-dst {_range(*numbers, '-')}"
     of_iptables = f"-o {DEVICE} -p {protocol} -m conntrack --ctorigdstport {_range(*numbers, ':')}"
-    return _run(_accepting(table, refusal, (of_nft, of_iptables)))
+    return of_nft, of_iptables
 
 
-def _accepting(table: Table, refusal: Decision, matches: tuple[str, str]) -> str:
-    """Return the command that accepts right ahead of a refusal, so that the earlier rules still decide."""
-    rule = f"{matches[0]} accept" if table.tool == NFT else f"{matches[1]} -j ACCEPT"
+def _rule_ahead(table: Table, refusal: Decision, matches: tuple[str, str], verdict: str = ACCEPT) -> str:
+    """Return the command for a rule right ahead of a refusal, so that the earlier rules still decide."""
+    rule = f"{matches[0]} {verdict}" if table.tool == NFT else f"{matches[1]} -j {verdict.upper()}"
     return f"{shlex.join(insertion(table, refusal))} {rule}"
 
 

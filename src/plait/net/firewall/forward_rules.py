@@ -117,6 +117,14 @@ def behind_docker(table: Table, base: Chain) -> int | None:
     return max((at + 1 for at in of_docker if at < default.number), default=None)
 
 
+def operators_part(table: Table, base: Chain) -> tuple[Table, Chain]:
+    """Return the operator's rules. In Docker's chain, Docker and Plait accept their own behind them."""
+    if (end := behind_docker(table, base)) is None:
+        return table, base
+    own = {name: chain for name, chain in table.chains.items() if not is_dockers(name)}
+    return replace(table, chains=own), Chain(base.name, rules=base.rules[:end])
+
+
 def is_dockers(chain: str) -> bool:
     """Whether Docker writes all rules of a chain of iptables."""
     return bool(_OF_DOCKER.fullmatch(chain))

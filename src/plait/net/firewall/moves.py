@@ -14,7 +14,7 @@ from typing import NamedTuple
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.model.host_uplink import DEVICE, version_of
 from plait.net.firewall.closures import TRANSLATED
-from plait.net.firewall.forward_rules import behind_docker, egress, is_dockers
+from plait.net.firewall.forward_rules import egress, operators_part
 from plait.net.firewall.listing import Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, Packet, Unnamed
 from plait.net.firewall.rules import Conditions, Decision, decisions, estimate, first, likeliest
@@ -167,12 +167,8 @@ def _refusals(tables: Sequence[Table], hook: str, packet: Packet) -> Iterator[st
 
 
 def _of_operator(table: Table, base: Chain, packet: Packet) -> list[Decision]:
-    """Return the operator's decisions. In Docker's chain, Docker and Plait accept their own behind them."""
-    if (end := behind_docker(table, base)) is not None:
-        own = {name: chain for name, chain in table.chains.items() if not is_dockers(name)}
-        table = replace(table, chains=own)
-        base = Chain(base.name, rules=base.rules[:end])
-    possible = decisions(table, base, packet)
+    """Return the operator's decisions."""
+    possible = decisions(*operators_part(table, base), packet)
     return [each for each in possible if not any(_OF_PLAIT.match(text) for text, *_ in each.conditions)]
 
 

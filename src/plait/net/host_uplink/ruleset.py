@@ -102,6 +102,7 @@ class Guard:
 class Ruleset:
     """`exits`: the switch's SNAT addresses by IP version. `published`: the target of each port.
 
+    The ports that are `closed` take no forwarded connection.
     Endpoints open no connections to `tunnel_ports`, into the prefix `mesh`, or out of `closed_devices`.
     The containers on `engines_bridges` get the same addresses at published ports as the host's endpoints.
     `docker_dns`: see `docker_dns.py`; with `resolved_bridges`, the queries from these and from the host go to
@@ -110,6 +111,7 @@ class Ruleset:
 
     exits: Mapping[int, str]
     published: Mapping[Listener, Target] = field(default_factory=dict)
+    closed: frozenset[Listener] = frozenset()
     tunnel_ports: tuple[int, ...] = ()
     mesh: str | None = None
     closed_devices: tuple[str, ...] = ()
@@ -255,6 +257,12 @@ class Ruleset:
         yield f'{_OUT} iifname != "{DEVICE}" ip6 saddr {_set((SUBNETS[6], PROXY[6]))} drop'
         yield f"{_OUT} meta nfproto ipv6 fib saddr type local drop"
         yield f"{_OUT} ip saddr {DNS_CLIENT} drop"
+        closed: dict[tuple[str, Protocol], set[int]] = {}
+        for at in sorted(self.closed):
+            closed.setdefault((self.published[at].address, at.protocol), set()).add(self.published[at].number)
+        for (address, protocol), numbers in closed.items():
+            to = f"{_IP[version_of(address)]} daddr {address}"
+            yield f"{_OUT} {to} {protocol} dport {_set(sorted(numbers))} drop"
         yield "ct status dnat accept"
         yield f"{_OUT} drop"
         yield f"{_IN} ct state invalid drop"  # It would leave untranslated.
