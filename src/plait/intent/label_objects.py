@@ -43,8 +43,8 @@ from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Put
 from plait.store.kinds import key_of, records_of
 from plait.store.reads import Items, below, portions, read_all, read_object, readable
 
-_USES: Hook[Callable[[Intent], Awaitable[bool]]] = Hook(LABEL_USES)
-"""Each ends a feature's objects in a project, and returns whether there were any."""
+_USES: Hook[Callable[[Intent, str], Awaitable[bool]]] = Hook(LABEL_USES)
+"""Each ends a feature's objects in a project at a host's request, and returns whether there were any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +182,7 @@ class _Ending:
             for key, claim in of_groups.items.items()
         }
         may_have_uses = any(need.use for need in self._released) if self._released else bool(self._services)
-        ended = [await settle(self._intent) for settle in _USES if may_have_uses]
+        ended = [await settle(self._intent, self._host) for settle in _USES if may_have_uses]
         if not any(ended) and await self._are_in_use(labelled, groups):
             return
         await self._read_census()

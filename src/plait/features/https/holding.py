@@ -22,22 +22,24 @@ from plait.features.https.model import MAX_WORKLOADS, RESTRICTED, HttpRoute, dep
 from plait.features.https.records import ROUTE
 from plait.intent import Intent, NotFound
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, plan_deletion
-from plait.intent.errors import IntentError, NotGranted
+from plait.intent.errors import IntentError
 from plait.intent.label_objects import Census, read_census
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.label_needs import services_named
 from plait.model.services import Service
-from plait.store.reads import readable
+from plait.store import keys
+from plait.store.reads import read_item, readable
 
 
-async def settle(intent: Intent) -> bool:
+async def settle(intent: Intent, host: str) -> bool:
     """Remove all that only removed containers held in a project; return whether a route has ended.
 
-    Raises Stale, StoreError.
+    A manager does that for a confined `host`. Raises Stale, StoreError.
     """
     with suppress(Invalid):  # `plait status` reports a record that can't be read.
-        return await _Settling(intent).run()
+        if not (host and await read_item(intent.store, keys.confined(host))):
+            return await _Settling(intent).run()
     return False
 
 
@@ -97,10 +99,8 @@ class _Settling:
         await self._read()
         names = sorted(self._routes, reverse=True)  # A path ends before the site that encloses it.
         for name in names:
-            with suppress(NotGranted):  # A manager does that for a confined host.
-                route = await carry_out(self._intent.store, partial(self._plan, name), f"host name {name!r}")
-                if route is None:
-                    self._routes.pop(name, None)
+            if await carry_out(self._intent.store, partial(self._plan, name), f"host name {name!r}") is None:
+                self._routes.pop(name, None)
         return not self._routes.keys() >= set(names)
 
     async def _read(self) -> None:

@@ -237,7 +237,7 @@ class HttpRoutes(NamedObjects[HttpRoute]):
             before, revision = found
             route, is_of_labels = before, container is not None and before.is_declared
             is_other_service = route.project == self.project and route.service != target.id
-            if is_of_labels and is_other_service and _may_succeed(route, workload, options):
+            if is_of_labels and is_other_service and await self._may_succeed(route, workload, options):
                 route = replace(route, service=target.id)
                 conditions += await self._capacity(target, at)
             is_same = route.service == target.id and (is_of_labels or port_of(target, route.port) == number)
@@ -253,6 +253,15 @@ class HttpRoutes(NamedObjects[HttpRoute]):
             return plan_change(before, after, revision, *conditions)
 
         return await carry_out(self.store, make, f"host name {name!r}")
+
+    async def _may_succeed(self, route: HttpRoute, workload: str, options: RouteOptions) -> bool:
+        """Whether a container of another service gets a route. One on a confined host waits for its end."""
+        only_restricts_paths = not route.workloads
+        if not route.is_stopped or not (
+            options.is_restricted if only_restricts_paths else route.is_of(workload)
+        ):
+            return False
+        return await read_item(self.store, keys.confined(workload.rpartition("@")[2])) is None
 
     async def _check_names(self, route: HttpRoute) -> Sequence[Compare]:
         """Return compares that hold while no other route conflicts with it. Raises Taken, IntentError."""
@@ -305,11 +314,6 @@ class HttpRoutes(NamedObjects[HttpRoute]):
                 "use a second service",
             )
         return KeyAt(keys.service(service.id), revision), uses.unchanged
-
-
-def _may_succeed(route: HttpRoute, workload: str, options: RouteOptions) -> bool:
-    """Whether a container of another service gets a route. One without workloads only restricts its paths."""
-    return route.is_stopped and (route.is_of(workload) or (not route.workloads and options.is_restricted))
 
 
 def _refuse_stopped(route: HttpRoute) -> None:

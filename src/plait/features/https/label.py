@@ -159,7 +159,7 @@ class _HttpLabel(FeatureLabel):
                     name, service=service.id, port=number, container=port.id, options=options
                 )
                 if before is not None and (before.service != route.service or route.held[1:]):
-                    await end_unused(intent)
+                    await end_unused(intent, host=port.host or "")
             except (IntentError, Invalid) as error:
                 refusals.append(str(error))
             options = replace(options, redirects=())  # They lead to the first name.
@@ -168,7 +168,7 @@ class _HttpLabel(FeatureLabel):
 
     async def withdraw(self, intent: Intent, port: Port, kept: Collection[str]) -> None:
         if await intent.http_routes.withdraw(port.id, kept):
-            await holding.settle(intent)
+            await holding.settle(intent, port.host or "")
 
 
 async def _stopped_route(intent: Intent, name: str) -> HttpRoute | None:
