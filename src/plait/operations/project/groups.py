@@ -1,7 +1,7 @@
 """`plait group`: security groups and their members."""
 
 from collections.abc import Awaitable
-from typing import NotRequired, TextIO
+from typing import TextIO
 
 import click
 
@@ -32,7 +32,7 @@ class GroupDetails(GroupRow):
 
     members: list[str]
     member_containers: list[str]
-    added: NotRequired[list[str]]
+    added: list[str]
     rules: list[RuleRow]
 
 
@@ -71,10 +71,12 @@ async def show(context: Context, group: str, counters: bool) -> Result[GroupDeta
     if counters:
         rules, columns = await counted(context, rules), with_counters(columns)
     row = await GROUPS.row(intent, found)
-    details: GroupDetails = {**row, "members": members, "member_containers": containers, "rules": rules}
+    details = GroupDetails(
+        **row, members=members, member_containers=containers, added=list(found.added), rules=rules
+    )
     shown: dict[str, object] = {**row, "members": some("port", members, shown=20) + whose}
     if found.added:
-        shown["added"] = details["added"] = list(found.added)
+        shown["added"] = details["added"]
     text: list[Block] = [Details(shown), Table(rules, columns, "rules")]
     return Result(details, text)
 
