@@ -88,9 +88,9 @@ def one_link(installed: Path) -> Iterator[Boot]:
 
 
 def init(machine: Machine, *flags: str) -> str:
-    """Return a token for managers."""
+    """Return a token for several managers."""
     machine.shell(f"{INIT} {' '.join(flags)}")
-    return machine.shell("plait cluster token --manager -q").split()[0]
+    return machine.shell("plait cluster token --manager --uses 9 -q").split()[0]
 
 
 def init_as_earlier_versions(machine: Machine) -> str:

@@ -52,6 +52,18 @@ async def test_a_revoked_host_can_t_renew_after_its_name_was_reused(has_older_ma
     assert await renew(store, new._replace(key="ab", expires_at=new.expires_at + 1))
 
 
+@pytest.mark.parametrize("is_upgraded", [False, True])
+async def test_a_confined_host_that_can_read_by_a_manager_does_so_from_its_join(is_upgraded):
+    store, request = open_store("memory://"), certificates.request(certificates.new_key()).decode()
+    secret = await admission.permit(store, expires_at=2, uses=1, for_managers=False, confined="h2")
+    for claims in (is_upgraded, False):  # A repeated join widens nothing.
+        asked = AskToJoin(
+            secret, "h2", request, is_limited=True, takes_mesh=True, forwards=True, reads_by_manager=claims
+        )
+        member, _ = await admission.admit(store, asked, "192.0.2.2", signed_by="", now=1)
+        assert member.reads_by_manager is is_upgraded
+
+
 async def test_a_bound_user_renews_with_a_certificate_that_the_store_has_not_recorded():
     member = await join(store := open_store("memory://"), "h2", 1)
     assert await renew(store, member._replace(key="ab", expires_at=0))
