@@ -19,8 +19,6 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Copy data by `tar` or `rsync -a`, and add `--copied` to a script that restores a dead host's": (),
     "Add `plait.no-data` or `:ro` to the writable logs and configuration of services that move or": (
         "surface: python plait.intent.DataContents.is_data",
-        "surface: python plait.intent.DataContents.is_text",
-        "surface: python plait.intent.DataVolume.checkout",
     ),
     "Declare or accept the separate copies that `plait status` reports": (),
     "Add `--accept-data SERVICE:PATH` to a deployment that gives a path another volume or folder": (),

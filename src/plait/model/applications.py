@@ -75,6 +75,7 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
 
     `changed_at`: that of the newest file. `is_partial`: there may be more. `is_remote`: it is another
     machine's storage, and was not read. `digest`: equal for a copy of the same files; "" if some are unread.
+    `is_text` is only stored: a manager of version 0.5 refuses a confined host's write that drops it.
     """
 
     read_at: float = 0
@@ -82,6 +83,7 @@ class DataContents(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_def
     size_bytes: int = 0
     changed_at: int = 0
     is_partial: bool = False
+    is_text: bool = False
     is_remote: bool = False
     digest: str = ""
 
@@ -114,7 +116,8 @@ class DataMount(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaul
 class WatchedFiles(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """A bind mount as its host has last seen it (`watched_files.py`). `source`: as in `DataMount`.
 
-    `digest`: as in `DataContents`; "" if it is not compared. `is_written`: a service may have changed it.
+    `digest`: as in `DataContents`, or "remote"; "" if it is not compared.
+    `is_written`: a service may have changed it.
     """
 
     source: str
@@ -201,6 +204,7 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
     `of_images`: all whose image had a `VOLUME` there. `plain`: those whose image is known to have none.
     `is_no_data`: a label declares that. `needs_no_copy`: it is remote storage.
     `accepted`: each SERVICE@HOST that has a separate copy on purpose.
+    `checkout` is only stored, as `DataContents.is_text` is.
     """
 
     name: str
@@ -211,6 +215,7 @@ class DataVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defau
     is_no_data: bool = False
     needs_no_copy: bool = False
     accepted: tuple[str, ...] = ()
+    checkout: str | None = None
 
     @property
     def is_anonymous(self) -> bool:

@@ -72,7 +72,10 @@ class VolumeFacts:
         volumes = (placed.volume_named(mount.source) for mount in copy.mounts if mount.source)
         takers = {name for v in volumes if not v.is_used_by(copy.service) for name in v.services or ()}
         is_used = copy.host == self.machine.host and not {copy.service, *takers}.isdisjoint(here)
-        return copy.without_contents() if is_used else copy
+        if not (is_used and any(mount.contents for mount in copy.mounts)):
+            return copy
+        # The move's last look ends, too, because a host without an agent would never repeat it.
+        return replace(copy.without_contents(), watched=tuple(f for f in copy.watched if f.is_written))
 
     def _described(self, placed: Application, volume: DataVolume) -> DataVolume:
         mounts = [mount for mount in self.mounts if mount.volume == volume.name]

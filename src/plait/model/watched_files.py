@@ -37,7 +37,13 @@ class Disk:
             return known  # A deployment may be replacing the folder.
         is_written = known.is_written or not (known.inode or self.is_older(path, created_at))
         contents = self.contents(path) if needs_digest or not is_written else None
-        digest = contents.digest if contents and contents.files else ""
+        digest = (
+            ""
+            if contents is None or contents.is_empty
+            else "remote"
+            if contents.is_remote
+            else contents.digest
+        )
         is_written |= bool(known.inode) and inode == known.inode and digest != known.digest
         shown = digest if needs_digest or not is_written else ""
         return WatchedFiles(source=known.source, inode=inode, digest=shown, is_written=is_written)

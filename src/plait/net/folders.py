@@ -1,22 +1,28 @@
 """The size, the date and the digest of the files in a folder of this host, or of a single file."""
 
+import fcntl
 import os
 import re
 import stat
 import time
+from array import array
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
 from plait.model.applications import DataContents
+from plait.model.docker import OVERRIDE_FILE
 from plait.model.service_data import is_data
 
 REMOTE_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "fuse.sshfs")
 """The file systems whose files are on another machine."""
 _MOST_READ_BYTES = 16 << 20
 """The files of a larger mount are compared by their names, sizes and dates, as rsync does."""
-_PLACEHOLDERS = (".gitkeep", ".gitignore", ".keep")
+_PLACEHOLDERS = (".gitkeep", ".gitignore", ".keep", OVERRIDE_FILE, "docker-compose.override.yaml")
+"""The move writes the last two into a project's folder, which a service may mount."""
+_FS_IOC_GETVERSION = 0x80087601
 _MOUNTS = Path("/proc/self/mounts")
 
 
@@ -53,11 +59,19 @@ def is_older(path: str, time_s: float) -> bool:
 
 
 def inode(path: str) -> int:
-    """Return 0 if the path is missing or unreadable."""
-    try:
-        return os.stat(path).st_ino
-    except OSError:
-        return 0
+    """Return a number that changes when the path is replaced; 0 if it is missing or holds no files."""
+    generation = array("l", [0])  # ext4 gives a new file the inode number of a deleted one.
+    with suppress(OSError):
+        if is_special(path):
+            return 0
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            with suppress(OSError):  # Not every file system counts generations.
+                fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, generation)
+            return (os.fstat(descriptor).st_ino + (generation[0] << 31)) % 2**63
+        finally:
+            os.close(descriptor)
+    return 0
 
 
 def is_special(path: str) -> bool:
@@ -92,12 +106,12 @@ def _digest(top: str, files: Sequence[_File]) -> str:
 
 def _files_at(top: str, errors: list[OSError]) -> Iterator[_File]:
     """Folders alone are no data: images, checkouts and new file systems have some."""
-    paths = [top]
+    paths, is_root = [top], os.path.realpath(top) == "/"
     while paths:
         path = paths.pop()
         try:
             status = os.stat(path, follow_symlinks=path == top)
-            if stat.S_ISDIR(status.st_mode) and (top != "/" or is_data("bind", path)):
+            if stat.S_ISDIR(status.st_mode) and (not is_root or is_data("bind", os.path.realpath(path))):
                 folder = os.path.join(path, "")
                 paths += (folder + name for name in os.listdir(path) if name not in _PLACEHOLDERS)
         except OSError as error:

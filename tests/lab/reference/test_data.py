@@ -191,8 +191,8 @@ def test_a_namesake_stays_apart_with_its_volume_by_the_printed_option(servers, f
     h1.move()
     before, (option,) = h2.running(), re.findall("'(driver_opts: .*?)'", h2.move(code=1))
     h2.write({"compose.override.yaml": f"networks: {{default: {{{option}}}}}"})
-    for _ in range(2):
-        h2.move()
+    for folder in (h2, h2, h1):
+        assert not re.search("separate from|join network|both answer", folder.move())
     assert ({h1.note() for _ in range(5)}, {h2.note() for _ in range(5)}) == ({"h1"}, {"h2"})
     assert (h2.running(), h2.drivers()) == (before, {"plait"})
     servers.wait_until_well()

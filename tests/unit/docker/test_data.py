@@ -1,16 +1,20 @@
 """Only the machine with a service's data starts it, and only one copy answers."""
 
 import asyncio
+from contextlib import suppress
+from itertools import groupby
 
 import pytest
 from msgspec.structs import replace
 from tests.histories.servers import LABELS, VOLUME, on_servers, settle
+from tests.histories.test_stores import rush
 
 from plait.apps.balance import is_healthy
 from plait.diagnose.status import overview
+from plait.docker.containers.mount_watch import BindMount, MountWatch
 from plait.features.https.proxy.sites import SitePlan
 from plait.intent import InUse
-from plait.model.applications import DataContents, DataMount
+from plait.model.applications import DataContents, DataMount, WatchedFiles
 from plait.model.codec import encode
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.view.lens import Lens
@@ -334,7 +338,7 @@ async def test_the_agent_records_whether_a_service_has_changed_a_bind_mount(clus
     monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
     files, inodes = {"/etc/db.json": DataContents(files=1, digest="first")}, {"/etc/db.json": 1}
     watch = h1.agent.plugin._containers.guard.data.watch
-    watch.disk = Disk(files.get, lambda *_: True, inodes.get)
+    watch.disk = Disk(lambda _: files["/etc/db.json"], lambda *_: True, lambda _: inodes["/etc/db.json"])
     running = asyncio.create_task(watch.run())
     await cluster.place("h1")
     await h1.deploy(mounts=(VOLUME | {"Type": "bind", "Source": "/etc/db.json"},))
@@ -347,6 +351,25 @@ async def test_the_agent_records_whether_a_service_has_changed_a_bind_mount(clus
     await h1.deploy(mounts=(VOLUME | {"Type": "bind", "Source": "/etc/db.json"},))
     assert (await unchanged(), running.done()) == (set(), False)
     running.cancel()
+
+
+def test_busy_replicas_cause_a_bounded_number_of_records(monkeypatch):
+    async def in_this_thread(work, *arguments):
+        return work(*arguments)
+
+    async def watch_for_an_hour():
+        mount = BindMount("db", "/logs", WatchedFiles(source="/logs", inode=1, is_written=True), 0, True)
+        watch = MountWatch(lambda: [mount], lambda _, seen: (noted.append(seen.digest), watch.wake()))
+        now = asyncio.get_running_loop().time
+        end = now() + 3000
+        watch.disk = Disk(lambda _: DataContents(files=1, digest=str(min(now(), end))), inode=lambda _: 1)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(watch.run(), 3600)
+
+    monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
+    noted = []
+    rush(watch_for_an_hour())
+    assert ([bool(digest) for digest, _ in groupby(noted)], len(noted) < 1500) == ([True, False, True], True)
 
 
 @on_servers

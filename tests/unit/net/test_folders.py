@@ -3,11 +3,15 @@
 import os
 import socket
 import subprocess
+from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 
 import pytest
 
+from plait.docker.compose.folder import LINK
 from plait.model.applications import WatchedFiles
+from plait.model.docker import OVERRIDE_FILE
 from plait.model.watched_files import Disk
 from plait.net import folders
 
@@ -50,6 +54,22 @@ def test_a_text_file_has_a_digest_of_its_bytes(tmp_path):
         (tmp_path / name).write_text(text)
     a, b, c = (folders.contents_at(str(tmp_path / name)).digest for name in "abc")
     assert a == b != c
+
+
+def test_the_files_of_a_move_are_no_part_of_a_mounted_project(tmp_path):
+    for name in (OVERRIDE_FILE, LINK, "app.py"):
+        (tmp_path / name).write_text("a")
+    assert folders.contents_at(str(tmp_path)).files == 1
+
+
+def test_a_new_file_differs_although_it_gets_the_number_of_a_deleted_one():
+    with TemporaryDirectory(dir="/var/tmp") as folder:  # tmpfs uses no number twice.
+        seen, file = set(), Path(folder, "nginx.conf")
+        for _ in range(5):
+            file.write_text("a")
+            seen.add(folders.inode(str(file)))
+            file.unlink()
+    assert len(seen - {0}) == 5
 
 
 def test_a_socket_has_no_files(tmp_path):

@@ -81,7 +81,13 @@ class ProjectPlanner(Planner):
         )
         if options.NETWORK in given:
             return named
+        present = self.server.networks.get(name)
+        tenant = ((present.definition.options if present else {}) | given).get(
+            PROJECT_OPTION, DEFAULT_PROJECT
+        )
         for shared in self._cluster.networks.values():
+            if defined is not None and shared.network.project != tenant:
+                continue  # It is a namesake's, which the files keep apart.
             has_name = shared is named or any(bridge.name == name for bridge in shared.bridges.values())
             if has_name and project in shared.projects and shared.hosts - {self.server.host}:
                 return shared

@@ -139,10 +139,10 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
     orphans.check_undeployed(project, chosen, here - chosen if request.is_only else (), request)
     taken, findings = handover.judge(project, cluster, placed, arriving, request)
     switched = list(switches.find(project, cluster, placed, arriving, request))
-    findings += (switch.finding(project) for switch in switched if not switch.is_copied(project))
-    named = {(finding.service, finding.paths) for finding in findings}
-    shared = sharing.findings(project, cluster, placed, request, arriving=arriving, leaving=leaving)
-    findings += (f for f in shared if not any(f.service == s and f.paths[0] in paths for s, paths in named))
+    findings += (finding for switch in switched for finding in switch.findings(project, request))
+    for shared in sharing.findings(project, cluster, placed, request, arriving=arriving, leaving=leaving):
+        if not any(one.service == shared.service and shared.paths[0] in one.paths for one in findings):
+            findings.append(shared)
     if findings:
         raise DataRefusal(findings, project, request)
     left = list(departures(project, cluster, placed, leaving, request))

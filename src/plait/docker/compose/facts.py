@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from math import inf
 from os.path import join, normpath, relpath
+from pathlib import PurePath
 from typing import NamedTuple
 
 from plait.docker.adoption.records import HostState
@@ -179,8 +180,11 @@ class Project:
         """Return whether a service has changed a mount here. No checkout brings a volume's files."""
         if not mount.location.startswith("/"):
             return WatchedFiles(source=mount.source, is_written=True)
+        place, have_run = PurePath(mount.location), (c for c in self.containers if c.has_run)
         users = (
-            c for c in self.containers if c.has_run and mount.location in (m.location for m in c.data_mounts)
+            c
+            for c in have_run
+            if any(place.is_relative_to(m.location) for m in c.data_mounts if m.location != "/")
         )
         known = self.watched.get(mount.source, WatchedFiles(source=mount.source))
         unused = 0 if mount.source in self.watched else inf  # A removed container may have written there.

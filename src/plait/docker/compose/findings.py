@@ -1,7 +1,7 @@
 """The one refusal of a move because of data. Pure.
 
-It has a line for each finding of all services, and ends with one command. That command accepts no path that
-lacks its copy, and no further copy.
+It has a line for each finding of all services, and ends with one command. That command adds no word of the
+user's, so it is safe to paste.
 """
 
 import shlex
@@ -19,7 +19,7 @@ from plait.model.service_data import GUIDE
 class Finding(NamedTuple):
     """A reason against a service's `paths`. `first`: the remedy with another command, which comes first.
 
-    `leaves`: the hosts that the service has to leave first. `is_unmeasured`: the move needs `--copied`.
+    `leaves`: the hosts that the service has to leave first.
     """
 
     service: str
@@ -27,7 +27,6 @@ class Finding(NamedTuple):
     message: Message
     first: str = ""
     leaves: str = ""
-    is_unmeasured: bool = False
 
 
 def option(service: str, path: str = "") -> str:
@@ -46,10 +45,8 @@ class DataRefusal(Invalid):
             first = f"first run '{removal.command()}' on {hosts}"
             remedy = f"do what each line says, or to move that data ({GUIDE}), {first}"
         else:
-            needs_word = not request.has_copied and any(finding.is_unmeasured for finding in findings)
-            retry = request.command(*["--copied"] * needs_word)
             remedy = next((finding.first for finding in findings if finding.first), "")
-            remedy = remedy or f"do what each line says ({GUIDE}), and then run '{retry}'"
+            remedy = remedy or f"do what each line says ({GUIDE}), and then run '{request.command()}'"
         services = ", ".join(dict.fromkeys(finding.service for finding in findings))
         super().__init__(f"nothing has changed, because of the data of {services}", remedy)
 

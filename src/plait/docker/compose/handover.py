@@ -82,7 +82,8 @@ class DataPath:
         if self.mount is None or self.here.is_empty:
             return True
         unchanged = unchanged_digests(self.data.application, self.recorded.source)
-        return self.mount.is_writable and self.here.digest not in unchanged
+        is_only_read = not self.mount.is_writable and (there is None or self.is_equal)
+        return not is_only_read and self.here.digest not in unchanged
 
     @property
     def needs_copy(self) -> bool:
@@ -196,13 +197,12 @@ class _Check:
     def _of_path(self, path: DataPath, *, first: str = "") -> Finding:
         """Either copy may be the better one, so no remedy writes over files."""
         name, mount, word = self.name, path.mount, option(self.name, path.path)
-        is_unmeasured = self._is_unmeasured(path)
         if mount is None or not mount.source:
-            state, is_unmeasured = f"the files name no volume for {path.path!r}", False
+            state = f"the files name no volume for {path.path!r}"
             remedy = f"name a volume for it and copy it, or add {word} to start without it"
         elif path.here.is_empty:
             state, remedy = f"{mount.recorded} is empty here", f"copy it, or add {word} to start without it"
-        elif is_unmeasured:
+        elif self._is_unmeasured(path):
             state = f"{mount.recorded} can't be compared with it"
             remedy = "add '--copied' only if the files here are complete and current"
         else:
@@ -212,7 +212,7 @@ class _Check:
             f"the data of service {name!r} is on {self.former}, and {state} ({path.evidence(self.former)})"
         )
         message = Message(problem, f"{remedy}; {offer(self.project, name, [path.path])}")
-        return Finding(name, (path.path,), message, first=first, is_unmeasured=is_unmeasured)
+        return Finding(name, (path.path,), message, first=first)
 
     def _measuring(self, need: Need) -> str:
         """Return the remedy by which a live holder measures its copy."""
@@ -222,7 +222,10 @@ class _Check:
         application, move = self.arrival.data.application, self.request.other().command("--only")
         left = {c.service for c in application.data_copies if c.host == holder.host and not c.is_outdated}
         left = left.intersection(self.project.config.services) - application.services_of(holder.host)
-        if holder.services and left.isdisjoint(holder.services):
+        if (holder.services and left.isdisjoint(holder.services)) or holder.host not in {
+            *self.cluster.stored.hosts,
+            *(copy.host for copy in self.cluster.stored.data_copies),
+        }:
             return ""
         if holder.services:
             move = self.request.other(Choice.REMOVE, left).command()

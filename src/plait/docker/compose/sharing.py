@@ -4,7 +4,8 @@ Each would have its own copy, also if it only reads. Those that are apart alread
 """
 
 from collections.abc import Collection, Iterator
-from itertools import product
+from itertools import permutations
+from pathlib import PurePath
 
 from plait.docker.compose.declarations import offer
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, services_of
@@ -25,47 +26,36 @@ def findings(
     arriving: Collection[str],
     leaving: Collection[str],
 ) -> Iterator[Finding]:
-    services, host = project.config.services, cluster.host
-    here, new = placed.services_of(host) & services.keys(), {*arriving} - _settled(project, cluster)
-    for source, (writer, mount) in _written_sources(project).items():
-        volume = placed.volume_named(source)
-        mounts = {name: m for name in services for m in project.mounts(name) if m.source == source}
-        is_held_elsewhere = bool(volume.current) and not any(
-            h.is_on(project.machine(host)) for h in volume.current
-        )
-        for own, other in product(sorted(mounts.keys() & here), sorted(mounts)):
-            service, path = ServiceData(placed, other).service, mounts[own].path
+    host = cluster.host
+    here = placed.services_of(host) & project.config.services.keys()
+    new = {*arriving} - _settled(project, cluster)
+    for writer, written, mounts in _shared(project):
+        volume = placed.volume_named(written.source)
+        holders = sorted(holder.host for holder in volume.current)
+        is_held_elsewhere = bool(holders) and not any(h.is_on(project.machine(host)) for h in volume.current)
+        for own, other in permutations(sorted(mounts), 2):
+            service, mount = ServiceData(placed, other).service, mounts[own]
             was_placed = service.mode is not Mode.OPTIONAL and other in cluster.stored.services_of(host)
+            leaves = other in leaving and (was_placed or other in project.running)
             hosts = {*service.hosts, *cluster.runs_on.get(other, ())}
-            if other == own:
-                continue
             if other in here:  # Its replicas on the writer's former host would keep the old files.
-                hosts = (
-                    hosts - {*ServiceData(placed, own).service.hosts} if mounts[own].is_writable else set()
-                )
-            if (
-                other in leaving
-                and (other in project.running or was_placed)
-                and not cluster.live_hosts(other)
-            ):
+                hosts -= {*ServiceData(placed, own).service.hosts} if mount.is_writable else hosts
+            if own not in here or request.accepts(own, mount.path) or f"{own}@{host}" in volume.accepted:
+                continue
+            if leaves and not cluster.live_hosts(other):
                 where = "would leave this host"
             elif own in new and hosts:
                 where = f"belongs to {', '.join(sorted(hosts))}"
-            elif own in new and is_held_elsewhere and other not in here and not mounts[own].is_writable:
-                # No handover checks a mount that is read-only.
-                where = f"has left it on {', '.join(holder.host for holder in volume.current)}"
+            elif own in new and is_held_elsewhere and other not in here and not mount.is_writable:
+                where = f"has left it on {', '.join(holders)}"  # No handover checks a read-only mount.
             else:
                 continue
-            is_accepted = request.accepts(own, path) or f"{own}@{host}" in volume.accepted
-            if not is_accepted and _is_local_data(
-                project, placed, mount, is_held_elsewhere=is_held_elsewhere
-            ):
-                problem = f"service {own!r} shares {source} with {other!r}, which {where}"
-                remedy = f"keep both on one host, or add {option(own, path)} for separate copies"
-                yield Finding(
-                    own, (path,), Message(problem, f"{remedy}; {offer(project, writer, [mount.path])}")
-                )
-                break
+            inner = max(mount, mounts[other], key=lambda one: len(one.location))
+            if _is_local_data(project, placed, inner, written, is_held_elsewhere=is_held_elsewhere):
+                problem = f"service {own!r} shares {inner.source} with {other!r}, which {where}"
+                remedy = f"keep both on one host, or add {option(own, mount.path)} for separate copies"
+                label = offer(project, writer, [written.path])
+                yield Finding(own, (mount.path,), Message(problem, f"{remedy}; {label}"))
 
 
 def _settled(project: Project, cluster: ClusterFacts) -> set[str]:
@@ -76,19 +66,23 @@ def _settled(project: Project, cluster: ClusterFacts) -> set[str]:
     return project.running | (known & cluster.stored.services_of(cluster.host))
 
 
-def _written_sources(project: Project) -> dict[str, tuple[str, LocalMount]]:
-    """Return a service that writes to each undeclared volume or folder, with its mount."""
-    mounts = ((name, mount) for name in project.config.services for mount in project.data_mounts(name))
-    return {mount.source: (name, mount) for name, mount in mounts if mount.source}
+def _shared(project: Project) -> Iterator[tuple[str, LocalMount, dict[str, LocalMount]]]:
+    """Yield a writer and its mount for each undeclared source, and by service a mount of it or inside it."""
+    services = project.config.services
+    writers = {m.source: (name, m) for name in services for m in project.data_mounts(name) if m.source}
+    for writer, written in writers.values():
+        mounts = ((name, m) for name in services for m in project.mounts(name))
+        inside = [(name, m) for name, m in mounts if PurePath(m.location).is_relative_to(written.location)]
+        yield writer, written, dict(sorted(inside, key=lambda user: -len(user[1].location)))
 
 
 def _is_local_data(
-    project: Project, placed: Application, mount: LocalMount, *, is_held_elsewhere: bool
+    project: Project, placed: Application, mount: LocalMount, written: LocalMount, *, is_held_elsewhere: bool
 ) -> bool:
-    """Files that no service has changed may have further copies."""
+    """Files that no service has changed may have further copies. Only their holder sees that of a part."""
     files = project.contents(mount.location)
     if files is None or files.is_remote:
         return files is None
-    if is_held_elsewhere:
+    if is_held_elsewhere and mount.source == written.source:
         return files.digest not in unchanged_digests(placed, mount.source)
     return not project.is_unchanged(mount)

@@ -5,15 +5,15 @@ The rule is that of `handover.py`, with the former source as the holder. A delet
 
 import re
 from collections.abc import Collection, Iterator
-from os.path import normpath
 from typing import NamedTuple
 
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project
 from plait.docker.compose.findings import Finding, option
-from plait.docker.compose.request import Request
+from plait.docker.compose.request import Choice, Request
 from plait.model.applications import Application
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
+from plait.model.volumes import volume_name
 
 _HOME = re.compile(r"^(/root|/home/[^/]+)(?=/|$)")
 
@@ -29,12 +29,21 @@ class Switch(NamedTuple):
         former, new = project.contents(self.former.location), project.contents(self.new.location)
         return former is not None and new is not None and former.digest == new.digest != ""
 
-    def finding(self, project: Project) -> Finding:
+    def findings(self, project: Project, request: Request) -> Iterator[Finding]:
+        """Without a start, a script may run the old container again, and the copy would miss its writes."""
+        if not self.is_copied(project):
+            yield self._refusal(project)
+        elif not request.starts and project.containers_of([self.service]):
+            problem = f"service {self.service!r} goes on with a copy of its data, in {self.new.location}"
+            first = f"first run '{request.other(Choice.ADD, [self.service]).command()}'"
+            yield Finding(self.service, (self.new.path,), Message(problem, "start it there at once"), first)
+
+    def _refusal(self, project: Project) -> Finding:
         name, path, former, new = self.service, self.new.path, self.former.location, self.new.location
         files = f"{project.contents(new) or 'no files'}; the former has {project.contents(former)}"
         problem = (
             f"service {name!r} has its data at {path!r} in {former}, but the files now give it "
-            f"{new or 'an anonymous volume'} ({files}), probably because {self._cause}"
+            f"{new or 'no named volume'} ({files}), probably because {self._cause}"
         )
         remedy = (
             "undo that, or stop the service and copy its data into an empty new source, "
@@ -55,34 +64,57 @@ class Switch(NamedTuple):
 def find(
     project: Project, cluster: ClusterFacts, placed: Application, wanted: Collection[str], request: Request
 ) -> Iterator[Switch]:
-    """Yield those that the user has not accepted."""
+    """Yield those that the user has not accepted. A lost mount counts, unless it has moved."""
+    mounted = {mount.location for name in project.config.services for mount in project.mounts(name)}
+    before = project.as_recorded_in(cluster.stored, cluster.host)
     for name in sorted(wanted):
-        new = {mount.path: mount for mount in project.data_mounts(name)}
-        if not project.containers_of([name]):  # Otherwise Compose hands the container's volumes on.
-            in_files = {normpath(mount.target) for mount in project.config.services[name].volumes}
-            new |= {path: LocalMount(path, "", "") for path in project.image_volumes(name) - in_files}
-        else:
-            new = {path: mount for path, mount in new.items() if mount.source}
-        for former in _former_mounts(project, cluster, ServiceData(placed, name)):
-            mount = new.get(former.path)
-            if mount is None or mount.location == former.location or request.accepts(name, mount.path):
+        in_files = {mount.path: mount for mount in project.mounts(name)}
+        for former in _former_mounts(before, cluster, ServiceData(placed, name)):
+            new = in_files.get(former.path, LocalMount(former.path, "", ""))
+            has_moved = former.location in mounted and former.path not in {
+                *in_files,
+                *project.image_volumes(name),
+            }
+            is_declared = volume_name(name, new.recorded) in project.no_data
+            if (
+                new.source == former.source == ""
+                or new.location == former.location
+                or has_moved
+                or is_declared
+            ):
                 continue
-            files, now = project.contents(former.location), project.contents(mount.location)
-            is_edit = project.is_unchanged(former) and now is not None and not now.is_empty
-            if files is not None and not (files.is_empty or is_edit):
-                yield Switch(name, former, mount)
+            files, now = project.contents(former.location), project.contents(new.location)
+            # The user may replace or drop a file of the checkout, but a wrong folder lacks the new one.
+            is_in_checkout = former.source.startswith("./") and (
+                not new.source or (now is not None and not now.is_empty and new.source.startswith("./"))
+            )
+            is_edit = is_in_checkout and project.is_unchanged(former)
+            if files is not None and not (files.is_empty or is_edit or request.accepts(name, new.path)):
+                yield Switch(name, former, new)
 
 
 def _former_mounts(project: Project, cluster: ClusterFacts, data: ServiceData) -> list[LocalMount]:
     """Return the mounts with which a service has last run here, unless another machine has its data."""
-    own = data.copy_on(project.machine(cluster.host))
+    machine = project.machine(cluster.host)
+    own = data.copy_on(machine)
     if data.current and own not in data.current:
         return []
     # During a rolling update, the newest container counts.
-    ran = [container for container in project.containers_of([data.name]) if container.has_run]
-    if ran or own is None:
-        return project.mounts_in(sorted(ran, key=lambda container: container.created_at_s)[-1:])
-    return [LocalMount(m.path, m.source, project.former_location(m.source)) for m in own.mounts if m.source]
+    if ran := [container for container in project.containers_of([data.name]) if container.has_run]:
+        return project.mounts_in([max(ran, key=lambda container: container.created_at_s)])
+    if own is not None:
+        return [
+            LocalMount(m.path, m.source, project.former_location(m.source)) for m in own.mounts if m.source
+        ]
+    # The end of an application keeps its volumes' holders, but not their paths.
+    unused = (v for v in data.application.volumes if not v.services and not cluster.stored.services)
+    left = [
+        v.name for v in unused if any(h.is_on(machine) and data.name in h.former_services for h in v.current)
+    ]
+    new = (m for m in project.data_mounts(data.name) if not data.application.volume_named(m.source).holders)
+    return [
+        LocalMount(m.path, source, project.location_of(source)) for m, source in zip(new, left, strict=False)
+    ]
 
 
 def warnings(

@@ -10,7 +10,7 @@ an interrupted run has removed from the store and from Docker.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import declarations, obstacles, orphans, steps
+from plait.docker.compose import declarations, obstacles, orphans, steps, switches
 from plait.docker.compose.client import Config
 from plait.docker.compose.departure import departures
 from plait.docker.compose.facts import ClusterFacts, LocalMount, Project, running, services_of
@@ -108,6 +108,11 @@ def plan_undo(
             for path in paths
         )
     orphans.check(project, started, request)
+    created = {*started} - {*services_of(container for container in project.own if container not in stale)}
+    for switch in switches.find(project, cluster, known, created, request):
+        for finding in switch.findings(project, request):
+            deploy = request.other(Choice.ADD, [switch.service]).command()
+            raise Invalid(finding.message.problem, f"undo that, or first deploy it by '{deploy}'")
     warnings += orphans.warnings(project, request)
     if files.unmoved.override:
         warnings.append(

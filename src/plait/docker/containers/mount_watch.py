@@ -3,14 +3,19 @@
 import asyncio
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from math import inf
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from plait.model.applications import WatchedFiles
 from plait.model.watched_files import Disk
-from plait.net import folders
+from plait.net import dockerd, folders
 from plait.tasks import wait_at_most
 
 PERIOD_S = 5.0
+_QUIET_S = 60.0
 _PAUSE_PER_WORK = 200
 """A large folder is read less often, so that watching takes at most 0.5 % of a processor."""
 
@@ -25,6 +30,24 @@ class BindMount(NamedTuple):
     needs_digest: bool
 
 
+@dataclass(slots=True)
+class _Look:
+    """The last look at a mount. Times are on the loop's clock."""
+
+    next_at: float = 0
+    digest: str = ""
+    changed_at: float = -inf
+    is_busy: bool = False
+
+    def settled(self, seen: WatchedFiles, now: float) -> WatchedFiles:
+        """Return it without a digest while a service keeps writing, because each new one is stored."""
+        is_recent = now - self.changed_at < _QUIET_S
+        if has_changed := seen.digest != self.digest:
+            self.digest, self.changed_at = seen.digest, now if seen.is_written else -inf
+        self.is_busy = seen.is_written and is_recent and (has_changed or self.is_busy)
+        return replace(seen, digest="") if self.is_busy else seen
+
+
 class MountWatch:
     """Reads the `mounts` in a thread, and passes on each one that differs from its record."""
 
@@ -33,30 +56,31 @@ class MountWatch:
     ) -> None:
         self._mounts, self._note = mounts, note
         self.disk = Disk(folders.contents_at, folders.is_older, folders.inode)
-        self._is_due = asyncio.Event()
-        self._next_look_at: dict[str, float] = {}
-        """By path, on the loop's clock."""
+        self._daemon, self._is_due = dockerd.ABSENT, asyncio.Event()
+        self._looks: dict[tuple[str, str], _Look] = {}
+        """By key and path."""
 
     def wake(self) -> None:
-        """Look now, because a container has started or stopped."""
+        """Look at new mounts now."""
         self._is_due.set()
 
     async def run(self) -> None:
         """Until cancelled. A host without such mounts only waits."""
         while True:
             self._is_due.clear()
-            mounts, now = list(self._mounts()), asyncio.get_running_loop().time()
-            self._next_look_at = {mount.path: self._next_look_at.get(mount.path, 0) for mount in mounts}
-            for mount in [mount for mount in mounts if self._next_look_at[mount.path] <= now]:
-                seen, took_s = await asyncio.to_thread(self._look, mount)
-                if took_s * _PAUSE_PER_WORK > PERIOD_S:
-                    self._next_look_at[mount.path] = now + took_s * _PAUSE_PER_WORK
-                self._note(mount.key, seen)
+            mounts = {(mount.key, mount.path): mount for mount in self._mounts()}
+            self._looks = {place: self._looks.get(place) or _Look() for place in mounts}
+            for place, mount in mounts.items():
+                if (look := self._looks[place]).next_at <= (now := asyncio.get_running_loop().time()):
+                    seen, took_s = await asyncio.to_thread(self._read, mount)
+                    look.next_at = now + max(PERIOD_S / 2, took_s * _PAUSE_PER_WORK)
+                    self._note(mount.key, look.settled(seen, now))
             await (wait_at_most(self._is_due, PERIOD_S) if mounts else self._is_due.wait())
 
-    def _look(self, mount: BindMount) -> tuple[WatchedFiles, float]:
-        began_at = time.thread_time()
-        seen = self.disk.look(
-            mount.known, mount.path, created_at=mount.created_at, needs_digest=mount.needs_digest
-        )
+    def _read(self, mount: BindMount) -> tuple[WatchedFiles, float]:
+        """The agent's unit hides /home and /root, so the path leads through Docker's mounts."""
+        if not self._daemon.is_alive:
+            self._daemon = dockerd.of_host() or dockerd.ABSENT
+        path, began_at = str(self._daemon.path_of(mount.path)), time.thread_time()
+        seen = self.disk.look(mount.known, path, created_at=mount.created_at, needs_digest=mount.needs_digest)
         return seen, time.thread_time() - began_at

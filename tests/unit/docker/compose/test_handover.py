@@ -51,7 +51,7 @@ def test_no_word_starts_a_service_that_runs_on_a_live_former_host(world, copies)
     world.stored = replace(world.stored, data_copies=copies)
     with refused("still runs on h1"):
         plan(world, FILES, accepted=["db"])
-    with refused("can't be compared.*\n.*run 'plait docker move db --copied'"):
+    with refused("can't be compared.*add '--copied' only if"):
         plan(world, FILES, down=["h1"])
     assert TAKEN in plan(world, FILES, down=["h1"], has_copied=True)
 

@@ -111,8 +111,10 @@ class Servers:
         text = "\n".join(refusal.lines)
         assert "/logs'" not in text.replace("/logs,", "")
         assert ("'plait " in text, str(refusal).count("'plait ")) == (False, 1)
-        assert "--accept-data" not in str(refusal)
-        assert all(re.search("'plait.no-data: /|still runs|now give it", line) for line in refusal.lines)
+        assert not re.search("--accept-data|--copied", str(refusal))
+        assert all(
+            re.search("'plait.no-data: /|still runs|now give it|goes on with", line) for line in refusal.lines
+        )
         if self.random.random() < 0.2:
             return
         if other := re.search(r"(?:to let|' on) (h\d)", str(refusal)):
@@ -120,7 +122,7 @@ class Servers:
                 self.files[other[1]] = self.files[name]
             print("  ", *pasted(self.on(other[1]), refusal).steps, sep="; ")
             return
-        is_cut = "--copied" not in str(refusal) and self.random.random() < 0.3
+        is_cut = self.random.random() < 0.3
         for holder, source in re.findall(r"is on (h\d).*?, and '([^:]*):", text):
             folder = source.replace("./", "/shop/")
             self.on(name).disk[folder] = CUT if is_cut else self.on(holder).disk.get(folder)

@@ -10,6 +10,7 @@ from tests.unit.docker.compose.world import (
     EMPTY,
     FILES,
     TEXT,
+    World,
     config_of,
     hosts,
     mounting,
@@ -20,6 +21,8 @@ from tests.unit.docker.compose.world import (
 from plait.docker.compose.findings import DataRefusal
 from plait.docker.compose.request import Choice
 from plait.model.checks import Invalid
+from plait.model.service_data import ServiceData
+from plait.model.volumes import with_holders
 
 ADD, REMOVE = {"choice": Choice.ADD}, {"choice": Choice.REMOVE}
 DB, CUT = mounting("orders:/data"), replace(FILES, size_bytes=1000, files=1, digest="cut")
@@ -52,6 +55,31 @@ def test_a_single_text_file_that_its_service_has_changed_is_data():
         h2.plan("app")
     h2.disk |= h1.disk
     assert "start app" in h2.move("app")
+
+
+def test_a_cut_copy_is_refused_although_the_files_now_mount_it_read_only():
+    h1, h2 = hosts({"orders": FILES}, db=DB)
+    h1.move("db", **REMOVE)
+    h1.world.config, h2.disk["orders"] = config_of(db=mounting("orders:/data:ro")), CUT
+    with refused("has other files"):
+        h2.plan("db")
+
+
+def test_files_count_as_changed_again_once_their_service_returns_to_a_host_without_an_agent():
+    h1, h2, _ = World(config_of(app=mounting("./a:/a")), without_agent=["h1"], has_data=True).hosts.values()
+    for host in (h1, h2):
+        host.check_out({"/shop/a": TEXT})
+    h1.move("app")
+    project = h1.project()
+    h1.take((planned := h1.plan("app", **REMOVE).steps)[:-1])
+    (left,) = planned[-1].departures
+    h1.world.stored = (
+        left._replace(watched={}).record(project)(ServiceData(h1.world.stored, "app")).application
+    )
+    assert h2.plan("app").here == ["app"]
+    h1.move("app", **ADD)
+    with refused("a separate copy"):
+        h2.plan("app")
 
 
 def test_a_live_holder_measures_a_copy_that_it_has_not_recorded():
@@ -132,11 +160,46 @@ def test_a_checkout_in_another_folder_does_not_start_without_the_data_of_the_for
         h1.plan()
 
 
-def test_an_images_volume_does_not_replace_a_mount_that_the_files_have_lost():
-    h1, _ = hosts({"orders": FILES}, image_volumes={"db": ["/data"]}, db=DB)
+@pytest.mark.parametrize("db", [{}, mounting("/data"), mounting("new:/data:ro")])
+@pytest.mark.parametrize("volumes", [{"db": ["/data"]}, {}])
+def test_a_mount_that_the_files_have_lost_is_refused(db, volumes):
+    h1, _ = hosts({"orders": FILES}, image_volumes=volumes, db=DB)
+    h1.world.config = config_of(db=db)
+    with refused("now give it (no named volume|new)"):
+        h1.plan()
+
+
+def test_a_declared_mount_and_a_file_of_the_checkout_may_be_dropped():
+    web = mounting("logs:/logs", "./a.conf:/conf") | {"labels": {"plait.no-data": "/logs"}}
+    h1, _ = hosts({"logs": FILES}, checkout={"/shop/a.conf": TEXT}, web=web)
+    h1.world.config = config_of(web={})
+    assert h1.plan().here == ["web"]
+
+
+def test_files_that_only_seem_unchanged_are_not_replaced_by_those_of_another_home():
+    h1, _ = hosts({"/root/db": CUT}, checkout={"/home/admin/db": FILES}, db=mounting("/home/admin/db:/data"))
+    h1.world.config = config_of(db=mounting("/root/db:/data"))
+    with refused("as under sudo"):
+        h1.plan()
+
+
+def test_a_move_without_a_start_leaves_no_old_container_beside_a_copy():
+    h1, _ = hosts({"orders": FILES, "new": FILES}, db=DB)
+    h1.world.config = config_of(db=mounting("new:/data"))
+    with refused("goes on with a copy") as raised:
+        h1.plan(starts=False)
+    pasted(h1, raised.value)
+    assert h1.plan(starts=False).here == ["db"]
+
+
+def test_neither_a_move_back_nor_a_move_after_the_end_starts_on_another_home():
+    h1, _ = hosts({"/home/admin/db": FILES}, db=mounting("/home/admin/db:/data"))
     h1.instances.clear()
-    h1.world.config = config_of(db={})
-    with refused("now give it an anonymous volume"):
+    h1.world.config = config_of(db=mounting("/root/db:/data"))
+    with pytest.raises(Invalid, match="as under sudo"):
+        h1.plan_undo()
+    h1.world.stored = with_holders(h1.world.stored.with_services(()))
+    with refused("as under sudo"):
         h1.plan()
 
 
@@ -167,6 +230,17 @@ def test_a_reader_stays_with_its_writers_data():
     h2.disk |= h1.disk
     with refused("'app' shares uploads with 'web', which belongs to h1"):
         h2.plan("app", "web")
+
+
+def test_a_folder_inside_a_written_one_ties_its_reader_unless_it_is_unchanged():
+    files = {"app": mounting("./data:/data"), "web": mounting("./data/uploads:/srv:ro")}
+    h1, h2 = hosts({"/shop/data": FILES, "/shop/data/uploads": FILES}, **files)
+    for host, name in ((h1, "app"), (h2, "web")):
+        with refused("shares ./data/uploads"):
+            host.plan(name)
+    for host in (h1, h2):
+        host.check_out({"/shop/data/uploads": TEXT})
+    assert (h1.plan("app").here, h2.plan("web").here) == (["app"], ["web"])
 
 
 def test_services_that_are_apart_deploy_as_before():

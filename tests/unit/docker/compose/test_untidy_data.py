@@ -135,7 +135,7 @@ def test_the_command_of_a_refusal_accepts_no_empty_volume():
     h2.disk["orders"] = FILES
     with refused("only if the files here are complete") as raised:
         h2.plan("db", cluster=dataclasses.replace(h2.cluster(), down=["h1"]))
-    assert pasted(h2, raised.value).here == ["db"]
+    assert ("--copied" in str(raised.value), h2.plan("db", has_copied=True).here) == (False, ["db"])
 
 
 def test_no_word_for_a_copy_overrules_the_former_hosts_record():

@@ -364,7 +364,7 @@ def test_a_confined_host_changes_only_the_copies_that_it_may():
 def test_the_record_of_an_unused_folder_ends_with_its_files():
     h1, _ = hosts({"/shop/data": FILES}, db=DB)
     h1.world.config = config_of(db={})
-    h1.move()
+    h1.move(accepted=["db:/data"])
     h1.move()
     assert (h1.world.stored.volume_named("./data").holders[0].contents, h1.move()) == (FILES, [])
     del h1.disk["/shop/data"]
