@@ -7,6 +7,7 @@ from tests.histories.operated import on_site
 from tests.histories.test_docker_counts import counted
 from tests.support.restrictions import NETWORKS, Entry, Name
 
+from plait.cluster.confinement.upkeep import migrate_confined
 from plait.frontends.attachment_spec import AttachmentSpec, Veth
 from plait.frontends.engines.attaching import attach
 from plait.frontends.engines.labels import ContainerSettings
@@ -17,6 +18,7 @@ from plait.manifest.text import reading
 from plait.migrations.restrictions import migrate
 from plait.model.codec import encode
 from plait.model.entities import SAFE_DEFAULTS, LiveHost, PortState, PortStatus
+from plait.model.grants import Confinement
 from plait.model.view.records import Change
 from plait.store import keys
 from plait.store.api import Put
@@ -350,6 +352,26 @@ async def test_running_ports_migrate_to_their_containers_once_all_agents_are_upg
     namesake = await site.run("pg", "h2", NETWORKS)
     assert (site.port(namesake).groups, site.port(namesake).qos) == ((), None)
     assert await audit(site.intent.store) == []
+
+
+@on_site
+async def test_a_manager_migrates_the_ports_of_a_confined_host(site):
+    await set_agent(site)
+    await pair(site)
+    await site.plait("group member add db pg")
+    confinement = Confinement(host="h1")
+    await site.intent.store.commit([], [Put(keys.confined("h1"), encode(confinement))])
+    site.hosts["h1"].agent.engine.change([Change(Confinement, "h1", confinement)])
+    await set_agent(site, SAFE_DEFAULTS)
+    assert await listed(site) == []
+    await set_agent(site)
+    manager = asyncio.create_task(migrate_confined(site.intent.store))
+    await site.settle()
+    assert await listed(site) == []
+    await set_agent(site, SAFE_DEFAULTS)
+    await asyncio.sleep(30)
+    manager.cancel()
+    assert await listed(site) == [("pg@h1", "in group db", 1)]
 
 
 @on_site
