@@ -101,6 +101,7 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
                 return await settler.plait.groups.get("web")
 
             assert ((await found()).stateful, (await found()).log) == (False, None)
+            assert (await found()).dns_choice is False
             accepted = self._log(resource_id=group, event="ACCEPT")
             assert (await found()).log is Logged.ACCEPTED
             self._log(event="DROP")
