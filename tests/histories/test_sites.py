@@ -184,6 +184,15 @@ async def test_a_name_waits_for_a_service_that_moves_or_is_renamed(h1, h2, servi
 
 
 @on_cluster
+async def test_a_name_waits_for_a_service_that_moves_back(h1, h2):
+    for host, other in ((h1, h2), (h2, h1)):
+        container = await run(host, "web", labels(workload="shop/web"))
+        await place(h1, "web", other.name)
+        await stop(host, container, remove=True)
+        assert await answer(h1) == (NAME, "back", False)
+
+
+@on_cluster
 async def test_a_name_does_not_wait_for_a_service_that_moves_without_it(h1, h2):
     old = await run(h1, "web", labels(workload="shop/web"))
     await place(h1, "web", "h2", site="other.example.com")

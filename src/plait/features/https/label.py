@@ -158,7 +158,9 @@ class _HttpLabel(FeatureLabel):
                 route = await intent.http_routes.declare(
                     name, service=service.id, port=number, container=port.id, options=options
                 )
-                if before is not None and (before.service != route.service or route.held[1:]):
+                if before is not None and (
+                    before.service != route.service or route.held[1:] or route.workloads[1:]
+                ):
                     await end_unused(intent, host=port.host or "")
             except (IntentError, Invalid) as error:
                 refusals.append(str(error))
@@ -172,7 +174,7 @@ class _HttpLabel(FeatureLabel):
 
 
 async def _stopped_route(intent: Intent, name: str) -> HttpRoute | None:
-    """Return a site without running containers. Its former options and service may only await a successor."""
+    """Return a site without running containers. A successor ends the hold of removed ones."""
     with suppress(NotFound):
         if (route := await intent.http_routes.get(name)).is_stopped:
             return route
