@@ -64,6 +64,7 @@ Processes and files
     poller               a small event loop for processes without asyncio
     threads              work in a thread
     files                replaces files atomically
+    folders              the size, the date and the digest of a folder's files
     foreign_files        files as another process sees them
     build                the commit that this installation was built from
 """

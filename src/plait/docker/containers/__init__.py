@@ -13,6 +13,7 @@ leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own
 placement       the guard that refuses an application's services of other hosts
 data            the machines that have the data of those services
+mount_watch     whether those services change their bind mounts
 ending          the removal of an application that was ended
 refused         starts that have failed, and their repetition
 """

@@ -87,6 +87,12 @@ def test_a_host_joins_no_network_that_contradicts_its_files(change):
     assert "'web' in Plait differs" in str(plan(change, adopted_on=["h2"]).obstacles[0])
 
 
+def test_a_namesake_in_another_project_of_plait_joins_no_network():
+    (joined,) = plan({}, adopted_on=["h2"]).steps
+    (apart,) = plan({"options": {"plait.project": "staging"}}, adopted_on=["h2"]).steps
+    assert (joined.action, apart.action) == ("join", "adopt")
+
+
 @pytest.mark.parametrize(
     ("change", "says"),
     [
