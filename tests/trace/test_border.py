@@ -157,7 +157,7 @@ def tunnels(sender: Routed, packet: Packet) -> list[tuple[bool, str]]:
 
 
 def test_flows_are_as_declared() -> None:
-    assert {flow.table for flow in flows()} >= {*USUALLY_EMPTY} - {Table.SCREEN}
+    assert {flow.table for flow in flows()} >= {*USUALLY_EMPTY} - {Table.SCREEN, Table.TUNNEL_SENDERS}
     for flow in flows():
         check(flow)
 

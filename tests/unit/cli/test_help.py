@@ -50,7 +50,7 @@ def parsed(words: list[str]) -> str:
 def test_every_help_has_examples_that_parse(plait, monkeypatch, path) -> None:
     # The files that examples name do not exist here.
     for kind in (FileContent, click.Path):
-        monkeypatch.setattr(kind, "convert", lambda *_: None)
+        monkeypatch.setattr(kind, "convert", lambda *_: [])
     lines = examples_of(ALL[path])
     called = [parsed(words) for line in lines for words in calls(line)]
     assert any(each.startswith(path) for each in called), "give it epilog=examples(...)"

@@ -178,9 +178,10 @@ CHANGE_NO_PROJECT = (
 )
 NEED_AN_AGENT = (
     *("connectivity-test", "trace --live", "device add"),
-    *("docker adopt", "docker move", "port plug", "port unplug"),
+    *("docker adopt", "docker move", "port plug", "port unplug", "http release"),
 )
-"""The first two leave nothing behind. A file adds the device, and the store has moved and plugged ports."""
+"""The first two leave nothing behind. A file adds the device, and the store has moved and plugged ports.
+Only agents hold names for stopped containers, and no file has those."""
 
 
 def lines_of(story: str) -> list[str]:

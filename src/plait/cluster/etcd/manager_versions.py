@@ -3,7 +3,7 @@
 from plait.intent.lookup.known_hosts import older_agents
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.membership import Admission
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.api import Reader
 from plait.store.reads import read_all, readable
 
@@ -17,5 +17,5 @@ async def older_managers(store: Reader) -> list[str]:
 
 async def can_read_by_manager(store: Reader, host: str) -> bool:
     """Whether a confined host would keep working if etcd hid secrets from it."""
-    live = readable(LiveHost, await read_all(store, [keys.host(host)]))
+    live = readable(LiveHost, await screened.read(store, [keys.host(host)]))
     return any(SAFE_DEFAULTS in agent.abilities for agent in live) and not await older_managers(store)

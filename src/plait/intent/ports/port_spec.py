@@ -118,6 +118,7 @@ class PortSpec(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     tap_owner: int | None = None
     migration: tuple[str, ...] = ()
     tenant: str | None = None
+    former_names: FormerNames = ()
     avoided: tuple[str, ...] = ()
 
     @property
