@@ -369,7 +369,10 @@ def test_busy_replicas_cause_a_bounded_number_of_records(monkeypatch):
     monkeypatch.setattr(asyncio, "to_thread", in_this_thread)
     noted = []
     rush(watch_for_an_hour())
-    assert ([bool(digest) for digest, _ in groupby(noted)], len(noted) < 1500) == ([True, False, True], True)
+    assert ([bool(digest) for digest, _ in groupby(noted)], len(noted) < 1500) == (
+        [*[True] * 5, False, True],
+        True,
+    )
 
 
 @on_servers

@@ -8,12 +8,12 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from plait.docker.compose.declarations import label_line
 from plait.docker.compose.facts import Project
 from plait.docker.compose.request import Choice, Request
 from plait.model.checks import Invalid
 from plait.model.messages import Message
 from plait.model.service_data import GUIDE
+from plait.model.volumes import NO_DATA
 
 
 class Finding(NamedTuple):
@@ -43,19 +43,26 @@ class DataRefusal(Invalid):
         if hosts := next((finding.leaves for finding in findings if finding.leaves), ""):
             removal = request.other(Choice.REMOVE, {f.service for f in findings if f.leaves == hosts})
             first = f"first run '{removal.command()}' on {hosts}"
-            remedy = f"do what each line says, or to move that data ({GUIDE}), {first}"
+            remedy = f"choose a remedy for each finding, or to move that data ({GUIDE}), {first}"
         else:
             remedy = next((finding.first for finding in findings if finding.first), "")
-            remedy = remedy or f"do what each line says ({GUIDE}), and then run '{request.command()}'"
+            remedy = (
+                remedy or f"choose a remedy for each finding ({GUIDE}), and then run '{request.command()}'"
+            )
         services = ", ".join(dict.fromkeys(finding.service for finding in findings))
         super().__init__(f"nothing has changed, because of the data of {services}", remedy)
 
 
 def _other_paths(findings: Sequence[Finding], project: Project) -> Iterator[str]:
-    """List the project's other data, so that one edit of the files can declare all that is none."""
+    """List the project's other data, so that one edit can declare all that is none.
+
+    The line has no label to paste, because a database is among these paths.
+    """
+    listed = []
     for name in sorted(project.config.services):
-        found = [path for finding in findings if finding.service == name for path in finding.paths]
+        found = {path for finding in findings if finding.service == name for path in finding.paths}
         used = project.mounts_in(project.containers_of([name]))
-        if others := sorted({mount.path for mount in (*project.data_mounts(name), *used)} - {*found}):
-            label = label_line(project, name, [*found, *others])
-            yield f"also data in {name!r}: {', '.join(others)}; declare those that are none: '{label}'"
+        if others := sorted({mount.path for mount in (*project.data_mounts(name), *used)} - found):
+            listed.append(f"{name} ({', '.join(others)})")
+    if listed:
+        yield f"the project's other data is in {', '.join(listed)}; logs or a cache there need {NO_DATA}, too"

@@ -27,6 +27,7 @@ from plait.model.docker import (
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
 from plait.model.volumes import Arrival
+from plait.model.watched_files import digests_on
 from plait.net.docker.containers import Container
 
 
@@ -66,13 +67,15 @@ def plan_undo(
         if name in arrivals and not arrivals[name].needs_move
     }
     lacking = {name: _lacking(project, arrivals[name]) for name in sorted(project.wanted - here)}
-    missing_data = _missing_data(project, known, here, lacking, request)
+    missing_data = _missing_data(project, known, host, here, lacking, request)
     stale = project.own if of_file else _stale(project, here)
     obstacles.check_strangers(of_file, orphans.staying_strangers(project, request))
     obstacles.check_variables(config, stale)
     networks.check()
     reason = f"another host has the data of {missing_data}" if missing_data else ""
-    if others and not (reason or project.has_data(project.mounts_in(project.containers_of(here)))):
+    if others and not (
+        reason or _has_own_data(project, known, host, project.mounts_in(project.containers_of(here)))
+    ):
         reason = f"the project still runs on {', '.join(sorted(others))}"
     wanted = set() if reason else project.wanted
     if reason:
@@ -159,13 +162,22 @@ def _lacking(project: Project, arrival: Arrival) -> list[str]:
 
 
 def _missing_data(
-    project: Project, stored: Application, here: set[str], lacking: Mapping[str, list[str]], request: Request
+    project: Project,
+    stored: Application,
+    host: str,
+    here: set[str],
+    lacking: Mapping[str, list[str]],
+    request: Request,
 ) -> str:
     """Return the services whose data is elsewhere. Raises Invalid if no single host has all data.
 
     The volume of an image, which `docker compose down` would drop too, refuses nothing.
     """
-    own = [name for name in sorted(project.wanted & here) if project.has_data(_declared(project, name))]
+    own = [
+        name
+        for name in sorted(project.wanted & here)
+        if _has_own_data(project, stored, host, _declared(project, name))
+    ]
     declared = [
         (name, mount)
         for name in lacking
@@ -188,6 +200,20 @@ def _missing_data(
     if not (missing or own or project.has_data(project.mounts_in(project.containers_of(here)))):
         missing = [name for name in lacking if lacking[name] and ServiceData(stored, name).service.hosts]
     return ", ".join(missing)
+
+
+def _has_own_data(project: Project, stored: Application, host: str, mounts: Sequence[LocalMount]) -> bool:
+    """A replica has none if another placed host has the same files."""
+
+    def is_elsewhere(mount: LocalMount) -> bool:
+        digests = digests_on(stored, stored.hosts - {host}, mount.source) - {""}
+        return (
+            bool(digests)
+            and (files := project.contents(mount.location)) is not None
+            and files.digest in digests
+        )
+
+    return project.has_data(mount for mount in mounts if not is_elsewhere(mount))
 
 
 def _declared(project: Project, service: str) -> list[LocalMount]:

@@ -15,7 +15,8 @@ from plait.net import dockerd, folders
 from plait.tasks import wait_at_most
 
 PERIOD_S = 5.0
-_QUIET_S = 60.0
+_QUIET_S, _MOST_CHANGES = 60.0, 5
+"""A user edits a file a few times, and a service goes on writing."""
 _PAUSE_PER_WORK = 200
 """A large folder is read less often, so that watching takes at most 0.5 % of a processor."""
 
@@ -37,15 +38,16 @@ class _Look:
     next_at: float = 0
     digest: str = ""
     changed_at: float = -inf
-    is_busy: bool = False
+    changes: int = 0
+    """Those since its last quiet time."""
 
     def settled(self, seen: WatchedFiles, now: float) -> WatchedFiles:
         """Return it without a digest while a service keeps writing, because each new one is stored."""
-        is_recent = now - self.changed_at < _QUIET_S
-        if has_changed := seen.digest != self.digest:
-            self.digest, self.changed_at = seen.digest, now if seen.is_written else -inf
-        self.is_busy = seen.is_written and is_recent and (has_changed or self.is_busy)
-        return replace(seen, digest="") if self.is_busy else seen
+        if now - self.changed_at >= _QUIET_S:
+            self.changes = 0
+        if seen.digest != self.digest:
+            self.digest, self.changed_at, self.changes = seen.digest, now, self.changes + 1
+        return replace(seen, digest="") if seen.is_written and self.changes > _MOST_CHANGES else seen
 
 
 class MountWatch:

@@ -290,11 +290,12 @@ def test_an_untidy_project_is_split_scaled_and_joined_after_one_refusal():
     h1, h2 = hosts(written, checkout={"/shop/api.conf": TEXT, "/shop/nginx.conf": TEXT}, **services)
     with pytest.raises(DataRefusal) as raised:
         h1.plan("postgres", "wiki", "web")
-    text = "\n".join((*raised.value.lines, *raised.value.other_paths))
-    for name, label in re.findall(r"(?:give|data in) '(\w+)'.*'(plait.no-data: .*)'", text):
-        paths = yaml.safe_load(label)["plait.no-data"].split(",")
-        if none := [path for path in paths if "log" in path or "cache" in path]:
-            services[name] = services[name] | {"labels": {"plait.no-data": ",".join(none)}}
+    (others,) = raised.value.other_paths
+    text = "\n".join((*raised.value.lines, others))
+    assert "plait.no-data:" not in others
+    for name, label in re.findall(r"give '(\w+)' the label '(.*)'", text):
+        services[name] = services[name] | {"labels": yaml.safe_load(label)}
+    services["web"] = services["web"] | {"labels": {"plait.no-data": re.search(r"web \((/cache)", others)[1]}}
     assert all(mount["target"] in text for service in services.values() for mount in service["volumes"])
     h1.world.config = config_of(**services)
     pasted(h2, h1.take((plan := h1.plan("postgres", "wiki", "web")).steps) and plan.warnings[-1])
@@ -344,3 +345,17 @@ def test_a_move_back_starts_nothing_while_another_host_runs_the_project(db):
     assert (h1.running(), h2.running()) == (["db"] if db else [], ["worker"])
     h2.take(h2.plan_undo().steps)
     assert (h1.running(), h2.running()) == ((["db"], []) if db else ([], ["db", "worker"]))
+
+
+@pytest.mark.parametrize("is_equal", [True, False])
+def test_a_move_back_takes_a_replicas_edited_file_for_data_only_if_it_differs(is_equal):
+    h1, h2 = hosts({"orders": FILES}, checkout={"/shop/a.conf": TEXT}, db=DB, api=mounting("./a.conf:/a"))
+    h2.move("api")
+    for host, files in ((h1, FILES), (h2, FILES if is_equal else CUT)):
+        host.disk["/shop/a.conf"] = files
+        host.watch()
+    if is_equal:
+        assert (h2.take(h2.plan_undo().steps) and h2.running(), h1.plan_undo().here) == ([], ["api", "db"])
+    else:
+        with pytest.raises(Invalid, match="has the data of api, but not that of db"):
+            h2.plan_undo()
