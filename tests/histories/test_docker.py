@@ -46,7 +46,8 @@ class Switch:
     async def in_force(self, port):
         await self.answers.wait()
         await asyncio.sleep(0.01)
-        return PortStatus(port=port.id, host=port.host, sequence=port.sequence, state=PortState.UP)
+        state = PortState.UP if port.enabled else PortState.DOWN
+        return PortStatus(port=port.id, host=port.host, sequence=port.sequence, state=state)
 
 
 class Uplink:

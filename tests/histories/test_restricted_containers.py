@@ -7,6 +7,7 @@ from tests.histories.operated import on_site
 from tests.histories.test_docker_counts import counted
 from tests.support.restrictions import NETWORKS, Entry, Name
 
+from plait.agent.report.ports import Reporting
 from plait.cluster.confinement.upkeep import migrate_confined
 from plait.frontends.attachment_spec import AttachmentSpec, Veth
 from plait.frontends.engines.attaching import attach
@@ -17,7 +18,7 @@ from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
 from plait.migrations.restrictions import migrate
 from plait.model.codec import encode
-from plait.model.entities import SAFE_DEFAULTS, LiveHost, PortState, PortStatus
+from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.grants import Confinement
 from plait.model.view.records import Change
 from plait.store import keys
@@ -287,6 +288,39 @@ async def test_pruning_keeps_the_group_of_a_container_that_does_not_run(site):
     assert not site.passes(app, pg)
 
 
+def report_as_the_agent(host):
+    """Let the agent's own code end the wait for a port. No packet reaches a disabled one's published port."""
+    engine = host.agent.engine
+    reporting = Reporting(engine, host.intent.store, None, lambda port: None, lambda group: True)
+
+    async def confirm():
+        while True:
+            while engine.switch.take(100):
+                engine.switch.committed()
+            reporting.confirmed()
+            await asyncio.sleep(0.1)
+
+    host.agent.tasks.append(asyncio.create_task(confirm()))
+    host.switch.in_force = reporting.in_force
+    host.agent.plugin._site.host_uplink.in_force = lambda ids: asyncio.Event().wait()
+
+
+@pytest.mark.parametrize("settings", [{}, {"IPAMConfig": {"IPv4Address": "10.1.0.200"}}])
+@pytest.mark.parametrize("published", [0, 8080])
+@on_site
+async def test_a_disabled_container_starts_at_once(site, settings, published):
+    _, pg = await pair(site)
+    await restrict(site, ENTRIES["disabled"])
+    host, pg.settings["back"], pg.published = site.hosts["h1"], settings, published
+    await host.docker.stop(pg)
+    report_as_the_agent(host)
+    async with asyncio.timeout(2):
+        await host.docker.start(pg)
+    await site.settle()
+    assert (pg.state, pg.error, site.port(pg).enabled) == ("running", "", False)
+    assert host.agent.engine.faults.state("containers", "ok") == "ok"
+
+
 @KINDS
 @on_site
 async def test_a_container_of_podman_is_attached_with_its_restrictions(site, kind):
@@ -296,12 +330,8 @@ async def test_a_container_of_podman_is_attached_with_its_restrictions(site, kin
     await host.docker.stop(pg, remove=True)
     wanted = AttachmentSpec(port=PortSpec(network="back", aliases=("pg",)), link=Veth(interface="eth0"))
     plugin, settings = host.agent.plugin, ContainerSettings(workload="pg")
-
-    async def in_force(port):
-        state = PortState.UP if port.enabled else PortState.DOWN
-        return PortStatus(port=port.id, host=port.host, sequence=port.sequence, state=state)
-
-    host.switch.in_force = in_force
+    if kind == "disabled":
+        report_as_the_agent(host)
     port = (await attach(plugin._site, plugin.endpoints._attachments, "podman/pg", wanted, settings)).port
     assert (port.groups, port.enabled, port.qos) == (of_docker.groups, of_docker.enabled, of_docker.qos)
 

@@ -45,7 +45,7 @@ async def publish_here(
 ) -> None:
     """Publish all of these ports at this host, or none; on the host uplink, wait until they are in force.
 
-    Nothing is awaited for a port that is not up yet, or in a disabled network.
+    Nothing is awaited for a port that is not up yet, is disabled, or is in a disabled network.
     Raises IntentError, Invalid, StoreError.
     """
     if not numbers:
@@ -73,7 +73,7 @@ async def publish_here(
     ids = [publication.id for publication in made]
     inside = site.engine.view.get(Network, port.network)
     try:
-        if uplink is not None and is_up and (inside is None or inside.enabled):
+        if uplink is not None and is_up and port.enabled and (inside is None or inside.enabled):
             await uplink.in_force(ids)
         await site.own.shared()
     except BaseException:

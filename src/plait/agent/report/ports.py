@@ -111,14 +111,17 @@ class Reporting(ConnectionPart):
     async def in_force(self, port: Port) -> PortStatus:
         """Return a port's status once the switch has it with its groups, or once it can't come up.
 
-        It is DOWN only if the port's network is disabled.
+        It is DOWN only if the port or its network is disabled.
         """
+        may_be_up = port.enabled
         while True:
             known = self._engine.view.get(Port, port.id)
-            if known is not None and {*port.groups, *port.ips} <= {*known.groups, *known.ips}:
+            # The view may lag behind `port`. Once it has had the disabled port, an operator may enable that.
+            may_be_up |= known is not None and not known.enabled
+            if known and may_be_up and {*port.groups, *port.ips} <= {*known.groups, *known.ips}:
                 verdict = self._judge.judge_all([port.id])[port.id]
                 network = self._engine.view.get(Network, known.network)
-                is_disabled = network is not None and not network.enabled
+                is_disabled = not known.enabled or (network is not None and not network.enabled)
                 if verdict and verdict.status and (is_disabled or verdict.status.state is not PortState.DOWN):
                     return verdict.status
             self._progress.clear()

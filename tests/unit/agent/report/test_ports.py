@@ -167,6 +167,25 @@ async def test_port_is_decided_once_its_announcement_is_confirmed() -> None:
         assert not world.reporting._listeners
 
 
+async def test_a_disabled_port_is_in_force_once_the_switch_has_lost_its_flows() -> None:
+    world = World()
+    async with world.running():
+        port = await world.bind("p")
+        world.confirm()
+        await world.until("p", PortState.UP, is_announced=True)
+        waiting = asyncio.ensure_future(
+            world.reporting.in_force(msgspec.structs.replace(port, enabled=False))
+        )
+        await asyncio.sleep(0)
+        assert not waiting.done(), "the view still has the enabled port"
+        await world.bind("p", enabled=False)
+        await turns(lambda: "p" in world.reporting._waiting)
+        assert not waiting.done(), "the switch still has its flows"
+        world.confirm()
+        await turns(waiting.done)
+        assert waiting.result().state is PortState.DOWN
+
+
 async def test_a_port_in_a_group_is_not_up_before_the_group_is_known() -> None:
     world = World()
     async with world.running():
