@@ -190,6 +190,8 @@ class Group(Titled, frozen=True, kw_only=True, gc=False):
     selector: str = ""
     disables: bool = False
     qos: Qos | None = None
+    is_ingress_interim: bool = False
+    """Nobody has chosen its `ingress`: it allows only until `plait apply` has brought its members in."""
 
     @property
     def dns_choice(self) -> bool | None:

@@ -173,6 +173,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"tenant", "former_servers"}  # Of Neutron's ports and subnets.
     of_plait |= {"source"}
+    of_plait.add("is_ingress_interim")
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
     of_engines |= {
         "is_retired",

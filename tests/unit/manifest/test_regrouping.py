@@ -2,10 +2,10 @@
 
 import asyncio
 import json
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import pytest
-from tests.unit.manifest.stores import apply, project
+from tests.unit.manifest.stores import WatchedStore, apply, export, project
 from tests.unit.manifest.verdicts import disturbed_by
 from tests.unit.manifest.worlds import Document
 
@@ -16,7 +16,7 @@ from plait.manifest.applying import Applier
 from plait.manifest.text.reading import read
 from plait.model.codec import encode
 from plait.model.entities import CONFIRMS, Health, LiveHost
-from plait.model.policy import GROUPS_CONTAINERS, Group
+from plait.model.policy import GROUPS_CONTAINERS, Action, Group
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.follow import reread
@@ -100,3 +100,68 @@ async def test_a_wait_fails_without_a_confirmation_also_when_it_is_repeated(reco
     for _ in range(2):
         with pytest.raises(NotConfirmed, match=r"the changes are stored, but 1 host \(h1\) did not confirm"):
             await applier.apply(wait_s=0.01)
+
+
+DATABASE: Document = {"containers": ["blog/db"], "rules": [{"protocol": "tcp", "port": 5432}]}
+FIRST_GROUPS: dict[str, Document] = {
+    "container": {"groups": {"db": DATABASE}},
+    "isolated": {"groups": {"db": DATABASE | {"isolated": True}}},
+    "egress": {"groups": {"db": DATABASE | {"egress": "deny"}}},
+    "denying": {"groups": {"db": DATABASE | {"ingress": "deny"}}},
+    "allowing": {"groups": {"db": DATABASE | {"ingress": "allow"}}},
+    "port": {"groups": {"db": {}}, "ports": {"vm": {"network": "web", "groups": ["db"]}}},
+}
+
+
+async def unfiltered(records: tuple[Put, ...] = (PRESENT, HEALTH)) -> Intent:
+    intent = await running(members("other", 0), records)
+    await intent.ports.create(PortSpec(network="web", name="db", host="h1", workload="blog/db"))
+    await intent.ports.create(PortSpec(network="web", name="vm", host="h1"))
+    return intent
+
+
+async def interrupted(file: Document, commits: int) -> Intent:
+    """Return a project of unfiltered ports whose store has failed after some commits of a file."""
+    intent, left = await unfiltered(), iter(range(commits))
+
+    async def fail() -> None:
+        if next(left, None) is None:
+            raise InterruptedError
+
+    assert isinstance(intent.store, WatchedStore)
+    intent.store.before_commit = fail
+    with suppress(InterruptedError):
+        await apply(intent, file)
+    intent.store.before_commit = None
+    return intent
+
+
+@pytest.mark.parametrize("file", FIRST_GROUPS.values(), ids=FIRST_GROUPS)
+async def test_a_first_group_ends_as_it_does_without_pauses_also_after_an_interruption(
+    file: Document,
+) -> None:
+    direct, paused = await unfiltered((PRESENT,)), await unfiltered()
+    await apply(direct, file)
+    ingress = file["groups"]["db"].get("ingress", "deny")
+    assert (await apply(paused, file))["unconfirmed"] == (["h1"] if ingress == "deny" else [])
+    ended = [paused, *[await interrupted(file, commits) for commits in range(1, 5)]]
+    for intent in ended[1:]:
+        await apply(intent, file)
+    for intent in ended:
+        group = await intent.groups.get("db")
+        assert (group.ingress, group.is_ingress_interim) == (ingress, False)
+        assert group.may_restrict_dns == (group.egress is Action.DENY)
+        assert (await export(intent))["groups"] == (await export(direct))["groups"]
+        assert len(await intent.groups.members("db")) == 1
+
+
+async def test_an_interim_ingress_is_a_difference_until_somebody_chooses_it() -> None:
+    file = FIRST_GROUPS["container"]
+    intent = await interrupted(file, 1)
+    plan = await Applier(intent, read([("net.yaml", json.dumps(file))], "default")).plan()
+    assert [each["before"] for each in plan.report["changes"] if each["kind"] == "group"] == [
+        {"ingress": "allow"}
+    ]
+    await intent.groups.set("db", ingress=Action.ALLOW)
+    await apply(intent, file)
+    assert (await intent.groups.get("db")).ingress is Action.ALLOW

@@ -78,6 +78,7 @@ class Groups(NamedObjects[Group]):
         restrict_dns: bool | None = None,
         containers: Sequence[str] = (),
         lookups: Sequence[str] = (),
+        is_ingress_interim: bool = False,
     ) -> Group:
         """A new group whose members reach each other, unless `isolated`. Raises Taken, Invalid.
 
@@ -105,6 +106,7 @@ class Groups(NamedObjects[Group]):
                 dns_follows_egress=restrict_dns is None and egress is Action.DENY,
                 containers=named,
                 lookups=await self._lookups(lookups),
+                is_ingress_interim=is_ingress_interim,
             )
             rules = [] if isolated else [members_rule(names.new_id(group.id), group.id)]
             compares, writes = born(records_of_all((group, *rules)))
@@ -146,6 +148,8 @@ class Groups(NamedObjects[Group]):
             "title": title,
             "log": log,
         }
+        if ingress is not UNSET:
+            wanted["is_ingress_interim"] = False
         if restrict_dns is not UNSET:
             wanted |= {"restrict_dns": restrict_dns is True, "is_dns_open": restrict_dns is False}
         if egress is Action.DENY or restrict_dns is None:

@@ -255,6 +255,10 @@ class ManifestObject:
         """Return the objects that a file means by this one, each with its final key. Raises Invalid."""
         return (self,)
 
+    def settled(self) -> Self:
+        """Return a stored object without the interim values of an unfinished change."""
+        return self
+
     def inheritance(self, wanted: Self, world: "ObjectIndex") -> Self:
         """Return a stored object without the chosen values that `wanted` can't keep."""
         return self

@@ -84,12 +84,30 @@ class GroupObject(GroupFields, NamedObject):
     kind, section = "group", "groups"
     entity, collection = Group, "groups"
 
+    is_ingress_interim: bool = field(default=False, compare=False)
+
     @classmethod
     def stored(cls, entities: Entities) -> Iterator[Self]:
         joining = {rule.group for rule in entities.all(Rule) if joins_members(rule)}
         for each in entities.own(Group):
             if not each.is_implicit:
-                yield cls.of(each, entities, isolated=each.id not in joining)
+                yield cls.of(
+                    each,
+                    entities,
+                    isolated=each.id not in joining,
+                    is_ingress_interim=each.is_ingress_interim,
+                )
+
+    def opened(self) -> Self:
+        """Return a new group as it is while unfiltered ports enter it."""
+        return replace(
+            self, ingress=Action.ALLOW, egress=Action.ALLOW, is_ingress_interim=self.ingress is Action.DENY
+        )
+
+    def settled(self) -> Self:
+        return (
+            replace(self, ingress=Action.DENY, is_ingress_interim=False) if self.is_ingress_interim else self
+        )
 
     @property
     def may_restrict_dns(self) -> bool:
@@ -102,7 +120,9 @@ class GroupObject(GroupFields, NamedObject):
         )
 
     async def create(self, intent: Intent) -> None:
-        await intent.groups.create(self.name, isolated=self.isolated, **settings_of(self))
+        await intent.groups.create(
+            self.name, isolated=self.isolated, is_ingress_interim=self.is_ingress_interim, **settings_of(self)
+        )
 
     async def update(self, intent: Intent, before: Self) -> None:
         if changes := differing(settings_of(self), settings_of(before)):

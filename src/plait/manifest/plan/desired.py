@@ -1,7 +1,7 @@
 """The objects that a project is to have: those of the files, over those of the store.
 
 Rule 1: an object, a field or an item of a list that the files leave out stays as it is. The exception
-is a rule that one of the files has written (`rule_sources.py`).
+is a rule that one of the files has written (`rule_sources.py`). An interim value does not stay either.
 Rule 2: pruning removes such objects, and gives such fields their defaults. Values that Plait chose stay.
 Rule 3: an object that engines or Neutron manage stays, and so does everything that a remaining one needs.
 Rule 4: everything that stays by rule 1 and that pruning would change is reported as kept.
@@ -203,6 +203,7 @@ def _completed(
     """
     before, written, staying = project.objects.get(thing.key), thing, []
     if before is not None:
+        before = before.settled()
         resets = thing.is_whole or (prune is Prune.PROJECT and not project.is_tied(before))
         staying = _staying(thing, before, statement, resets=resets)
         thing = _inheriting(thing, before, (each for each in staying if not each.is_chosen))

@@ -89,8 +89,7 @@ def regrouping_order(actual: Objects, wanted: Objects) -> Order:
     stages, first = _stages(actual, wanted), _first_groups(actual, wanted)
     for index, step in enumerate(stages[Stage.PREPARE]):
         if step.key in first and isinstance(step.target, GroupObject):
-            allowing = replace(step.target, ingress=Action.ALLOW, egress=Action.ALLOW)
-            stages[Stage.PREPARE][index] = PlanStep(step.key, allowing)
+            stages[Stage.PREPARE][index] = PlanStep(step.key, step.target.opened())
             stages[Stage.CLOSE].append(step)
     return {stage: stages[stage] for stage in (Stage.PREPARE, *_REGROUPING, Stage.CLEAR)}
 
@@ -182,7 +181,8 @@ class Regrouping:
 
         ports enter new groups -> rules open -> ports leave old groups, and the rest -> old groups are deleted
 
-    A new group for unfiltered ports allows everything by default until the hosts know its members.
+    A new group for unfiltered ports allows everything by default until the hosts know its members. Its record
+    says so, because the next plan would otherwise keep that `ingress` if the files leave the field out.
     """
 
     def __init__(self, actual: Objects, wanted: Objects, hosts: Container[str | None]) -> None:
