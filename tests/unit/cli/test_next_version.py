@@ -115,6 +115,41 @@ def test_a_rename_carries_over_what_a_command_has_restricted(shop, command: str,
     assert (carried, before) in [(row["container"], row["restriction"]) for row in ask(shop, "restrictions")]
 
 
+@pytest.mark.parametrize("peer", ["cli", "cli2"])
+def test_the_commands_of_one_refusal_carry_over_the_restrictions_of_several_renames(shop, peer: str) -> None:
+    names = "dis", "dwn", "egr", "fil", "grp"
+    for name in ("cli", *names):
+        start(shop, f"shop-{name}-1", f"shop/{name}", "inner")
+    ask(shop, "disconnect shop/dis shop/cli")
+    ask(shop, "port set shop/dwn --disabled")
+    ask(shop, "group create quiet --egress deny")
+    ask(shop, "group member add quiet shop/egr")
+    ask(shop, "group create closed --isolated --container shop/fil --container shop/grp")
+    h1, _ = hosts({}, **{name: {} for name in ("cli", *names)})
+    renamed = {name: {} for name in (peer, *(f"{name}2" for name in names))}
+    h1.world.config = config_of(**renamed)
+
+    def move():
+        read = on_store(shop, lambda store: read_cluster(h1.project(), "h1", Intent(store)))
+        cluster = dataclasses.replace(read, stored=h1.world.stored, runs_on={})
+        h1.move(*renamed, cluster=cluster, removes_orphans=True)
+
+    with pytest.raises(
+        Invalid, match=r"'dis', 'dwn', 'egr', 'fil', 'grp' leave .*'grp2' .* guess"
+    ) as refusal:
+        move()
+    for command in " && ".join(re.findall("run '(.*?)'", str(refusal.value))).split(" && "):
+        shop.ok(*shlex.split(command)[1:])
+    move()
+    listed = {(row["container"], row["restriction"]) for row in ask(shop, "restrictions")}
+    assert {row for row in listed if row[0] in {f"shop/{name}2" for name in names}} == {
+        *(("shop/dis2", f"disconnected from shop/{name}") for name in ("cli", peer)),
+        ("shop/dwn2", "disabled"),
+        ("shop/egr2", "in group quiet"),
+    }
+    assert ask(shop, "group show closed")["containers"] == ["shop/fil", "shop/fil2", "shop/grp", "shop/grp2"]
+
+
 @pytest.mark.ci
 def test_a_remedy_does_not_reuse_the_name_of_a_group_that_the_service_has_left(closed) -> None:
     ask(closed, "group set shop-sql --no-containers")

@@ -132,3 +132,32 @@ def test_a_restriction_of_a_container_s_name_counts_unless_the_new_service_keeps
     edit(h1, web={}, postgres={"container_name": "shop-db-1"})
     move(h1, "postgres", groups=[by_name], removes_orphans=True)
     assert h1.running() == ["postgres", "web"]
+
+
+def test_a_rename_needs_all_restrictions_and_takes_wider_ones() -> None:
+    h1, _ = hosts({}, web={}, db={})
+    edit(h1, web={}, postgres={})
+    both = Group(id="g", name="closed", containers=("shop/postgres",), added=("shop/db@h1",))
+    with pytest.raises(
+        Invalid, match=f"{REFUSAL}.* run 'plait port set container:shop/postgres --disabled';"
+    ):
+        move(h1, groups=[both, Group(id="o", name="o", selector="shop/db", disables=True)])
+    move(h1, "postgres", groups=[both], removes_orphans=True)
+
+
+def test_no_command_is_offered_without_a_clear_match() -> None:
+    def groups(db=(), log=(), own=()):
+        named = {"db": ("db", *db), "log": ("log", *log), "own": own}
+        return [Group(id=id, name=id, containers=tuple(f"shop/{n}" for n in named[id])) for id in named]
+
+    h1, _ = hosts({}, web={}, db={}, log={})
+    edit(h1, web={}, one={}, two={})
+    both = r"'db', 'log' leave the files while 'one', 'two' arrive: .*'log' \(in group log\)"
+    for given in (groups(), groups(db=["one", "two"]), groups(db=["one"], own=["one", "two"])):
+        with pytest.raises(Invalid, match=both) as refusal:
+            move(h1, groups=given)
+        assert "run 'plait" not in str(refusal.value)
+    with pytest.raises(Invalid, match="to leave 'two' open"):
+        move(h1, groups=groups(db=["one"], log=["one"]))
+    for given in (groups(db=["two"], log=["one"]), groups(own=["one", "two"])):
+        h1.plan("web", "one", "two", cluster=replace(h1.cluster(), groups=given), removes_orphans=True)
