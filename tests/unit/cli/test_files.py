@@ -182,6 +182,8 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
         "of_engine",
     }  # Of a label's service, or an engine's network.
     of_engines |= {"has_all_ports", "shared_names"}  # Of a swarm's service.
+    of_engines |= {"held", "workloads", "former_names"}  # Of stopped and renamed containers.
+    of_engines |= {"added", "selector", "disables", "qos"}  # Of containers' restrictions, which no file has.
     assert unset <= of_plait | of_engines, "a new field needs its place in files"
 
 

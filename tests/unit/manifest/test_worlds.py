@@ -30,7 +30,7 @@ async def test_an_export_changes_nothing_and_reproduces_the_project(seed: int) -
     text = to_yaml(exported)
     for file in (world(seed), text):
         for prune in (False, True):
-            assert (await apply(intent, file, prune=prune))["changes"] == []
+            assert (await apply(intent, file, prune=prune, name="base.yaml"))["changes"] == []
     assert await revision(intent) == before
     assert await export(await project(text)) == exported
     assert await audit(intent.store) == []
