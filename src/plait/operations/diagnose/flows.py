@@ -205,9 +205,15 @@ def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     from plait.compile import app_of
     from plait.diagnose.path import SimulatedHost
     from plait.flows.flow import Flow
+    from plait.flows.matches import version_of
     from plait.flows.pipeline import table_name
+    from plait.model.entities import SAFE_DEFAULTS
+    from plait.model.view.records import Change, TunnelSenders
 
-    site = SimulatedHost(stored.view(host))
+    view, live = stored.view(host), stored.hosts.get(host)
+    if live and SAFE_DEFAULTS in live.abilities and not live.encryption:  # Only the agent has this record.
+        view.apply([Change(TunnelSenders, "", TunnelSenders(version_of(live.vtep)))])
+    site = SimulatedHost(view)
     rows: list[SwitchFlowRow] = []
     for key, entry in sorted(site.compiler.flows.items()):
         flow = Flow(key, entry.instructions)
