@@ -185,7 +185,8 @@ def test_a_namesake_stays_apart_with_its_volume_by_the_printed_option(servers, f
         f"{{services: {{app: {{{SERVER}}}, db: {{{SERVER}, volumes: ['rows:/data']}}}}, volumes: {{rows: }}}}"
     )
     for folder in folders:
-        folder.write({"compose.yaml": files})
+        # These hosts have moved `notes` in other tests, and still guard it.
+        folder.write({"compose.yaml": files, ".env": "COMPOSE_PROJECT_NAME=wiki"})
         folder.compose("up", "-d")
         folder.compose("exec", "-T", "db", "sh", "-c", f"echo {folder.engine.host.name} >/data/note")
     h1.move()
@@ -193,7 +194,9 @@ def test_a_namesake_stays_apart_with_its_volume_by_the_printed_option(servers, f
     h2.write({"compose.override.yaml": f"networks: {{default: {{{option}}}}}"})
     for folder in (h2, h2, h1):
         assert not re.search("separate from|join network|both answer", folder.move())
-    assert ({h1.note() for _ in range(5)}, {h2.note() for _ in range(5)}) == ({"h1"}, {"h2"})
+    for folder in folders:
+        notes = {folder.compose("exec", "-T", "app", "wget", "-qO-", "http://db/data/note") for _ in range(4)}
+        assert {note.split()[-1] for note in notes} == {folder.engine.host.name}
     assert (h2.running(), h2.drivers()) == (before, {"plait"})
     servers.wait_until_well()
     h2.move("--undo")
