@@ -86,7 +86,7 @@ class ApplyPlan(NamedTuple):
     snapshot: Snapshot = Snapshot(ABSENT, {})
     pause: HostPause | None = None
     expected_drops: Mapping[str, Sequence[ExpectedDrop]] = {}
-    sources: Mapping[str, str] = {}
+    sources: Mapping[str, tuple[str, ...]] = {}
 
     def after(self) -> Entities:
         """Return the project as the whole change leaves it."""

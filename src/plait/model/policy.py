@@ -32,7 +32,7 @@ KUBERNETES = "k8s."
 NEUTRON_NAME = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 """The beginning of the names of Neutron's objects, which is their id there."""
 BY_COMMAND = "command"
-"""The `source` of a rule that stays until it is removed: a command, request or additive file added it."""
+"""The source of a rule that stays until it is removed: a command, request or additive file added it."""
 CLOSED = "plait-closed"
 """The name of the security group that closes ports until their filter is known."""
 
@@ -246,8 +246,8 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     `ip_protocol`: the number of a protocol that is no member of `Protocol`; `protocol` is ANY then. Agents
     that don't know this field yet refuse a rule that allows, and apply a rule that denies to all protocols.
 
-    `source`: the file that wrote it (`manifest/plan/rule_sources.py`), or `BY_COMMAND`. It is None for the
-    rules of programs, and of versions before 0.6.0.
+    `sources`: the files that have it (`manifest/plan/rule_sources.py`), or `BY_COMMAND`. The rules of
+    programs, and of versions before 0.6.0, have none.
     """
 
     kind: ClassVar[str] = "rule"
@@ -270,7 +270,7 @@ class Rule(Entity, frozen=True, kw_only=True, gc=False):
     address_group: str | None = None
     log: bool = False
     domain: str | None = None
-    source: str | None = None
+    sources: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         checks.name(self.id, "rule id")

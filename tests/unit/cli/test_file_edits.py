@@ -39,7 +39,7 @@ def forget_sources(plait) -> None:
     """Leave the rules as 0.5.0 has stored them."""
     for key, item in plait.stored().items():
         if object_at(key) is Rule:
-            plait.put(Put(key, encode(replace(decode(Rule, item.value), source=None))))
+            plait.put(Put(key, encode(replace(decode(Rule, item.value), sources=()))))
 
 
 @pytest.mark.parametrize(
@@ -94,12 +94,58 @@ def test_a_command_s_twin_of_a_file_s_rule_stays(plait) -> None:
     assert rules(plait) == sorted(added)
 
 
-def test_a_rule_belongs_to_the_file_that_had_it_last(plait) -> None:
+@pytest.mark.parametrize("names", [("a.yaml", "b.yaml"), ("b.yaml", "a.yaml")])
+def test_a_deny_rule_of_two_files_stays_until_both_lack_it(plait, tmp_path: Path, names) -> None:
+    for name in ("a.yaml", "b.yaml"):
+        plait.ok("apply", write(db(BLOCK), name))
+    assert f"written by {tmp_path}/{names[1]}" in plait.ok("apply", write(db(), names[0])).out
+    assert rules(plait) == ["block"]
+    plait.ok("apply", write(db(), names[1]))
+    assert rules(plait) == []
+
+
+@pytest.mark.parametrize("is_additive", [False, True])
+def test_a_deny_rule_of_a_command_outlasts_a_file_that_had_it_too(plait, is_additive: bool) -> None:
+    if is_additive:
+        plait.ok("apply", write(db(BLOCK)))
+        plait.ok("apply", write("x-plait-additive: true\n" + db(BLOCK), "more.yaml"))
+    else:
+        plait.ok("group", "create", "db", "--isolated")
+        plait.ok("rule", "add", "db", "--name", "block", "--deny", "--cidr", "10.9.0.0/16")
+    plait.ok("rule", "add", "db", "--name", "ssh", "--port", "22/tcp")
+    plait.ok("apply", write(db(BLOCK, SSH)))
+    plait.ok("apply", write(db()))
+    assert rules(plait) == ["block"]
+
+
+@pytest.mark.parametrize("name", ["rules.yaml", "export.yaml"])
+def test_an_allow_rule_of_two_files_needs_a_choice_when_one_lacks_it(plait, refused, name: str) -> None:
     plait.ok("apply", write(db(SQL, SSH)))
-    plait.ok("apply", write(db(SSH), "admin.yaml"))
+    plait.ok("apply", write(plait.ok("export").out, "export.yaml"))
+    for command in ("diff", "apply"):
+        refused(command, write(db(SQL), name), says="still has it")
+    error = plait("apply", write(db(SQL), name)).err
+    plait.ok(*shlex.split(error.split("run 'plait ")[1].partition("'")[0]))
+    plait.ok("apply", write(db(SQL), name))
+    assert rules(plait) == ["sql"]
+
+
+def test_a_group_moves_to_another_file_when_both_are_applied_together(plait, refused) -> None:
+    web = f"groups: {{web: {{isolated: true, rules: [{SSH}]}}}}"
+    plait.ok("apply", write(f"{db(SQL)}---\n{web}"))
+    plait.ok("apply", admin := write(web, "admin.yaml"))
+    refused("apply", write(db(SQL)), says="apply both files together")
+    plait.ok("apply", write(db(SQL)), admin)
     plait.ok("apply", write(db(SQL)))
     assert rules(plait) == ["sql", "ssh"]
-    plait.ok("apply", write(db(), "admin.yaml"))
+    plait.ok("apply", write("groups: {web: {}}", "admin.yaml"))
+    assert rules(plait) == ["sql"]
+
+
+def test_a_file_in_a_new_folder_takes_its_rules_along(plait) -> None:
+    plait.ok("apply", write(db(SQL, SSH, BLOCK)))
+    plait.ok("apply", write(db(SQL, SSH, BLOCK), "new/rules.yaml"))
+    plait.ok("apply", write(db(SQL), "new/rules.yaml"))
     assert rules(plait) == ["sql"]
 
 

@@ -136,7 +136,7 @@ def records(plait: Cli) -> dict[type, list[dict]]:
         named = re.sub(r"\b([0-9a-f]{8}){1,2}\b", lambda id: names.get(id[0], ""), text)
         thing = json.loads(re.sub("file-[0-9a-f]{12}", "", named))
         thing.get("groups", []).sort()
-        thing.pop("source", None)  # The rules of the copy are from a file.
+        thing.pop("sources", None)  # The rules of the copy are from a file.
         if thing.get("lease_s") == 86400:  # msgspec writes a default that was computed
             del thing["lease_s"]
         found[kind].append(thing | ({"mac": "chosen"} if kind.kind == "service" else {}))
@@ -172,7 +172,7 @@ def test_an_export_reproduces_every_field_that_commands_can_set(
     of_engines |= {"classifiers", "is_one_way"}  # Of Neutron's port chains.
     of_engines |= {"orchestration", "routed_from"}  # Of Kubernetes' Services.
     of_engines |= {"tenant", "former_servers"}  # Of Neutron's ports and subnets.
-    of_plait |= {"source"}
+    of_plait |= {"sources"}
     of_plait.add("is_ingress_interim")
     of_engines |= {"migration"}  # Of a machine that its hypervisor is moving.
     of_engines |= {

@@ -96,7 +96,7 @@ class SecurityGroupKind(Kind[SecurityGroupSpec]):
                         rule,
                         id=rule.name,
                         group=group.name,
-                        source=None,
+                        sources=(),
                         remote_group=of_groups.get(rule.remote_group),
                         address_group=of_addresses.get(rule.address_group),
                     )

@@ -55,7 +55,7 @@ def policy_of(records: Mapping[str, bytes]) -> Policy:
     for key, kind, fields in objects:
         assert kind.type is not None
         if kind.type is Rule:
-            fields.pop("source", None)  # A command and a file may have made the same change.
+            fields.pop("sources", None)  # A command and a file may have made the same change.
         if kind.type is Rule and fields.get("name") == fields.get("id"):
             names[str(fields.get("id"))] = _described(_with_names(fields, names))
         path = [key.split("/")[at] for at in kind.fields.values()]

@@ -24,7 +24,7 @@ async def isolated_among(store: Reader, groups: Sequence[Group]) -> set[str]:
 
 def joins_members(rule: Rule) -> bool:
     """Return whether it is the rule that a group has unless it is isolated."""
-    return rule.name == MEMBERS_RULE and replace(rule, source=None) == members_rule(rule.id, rule.group)
+    return rule.name == MEMBERS_RULE and replace(rule, sources=()) == members_rule(rule.id, rule.group)
 
 
 def members_rule(id: str, group: str) -> Rule:

@@ -48,7 +48,7 @@ class RuleSettings(TypedDict, total=False):
     address_group: str | None
     domain: str | None
     log: bool
-    source: str | None
+    sources: tuple[str, ...]
 
 
 def make_rule(settings: RuleSettings, *, id: str, name: str, group: str, direction: Direction) -> Rule:
@@ -225,13 +225,13 @@ async def rules_of(store: Store, group: str) -> list[Rule]:
     return sorted(rules, key=lambda each: (each.direction, -each.priority, each.action, each.name))
 
 
-async def record_sources(store: Store, sources: Mapping[str, str]) -> None:
-    """Give rules, which are named by their keys, another `source`. Those that are gone are skipped."""
+async def record_sources(store: Store, sources: Mapping[str, tuple[str, ...]]) -> None:
+    """Give rules, which are named by their keys, other `sources`. Those that are gone are skipped."""
 
     async def make(portion: Sequence[str], failed: Failed) -> Plan[None]:
         found = (await store.get(portion)).items
         writes = [
-            Put(key, encode(replace(decode(Rule, item.value), source=sources[key])))
+            Put(key, encode(replace(decode(Rule, item.value), sources=sources[key])))
             for key, item in found.items()
         ]
         return Plan(None, [as_read(found, key) for key in found], writes)

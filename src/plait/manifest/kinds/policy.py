@@ -192,7 +192,7 @@ class RuleObject(ManifestObject):
     log: bool = option(False, "Whether first packets and denied packets are logged.")
     twins: int = 0
     """The number of equal rules without a name before this one."""
-    source: str | None = field(default=None, compare=False)
+    sources: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def label(self) -> str:
@@ -229,7 +229,7 @@ class RuleObject(ManifestObject):
         seen: Counter[Self] = Counter()
         # Of equal rules, a file means the one that a file wrote.
         for group, each in sorted(
-            cls._records(entities), key=lambda pair: pair[1].source in (None, BY_COMMAND)
+            cls._records(entities), key=lambda pair: pair[1].sources in ((), (BY_COMMAND,))
         ):
             if pair_policy(each) is not None or joins_members(each):
                 continue
@@ -238,7 +238,7 @@ class RuleObject(ManifestObject):
                 entities,
                 owner=group,
                 id=each.id,
-                source=each.source,
+                sources=each.sources,
                 name=None if each.name == each.id else each.name,
                 protocol=str(each.exact_protocol),
                 port=None if each.ports is None else _range_text(*each.ports),
@@ -311,7 +311,7 @@ class RuleObject(ManifestObject):
             address_group=self.addresses,
             domain=self.domain,
             log=self.log,
-            source=self.source,
+            sources=self.sources,
         )
 
     async def delete(self, intent: Intent) -> None:

@@ -120,7 +120,7 @@ class StoredProject:
 
     def is_of_program(self, rule: RuleObject) -> bool:
         """Whether Plait, Kubernetes or Neutron has written a rule."""
-        return rule.source is None and (rule.owner.startswith("plait-") or self._is_managed(rule))
+        return not rule.sources and (rule.owner.startswith("plait-") or self._is_managed(rule))
 
     def exported(self) -> Iterator[ManifestObject]:
         """Yield the objects that outlive the running endpoints."""

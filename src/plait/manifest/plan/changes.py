@@ -23,11 +23,11 @@ from plait.manifest.kinds.topology import (
     SubnetObject,
 )
 from plait.manifest.plan.desired import DesiredState
-from plait.manifest.plan.rule_sources import NAMELESS
+from plait.manifest.plan.rule_sources import files_among
 from plait.manifest.plan.warnings import warnings
 from plait.manifest.text.reading import Entry, Statement
 from plait.model.checks import Invalid
-from plait.model.policy import BY_COMMAND, Action
+from plait.model.policy import Action
 from plait.model.topology import span
 from plait.model.verdict import allows_egress_to_all
 
@@ -138,7 +138,10 @@ def report(actual: Objects, desired: DesiredState) -> Report:
         changes.append(change)
     return Report(
         changes=changes,
-        kept=[*_kept_fields(desired), *(_kept(actual[key], reason) for key, reason in desired.kept.items())],
+        kept=[
+            *_kept_fields(desired),
+            *(_kept(desired.objects[key], why) for key, why in desired.kept.items()),
+        ],
         unchanged=len(desired.statements.keys() - keys),
         commits=0,
         disturbance=None,
@@ -192,8 +195,8 @@ def _kept(thing: ManifestObject, reason: str) -> Kept:
     kept = Kept(kind=thing.kind, name=thing.label, owner=thing.owner, reason=reason)
     if isinstance(thing, RuleObject):
         kept["matches"] = thing.effect
-        if thing.source and thing.source not in (BY_COMMAND, NAMELESS):
-            kept["source"] = thing.source
+        if files := files_among(thing.sources):
+            kept["source"] = files[-1]
     return kept
 
 

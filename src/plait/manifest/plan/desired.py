@@ -54,7 +54,7 @@ class DesiredState(NamedTuple):
     kept: Mapping[ObjectKey, str]
     kept_fields: Mapping[ObjectKey, Sequence[str]] = {}
     running: Collection[str | None] = ()
-    sources: Mapping[str, str] = {}
+    sources: Mapping[str, tuple[str, ...]] = {}
 
 
 def desired(statements: Sequence[Entry], project: StoredProject, *, prune: Prune) -> DesiredState:
@@ -75,7 +75,7 @@ def desired(statements: Sequence[Entry], project: StoredProject, *, prune: Prune
             _refuse_unknown(thing, statement, world)
             completed, inherited = _completed(thing, statement, world, project, prune=prune)
             if isinstance(completed, RuleObject):
-                completed = replace(completed, source=source_of(files[statement.place.file]))
+                completed = replace(completed, sources=(source_of(files[statement.place.file]),))
             world.put(completed)
             if inherited:
                 kept_fields[thing.key] = inherited
@@ -99,14 +99,15 @@ def desired(statements: Sequence[Entry], project: StoredProject, *, prune: Prune
     objects |= {key: project.objects[key] for key in project.owned - objects.keys()}
     _refuse_unnamed(objects, stated, project)
     objects |= _regrouped(objects, stated, project)
+    objects |= sources.left_to_others(objects)
     _refuse_blanks([each for each in statements if isinstance(each, BlankKey)], project.objects, objects)
     running = {each.workload for each in project.containers.values()}
-    return DesiredState(objects, stated, kept, kept_fields, running, sources.taken_over())
+    return DesiredState(objects, stated, kept, kept_fields, running, sources.changed())
 
 
 def _drop_lacking_rules(sources: RuleSources, world: ObjectIndex, prune: Prune) -> None:
     """Raises Misstated for a rule whose source is in doubt, unless the user has asked for pruning."""
-    lacking = list(sources.lacking())
+    lacking = sources.lacking()
     if prune is Prune.NOTHING and (doubtful := [(rule, place) for rule, place in lacking if place]):
         raise sources.refusal(doubtful)
     for rule, _ in lacking:

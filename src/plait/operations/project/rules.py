@@ -151,7 +151,7 @@ async def add(
         remote_group=remote,
         address_group=addresses,
         log=log,
-        source=BY_COMMAND,
+        sources=(BY_COMMAND,),
     )
     wanted = [
         shared | _packets(packets, family, icmp_type, cidr) | RuleSettings(domain=each)
