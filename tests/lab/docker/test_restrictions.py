@@ -4,16 +4,18 @@ Each container pings the others as soon as it starts, and all ping each other af
 """
 
 import random
+import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import permutations
 
 import pytest
 from tests.lab.docker.conftest import Engines, MakeNetwork
-from tests.lab.docker.containers import address, logs, says, start
+from tests.lab.docker.containers import address, logs, problems, says, start
 from tests.lab.docker.outage import Outage, needs_store
 from tests.support.restrictions import GROUPS, HOSTS, SERVICES, Box, Entry, Name, Record, some_entry
 from tests.support.tiers import sized
 
+from plait.frontends.attachments import CONFIRMED_WITHIN_S
 from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -129,3 +131,33 @@ def test_packets_stay_within_the_record_of_the_operator_s_commands(
         for entry in sorted(history.record.entries, key=lambda entry: [name[1:] for name in entry.names]):
             history.plait(f"{entry.undo} || true")  # A wider one may have ended it.
         history.plait("group delete db clients")
+
+
+def test_a_disabled_container_restarts_at_once_and_stays_closed(
+    lab: Lab, engines: Engines, network: MakeNetwork
+) -> None:
+    name, engine = network(hosts=("h1",)), engines["h1"]
+
+    def set_port(option: str) -> None:
+        lab.host("h1").run("sh", "-c", f"{plait_command()} port set closed {option}")
+
+    def passes(sender: str, receiver: str) -> bool:
+        return bool(says(engine, "exec", sender, "ping", "-c1", "-W1", address(engine, receiver, name)))
+
+    try:
+        peer = start(engine, name, "peer")
+        pings = f"ping -c1 -W1 {peer} >/dev/null 2>&1 && echo open || echo closed; sleep 600"
+        start(engine, name, "closed", command=("sh", "-c", pings))
+        wait_until(lambda: logs(engine, "closed").split() == ["open"], "it has reached its peer")
+        set_port("--disabled")
+        began = time.monotonic()
+        engine.docker("restart", "closed")
+        assert time.monotonic() - began < CONFIRMED_WITHIN_S
+        wait_until(lambda: len(logs(engine, "closed").split()) == 2, "it has pinged again")
+        assert logs(engine, "closed").split() == ["open", "closed"]
+        assert (passes("peer", "closed"), passes("closed", "peer")) == (False, False)
+        assert problems(lab, "h1") == "ok"
+        set_port("--enabled")
+        wait_until(lambda: passes("peer", "closed"), "it is open again")
+    finally:
+        says(engine, "rm", "--force", "peer", "closed")
