@@ -16,14 +16,14 @@ from plait.model import numbers
 from plait.model.policy import Direction, Group, Protocol, Rule
 from plait.model.verdict import Attempt, RemoteSets, judge
 from plait.operations.operation import Context
-from plait.operations.project import groups, ports, qos, restrictions, rules
+from plait.operations.project import groups, networks, ports, qos, restrictions, rules
 from plait.store import keys
 from plait.store.memory import MemoryStore
 
 _COMMANDS = {
     command.name: command
     for command in (
-        *(groups.group, ports.port, qos.qos, restrictions.restrictions),
+        *(groups.group, networks.network, ports.port, qos.qos, restrictions.restrictions),
         *(rules.rule, rules.connect, rules.disconnect, rules.connections),
     )
 }

@@ -1,18 +1,22 @@
 """A restriction belongs to the name that the operator wrote. `Site.check` judges each first packet."""
 
 import asyncio
+import time
 
 import pytest
 from tests.histories.operated import on_site
 from tests.histories.test_docker_counts import counted
+from tests.podman_database import write_database
 from tests.support.restrictions import NETWORKS, Entry, Name
 
 from plait.agent.report.ports import Reporting
 from plait.cluster.confinement.upkeep import migrate_confined
+from plait.diagnose.status import overview
 from plait.frontends.attachment_spec import AttachmentSpec, Veth
+from plait.frontends.cni.request import is_domain, port_name
 from plait.frontends.engines.attaching import attach
 from plait.frontends.engines.labels import ContainerSettings
-from plait.intent import IntentError, NotFound, PortSpec, audit
+from plait.intent import IntentError, NotFound, PortSpec, Taken, audit
 from plait.manifest.applying import Applier
 from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
@@ -418,3 +422,102 @@ async def test_restrictions_add_no_request_to_the_store_at_another_container_s_s
     for entry in ENTRIES.values():
         await restrict(site, entry)
     assert await requests("free") == before == (2, 1)
+
+
+@KINDS
+@on_site
+async def test_a_restriction_in_one_network_outlasts_that_network_s_rename(site, kind):
+    _, pg = await pair(site, NETWORKS)
+    await site.plait(ENTRIES[kind].command.replace(":pg", ":pg@h1:back"))
+    before = await listed(site)
+
+    def state():
+        ports = (site.port(pg, network) for network in NETWORKS)
+        return [(len(port.groups), port.enabled, port.qos) for port in ports]
+
+    restricted = state()
+    with pytest.raises(Taken):
+        await site.plait("network set back --name front")
+    assert await listed(site) == before
+    await site.plait("network set back --name inner")
+    await site.plait(ENTRIES[kind].undo.replace(":pg", ":pg@h1:back"))
+    assert state() == restricted
+    await site.restart(pg)
+    assert state() == restricted
+    await site.plait(ENTRIES[kind].undo.replace(":pg", ":pg@h1:inner"))
+    assert (state(), await listed(site)) == ([(0, True, None)] * 2, [])
+
+
+@pytest.mark.parametrize(("kind", "name"), [("db", "pg"), ("limited", "my_pg"), ("cut", "pg")])
+@on_site
+async def test_a_container_of_podman_keeps_its_restrictions_after_a_rename(site, kind, name):
+    await pair(site)
+    host, storage = site.hosts["h1"], site.folder / "podman"
+    host.options = {"podman_storage": storage}
+
+    async def restart_agent():
+        host.restart_agent()
+        await site.settle()
+
+    async def start(id, name):
+        plugin = host.agent.plugin
+        write_database(storage, {id: {}})
+        attachments, settings = plugin.endpoints._attachments, ContainerSettings(workload=name, podman_id=id)
+        await attachments.detach(id)
+        spec = PortSpec(network="back", aliases=tuple(filter(is_domain, (name, id))))
+        wanted = AttachmentSpec(port=spec, link=Veth(interface="eth0"))
+        port = (await attach(plugin._site, attachments, id, wanted, settings)).port
+        await site.settle()
+        later = await site.intent.ports.get(port.id)
+        assert (later.groups, later.enabled, later.qos) == (port.groups, port.enabled, port.qos)
+        return bool(port.groups or port.qos or not port.enabled)
+
+    await restart_agent()
+    await start("a1", name)
+    await site.plait(ENTRIES[kind].command.replace(":pg", f":{name}"))
+    await restart_agent()
+    assert await start("a1", "postgres")
+    assert await start("a1", "third")
+    assert not await start("b2", "postgres")
+    await site.plait(ENTRIES[kind].undo.replace(":pg", f":{name}"))
+    assert not await start("a1", "third")
+    (storage / "db.sql").unlink()
+    await start("c3", "other")
+    deadline = time.monotonic() + 10  # A thread reads the database, in real time.
+    while host.agent.own.records.notes("names in podman", str) != {"c3": "other"}:
+        assert time.monotonic() < deadline, "the removed containers are forgotten"
+        await asyncio.sleep(0.1)
+
+
+@KINDS
+@on_site
+async def test_a_container_without_a_lasting_name_is_restricted_only_as_a_port(site, kind):
+    await pair(site)
+    name = port_name("4f3a", "cni/back/4f3a/eth0")
+    spec = PortSpec(network="back", name=name, host="h3", device="p0000-000000000", namespace="/run/netns/a")
+    await site.intent.hosts.create("h3")
+    before = await site.intent.ports.create(spec)
+    with pytest.raises(IntentError, match=f"a restart would end this.*port:{name}"):
+        await site.plait(ENTRIES[kind].command.replace("container:pg", name))
+    assert await site.intent.ports.get(name) == before
+    await site.plait(ENTRIES[kind].command.replace("container:pg", f"port:{name}"))
+    assert await site.intent.ports.get(name) != before
+    await site.plait(ENTRIES[kind].undo.replace("container:pg", name))
+    assert await site.intent.ports.get(name) == before
+
+
+@KINDS
+@on_site
+async def test_an_older_agent_that_returns_is_a_problem_for_the_restrictions_that_it_ignores(site, kind):
+    await pair(site)
+
+    async def ignored():
+        problems = (await overview(site.intent.store)).verdict
+        return [problem.name for problem in problems if problem.code == "group-restriction-ignored"]
+
+    await site.plait(ENTRIES[kind].command)
+    await site.plait("qos set port pg@h1 --ingress 1mbit")
+    await set_agent(site, SAFE_DEFAULTS)
+    assert await ignored() == []
+    await set_agent(site)
+    assert await ignored() == (["app", "pg"] if kind == "cut" else ["pg"])

@@ -37,6 +37,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
         "surface: python plait.intent.Application.ended_at_on",
     ),
     "End a container's restrictions by a command": (),
+    "Write `port:NAME` to restrict a CNI container until its restart": (),
     "Install Compose 2.24.4 or newer where you run `plait docker override`": (),
     "Run `plait application end` only while all hosts have one version": (),
     "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),

@@ -4,7 +4,7 @@
 """
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -44,6 +44,7 @@ from plait.model.label_needs import services_named
 from plait.model.membership import Admission
 from plait.model.mesh import IN_FRAGMENTS
 from plait.model.policy import GROUPS_CONTAINERS, Group
+from plait.model.restrictions import Selector
 from plait.model.services import Backend, BackendHealth, Service
 from plait.store import keys, screened
 from plait.store.api import Item, Store
@@ -437,6 +438,27 @@ async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Probl
     groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
     fault = fault_kinds.GROUP_IGNORED(hosts=some("host", older))
     return [fault.of("group", group.name, group.project) for group in groups]
+
+
+async def restriction_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
+    """Return a problem for each restricted name that covers a host which was away during the upgrade.
+
+    No name is stored while an older agent runs, so an ordinary upgrade has no such problem.
+    """
+    if all(SAFE_DEFAULTS in host.live.abilities for host in hosts if host.live):
+        return []
+    items = (await store.snapshot(keys.GROUPS)).items
+    names = defaultdict[str, set[str]](set)
+    for group in readable(Group, {key: item for key, item in items.items() if key.endswith("/info")}):
+        names[group.project].update(filter(None, (group.selector, *group.added)))
+    problems = []
+    for project in sorted(filter(names.get, names)):
+        older = await older_agents(store, SAFE_DEFAULTS, project=project)
+        for name in sorted(names[project]):
+            if covered := [host for host in older if Selector.parse(name).host in ("", host)]:
+                fault = fault_kinds.RESTRICTION_IGNORED(hosts=some("host", covered))
+                problems.append(fault.of("container", name, project))
+    return problems
 
 
 async def open_dns_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:

@@ -38,6 +38,7 @@ from plait.diagnose.problems import (
     pairs_of,
     publication_problems,
     reported_problems,
+    restriction_problems,
     service_problems,
     store_problem,
     with_backends_as_causes,
@@ -337,6 +338,7 @@ async def overview(store: Store) -> Overview:
     ports, containers = await bound_ports(store), containers_among(records, known)
     of_objects = (
         *await group_problems(store, known),
+        *await restriction_problems(store, known),
         *await open_dns_problems(store, known),
         *await application_problems(store, applications.items, known, containers, held.keys()),
         *await service_problems(store, services.items, known, ports, held.keys()),

@@ -230,11 +230,8 @@ class NamedRestrictions:
     async def forget_pair(self, pair: Connection) -> None:
         """Remove exactly one pair policy, which has the ids of its groups."""
         ids = pair.one, pair.other
-        one, other = (
-            PORT + id.removeprefix(PERSONAL) if id.startswith(PERSONAL) else GROUP + id for id in ids
-        )
         with suppress(NotFound):  # A port's pair policies end with it.
-            await self._intent.connections.forget(one, other)
+            await self._intent.connections.forget(*map(_ref_of, ids))
         for group in await read_objects(self.store, Group, sorted(map(keys.group, set(ids)))):
             if group.selector:
                 await self._tidy(group)
@@ -299,6 +296,33 @@ class NamedRestrictions:
                 f"{self._command(f'disconnect {both} --forget')} ends that",
             )
         return replaced
+
+    # -- names of networks
+
+    async def before_network_rename(self, ref: str, name: str) -> None:
+        """Copy the selectors with a network's name to its next one.
+
+        The former ones stay, because hosts may read the changes in any order, and because an engine that
+        creates the network again gives it the former name.
+        """
+        former = (await self._intent.networks.get(ref)).name
+        if checks.name(name, "network") in {network.name for network in await self._intent.networks.list()}:
+            return  # It is the same name, or the rename is refused.
+
+        def renamed(texts: Iterable[str]) -> list[Selector]:
+            return [own._replace(network=name) for own in map(Selector.parse, texts) if own.network == former]
+
+        groups, copies = {group.id: group for group in await self.groups()}, dict[str, Target]()
+        for group in groups.values():
+            for selector in renamed([group.selector]):
+                copies[group.id] = Target(selector, ())
+                await self._change_own(selector, partial(_with_settings_of, group))
+            if not group.selector and (added := renamed(group.added)):
+                await self._change(group, partial(_with_added, added))
+        for pair in await self._intent.connections.by_ids() if copies else ():
+            if pair.one in copies or pair.other in copies:
+                near, far = (copies.get(id) or groups[id] for id in (pair.one, pair.other))
+                await self.store_pair(near, far, pair.policy)
 
     # -- selectors and their own groups
 
@@ -402,6 +426,10 @@ def _with_limits(change: QosChange, own: Group) -> Group:
     return replace(own, qos=change.of(own.qos))
 
 
+def _with_settings_of(other: Group, own: Group) -> Group:
+    return replace(own, disables=own.disables or other.disables, qos=overlaid(own.qos, other.qos))
+
+
 def _with_members(own: Group) -> Group:
     return replace(own, added=(own.selector,))
 
@@ -425,7 +453,12 @@ def _are_alike(near: Target, far: Target) -> bool:
 
 
 def _refs(end: End) -> list[str]:
-    return [GROUP + end.id] if isinstance(end, Group) else [PORT + port.id for port in end.ports]
+    return [_ref_of(end.id)] if isinstance(end, Group) else [PORT + port.id for port in end.ports]
+
+
+def _ref_of(group: str) -> str:
+    """Return the name by which `Connections` knows a group (an id)."""
+    return PORT + group.removeprefix(PERSONAL) if group.startswith(PERSONAL) else GROUP + group
 
 
 def _shown(end: End, ref: str) -> str:

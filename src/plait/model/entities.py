@@ -613,10 +613,14 @@ class Port(Titled, frozen=True, kw_only=True, gc=False):
         """
         alias = self.aliases[0] if self.aliases else ""
         if self.workload is None:
-            is_of_cni = self.namespace and not self.pod and _OF_CNI.sub("", self.name) == alias != self.name
-            return alias if is_of_cni else None
+            return alias if self.is_of_unnamed_container and _OF_CNI.sub("", self.name) == alias else None
         is_replica = "/" in self.workload or alias.startswith(f"{self.workload}.")
         return (alias or self.name) if is_replica else self.workload
+
+    @property
+    def is_of_unnamed_container(self) -> bool:
+        """Whether a CNI runtime has attached its container without a name that outlasts a restart."""
+        return bool(self.namespace and not (self.workload or self.pod) and _OF_CNI.search(self.name))
 
     @property
     def limited_as(self) -> str:

@@ -888,6 +888,11 @@ GROUP_IGNORED = FaultKind(
     "the containers that it names start unfiltered on {hosts} with an older agent",
     "upgrade it, and then restart podman's containers there",
 )
+RESTRICTION_IGNORED = FaultKind(
+    "group-restriction-ignored",
+    "it starts without its restrictions on {hosts} with an older agent",
+    "upgrade it, or end those that 'plait restrictions' lists",
+)
 
 NOTICES = frozenset(
     kind.code for kind in globals().values() if isinstance(kind, FaultKind) and kind.is_notice

@@ -195,6 +195,7 @@ def test_machines_keep_their_ports_when_their_host_loses_its_taps(lab: Lab, netw
     for command in (
         "group create machines",
         "group member add machines plain rich",
+        "qos set port rich --egress 10mbit",
         f"metadata set rich --user-data {__file__}",
         f"port create inner --network {net} --parent rich --vlan 100",
     ):

@@ -12,6 +12,7 @@ from tests.lab.frontends.test_plugging import nothing_is_left
 
 from plait.diagnose.status import overview
 from plait.intent.cluster.containers import read_containers
+from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action
@@ -88,6 +89,29 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         wait_until(lambda: not listed(lab), "'plait ps' is empty")
     lab.frontend.run(lambda intent: intent.networks.delete(second, cascade=True))
     lab.frontend.run(lambda intent: intent.groups.delete("closed"))
+
+
+def test_podman_s_container_keeps_its_group_through_a_restart_and_a_rename(
+    lab: Lab, network: MakeNetwork, root: Path, folder: Path
+) -> None:
+    net, host = network().id, lab.host("h1")
+
+    def groups() -> list[tuple[str, ...]]:
+        return [port.groups for port in lab.frontend.run(lambda intent: intent.ports.list(network=net))]
+
+    group = lab.frontend.run(lambda intent: intent.groups.create("vault")).id
+    with Podman(host, folder / "h1", root, {"blue": [{"type": "plait-cni", "network": net}]}) as podman:
+        assert not podman.run("--detach", "--name", "pg", "--network", "blue", command="sleep 300").returncode
+        host.run(plait_command(), "group", "member", "add", "vault", "pg")
+        for name in ("pg", "postgres"):
+            assert not podman("stop", "--time", "0", "pg").returncode
+            wait_until(lambda: not groups(), "its port is gone")
+            assert name == "pg" or not podman("rename", "pg", name).returncode
+            assert not podman("start", name).returncode
+            wait_until(lambda: groups() == [(group,)], "its new port is in the group")
+        assert not podman("rm", "--force", "--time", "0", "postgres").returncode
+        wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
+    lab.frontend.run(lambda intent: intent.groups.delete("vault"))
 
 
 def listed(lab: Lab) -> list[tuple[str, str, str, int]]:

@@ -270,3 +270,10 @@ def test_commands_for_one_port_never_guess(shop, refused) -> None:
 def test_a_containers_name_follows_from_each_engines_port(name, aliases, workload, container) -> None:
     place = {"id": "p", "network": "n", "mac": "02:00:00:00:00:01", "namespace": "/run/netns/x"}
     assert Port(name=name, aliases=aliases, workload=workload, **place).container_name == container
+
+
+def test_an_export_names_the_containers_whose_restrictions_it_lacks(shop) -> None:
+    ask(shop, "disconnect shop/web shop/sql")
+    assert not shop("export").err
+    ask(shop, "port set shop/api --disabled")
+    assert "lacks the restrictions of 1 container (shop/api)" in shop("export").err

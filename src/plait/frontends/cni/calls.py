@@ -22,7 +22,7 @@ from plait.frontends.cni.request import (
     spec_of,
 )
 from plait.frontends.engines.attaching import attach, network_of, without_aliases
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.labels import ContainerSettings, workload_of
 from plait.frontends.engines.podman import PodmanLabels
 from plait.frontends.plugging import read_call
 from plait.frontends.publishing import outside_of
@@ -77,10 +77,9 @@ class Cni(Part):
                     described = await self._labels.read(
                         request.container, request.namespace, wanted.port.aliases
                     )
-                    settings, wanted = (
-                        described.settings,
-                        without_aliases(wanted) if described.is_hook else wanted,
-                    )
+                    workload = described.settings.workload or workload_of({}, request.args["K8S_POD_NAME"])
+                    settings = msgspec.structs.replace(described.settings, workload=workload)
+                    wanted = without_aliases(wanted) if described.is_hook else wanted
                 return added(
                     request, await attach(self._site, self._attachments, request.key, wanted, settings)
                 )

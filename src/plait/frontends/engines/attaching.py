@@ -38,7 +38,9 @@ async def attach(
     await reconciler.provide_groups(wanted.project, settings)
     facts = reconciler.facts(wanted.project, network.id)
     labelled = facts.groups_asked(settings)
-    restrictions = facts.restrictions(next(iter(wanted.port.aliases), ""), settings.workload)
+    name = next(iter(wanted.port.aliases), "")
+    former_names = reconciler.restrictions.note_start(settings, name)
+    restrictions = facts.restrictions(name, settings.workload, former_names)
     spec = replace(
         wanted.port,
         groups=tuple(sorted(labelled | restrictions.groups)),
@@ -46,6 +48,7 @@ async def attach(
         qos=overlaid(wanted.port.qos, restrictions.qos),
         aliases=free_names(wanted.port.aliases, facts, settings),
         workload=settings.workload,
+        former_names=former_names,
         labelled=tuple(sorted(labelled)) if settings.workload else (),
     )
     namespace = wanted.link.namespace if isinstance(wanted.link, Veth) else None
@@ -53,7 +56,7 @@ async def attach(
         attached = await attachments.attach(key, replace(wanted, port=spec, is_owned=True))
     port, id = attached.port, attached.port.namespace or key
     reconciler.restrictions.note_given(port.id, restrictions)
-    member = Member(name=next(iter(wanted.port.aliases), port.name))
+    member = Member(name=name or port.name)
     new = Container(id=id, members=(member,), workload=settings.workload, namespace=port.namespace or "")
     known = reconciler.containers.get(id, new)
     new = replace(new, foreign_networks=known.foreign_networks, has_foreign_egress=known.has_foreign_egress)

@@ -100,6 +100,15 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     gateways: tuple[str, ...] = ()
     other_names: OtherNames | None = None
 
+    @property
+    def podman_id(self) -> str:
+        return max((endpoint.options.podman_id for endpoint in self.endpoints), default="")
+
+    @property
+    def lasting_id(self) -> str:
+        """An id that outlasts a restart. The `id` of podman's containers does not."""
+        return self.podman_id or self.id
+
 
 class NetworkFacts(msgspec.Struct, frozen=True):
     """The security groups of a network's project, and the DNS names of the network's services.

@@ -298,7 +298,7 @@ def _attached_as(container: Container | None) -> str:
     """Return podman's id of a container, or `_OF_CNI`; "" for Docker's."""
     if container is None or any(endpoint.engine_network for endpoint in container.endpoints):
         return ""
-    return max((endpoint.options.podman_id for endpoint in container.endpoints), default="") or _OF_CNI
+    return container.podman_id or _OF_CNI
 
 
 def _needs_of(container: Container | None) -> frozenset[LabelNeed]:

@@ -102,6 +102,7 @@ class ContainerReconciler(Part):
         for id, tracked in self._tracked.items():
             self._note_servers(id)
             self.needs.put_running(id, None, tracked.container)
+            self.restrictions.note_running(tracked.container)
 
     @property
     def containers(self) -> dict[str, Container]:
@@ -250,7 +251,7 @@ class ContainerReconciler(Part):
 
     async def _report_guests(self, container: Container) -> None:
         """Report a podman container's guests that lack their groups. podman calls no plugin for them."""
-        if not (id := max((endpoint.options.podman_id for endpoint in container.endpoints), default="")):
+        if not (id := container.podman_id):
             return
         from plait.frontends.engines import podman  # Most hosts have no podman.
 
@@ -281,7 +282,7 @@ class ContainerReconciler(Part):
         if self._site.config.image_labels is ImageLabels.REFUSE:
             present = tuple(map(without_image_labels, present))
         networks = {endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present}
-        former_names = self.restrictions.former_names(container.id)
+        former_names = self.restrictions.former_names(container.lasting_id)
         return plan(replace(container, endpoints=present), networks, former_names)
 
     async def _apply(self, id: str) -> bool:
@@ -400,7 +401,9 @@ class ContainerReconciler(Part):
         port = port_of(self._site, wanted.endpoint)
         ports, aliases = self._own.intent(port.project).ports, wanted.aliases
         settings = PortSettings(
-            foreign_networks=container.foreign_networks, has_foreign_egress=container.has_foreign_egress
+            foreign_networks=container.foreign_networks,
+            has_foreign_egress=container.has_foreign_egress,
+            former_names=self.restrictions.former_names(container.lasting_id),
         )
         if container.other_names is not None:
             settings["other_names"] = container.other_names
@@ -408,7 +411,6 @@ class ContainerReconciler(Part):
             settings |= PortSettings(
                 aliases=aliases,
                 workload=container.workload,
-                former_names=self.restrictions.former_names(container.id),
                 labelled=tuple(sorted(wanted.labelled | set(port.labelled).intersection(port.groups))),
                 is_secondary=wanted.endpoint != container.endpoints[0],
             )
@@ -486,7 +488,7 @@ class ContainerReconciler(Part):
         if any(key.startswith(_CAUSES) for key in changed):
             self.queue.repeat_reported()
         records, ports, mixed = self._records, set[str](), set[str]()
-        has_other_groups = False
+        may_restrict = False
         for key in changed:
             match key.removeprefix(keys.ROOT).split("/"):
                 case ["bound", _, id]:
@@ -499,9 +501,9 @@ class ContainerReconciler(Part):
                 case ["service", id, "info"]:
                     ports.update(records.values(keys.backend.prefix(id)))
                     ports.update(self._task_ports(records.find(Service, key)))
-                case ["group", _, "info"]:
-                    has_other_groups = True
-        if has_other_groups:
+                case ["group" | "net", _, "info"]:
+                    may_restrict = True
+        if may_restrict:
             ports.update(self._with_other_restrictions())
         for container in self.at_ports(mixed):
             self._warn_if_partly_filtered(container)
@@ -528,7 +530,7 @@ class ContainerReconciler(Part):
             names = (
                 container.members[0].name,
                 container.workload,
-                self.restrictions.former_names(container.id),
+                self.restrictions.former_names(container.lasting_id),
             )
             for at in container.endpoints:
                 if facts(at.project, at.network).restrictions(*names) != self.restrictions.given(at.port):

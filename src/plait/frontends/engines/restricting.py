@@ -1,14 +1,18 @@
 """A host's memory of its containers' restrictions. `model/restrictions.py` has the rules.
 
-Both kinds of notes are in the replica's file, so a start needs no store:
+All notes are in the replica's file, so a start needs no store:
 
     the restrictions that each port has got   they end with their selectors, and its other settings stay
     the former names of each container        the restrictions of these names still apply
+    the last name of podman's containers      podman reports no rename, so the next start shows it
 """
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 
 from plait.agent.frontend import Site
+from plait.frontends.engines.containers import Container
+from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.work_queue import WorkQueue
 from plait.intent import IntentError
 from plait.intent.lookup.known_hosts import older_agents
@@ -18,9 +22,11 @@ from plait.model.entities import SAFE_DEFAULTS, FormerNames, LiveHost
 from plait.model.grants import Confinement
 from plait.model.policy import Group
 from plait.model.restrictions import Restrictions, Subject, after_rename, names_in
+from plait.net.threads import to_its_end
 from plait.store import keys
 
 _GIVEN, _RENAMED, _MIGRATED = "restrictions", "former names", "migrated"
+_OF_PODMAN = "names in podman"
 
 
 class RestrictionNotes:
@@ -29,6 +35,7 @@ class RestrictionNotes:
         records = self._records = site.own.records
         self._given = records.notes(_GIVEN, Restrictions)
         self._former: dict[str, FormerNames] = records.notes(_RENAMED, FormerNames)
+        self._in_podman = records.notes(_OF_PODMAN, str)
         records.watchers.append(self._records_changed)
         site.engine.on_dirty(lambda dirty: queue.add("", self.migrate), "host")
 
@@ -79,6 +86,46 @@ class RestrictionNotes:
     def forget(self, container: str) -> None:
         """Drop the former names of a container that was removed."""
         self._note_former(container, ())
+
+    def note_start(self, settings: ContainerSettings, alias: str) -> FormerNames:
+        """Return the former names of a container of podman that starts. `alias`: its first."""
+        id, workload = settings.podman_id, settings.workload
+        if not id or workload is None:
+            return ()
+        # A name is no alias unless it is valid in the DNS.
+        name, last = alias if "/" in workload else workload, self._in_podman.get(id)
+        if last is None:
+            self._queue.add("", self._forget_removed)
+        elif last != name:
+            ids = self._records.values(keys.name.prefix(Group.kind)).values()
+            groups = (self._records.find(Group, keys.group(group.decode())) for group in ids)
+            self.note_rename(id, last, workload, filter(None, groups))
+        self._in_podman[id] = name
+        self._records.note(_OF_PODMAN, id, name)
+        return self.former_names(id)
+
+    def note_running(self, container: Container) -> None:
+        """Note the name of a container that an earlier version may have started."""
+        if container.podman_id and container.podman_id not in self._in_podman:
+            settings = ContainerSettings(podman_id=container.podman_id, workload=container.workload)
+            self.note_start(settings, container.members[0].name)
+
+    async def _forget_removed(self, _: str) -> bool:
+        """A step that drops the notes of podman's removed containers, because no event reports a removal."""
+        from plait.frontends.engines import podman  # Most hosts have no podman.
+
+        option, ids = self._site.config.podman_storage, list(self._in_podman)
+
+        def removed() -> list[str]:
+            folders = podman.storage_folders(option)
+            return [id for id in ids if podman.is_removed(folders, id)]
+
+        with suppress(OSError, ValueError):  # The next new container repeats this.
+            for id in await to_its_end(removed):
+                del self._in_podman[id]
+                self._records.note(_OF_PODMAN, id, None)
+                self.forget(id)
+        return True
 
     def _note_former(self, container: str, former: FormerNames) -> None:
         if former:

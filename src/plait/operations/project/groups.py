@@ -135,12 +135,12 @@ async def add(
     A container's name means all its ports, also those of later starts: see 'plait restrictions'.
     """
     from plait.intent.restrictions import NamedRestrictions
-    from plait.operations.project.restrictions import warn_unless_lasting
+    from plait.operations.project.restrictions import check_lasting
 
     restrictions, refs = NamedRestrictions(context.intent), _PORTS.named(ports, lines)
     targets = await restrictions.targets(refs)
+    await check_lasting(context, refs, targets)
     added = await _change_members(context, refs, restrictions.add(group, targets))
-    await warn_unless_lasting(context, targets)
     return _PORTS.counted({"group": group, "added": len(added)})
 
 

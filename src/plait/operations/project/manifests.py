@@ -13,7 +13,7 @@ import click
 from plait.features.suggest.parameters import RecordingFile
 from plait.input_file import decoded
 from plait.intent import Intent
-from plait.intent.errors import NotConfirmed, counted
+from plait.intent.errors import NotConfirmed, counted, some
 from plait.manifest.applying import Applier
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.kinds.project import StoredProject
@@ -23,6 +23,7 @@ from plait.manifest.text import reading, writing
 from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
 from plait.model.checks import Invalid
+from plait.model.policy import Group
 from plait.operations.operation import BadParameter, Context, Decorated, UsageError, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
@@ -227,6 +228,14 @@ async def export(context: Context) -> Result[dict[str, Any]]:
     project = StoredProject(await Entities.read(context.store, context.project))
     if not project.objects:
         await context.refuse_unknown_project()
+    groups = list(project.entities.own(Group))
+    named = {name for group in groups if not group.selector for name in group.added}
+    named.update(group.selector for group in groups if group.disables or group.qos)
+    if named:
+        context.warn(
+            f"the file lacks the restrictions of {some('container', sorted(named))}: "
+            f"'plait restrictions --project {context.project}' lists them"
+        )
     document = writing.document(project.exported())
     return Result(document, to_yaml(document).split("\n") if context.is_for_people else ())
 

@@ -122,8 +122,11 @@ async def _lists(intent: Intent, ref: str) -> Row:
 @set_flags(NetworkFields, "mtu transport import-target export-target segment vrf internal reach enabled")
 async def set_(context: Context, network: str, settings: Settings) -> Result[NetworkRow]:
     """Change a network."""
+    from plait.intent.restrictions import NamedRestrictions
     from plait.model.route_targets import excess_targets
 
+    if "name" in settings:
+        await NamedRestrictions(context.intent).before_network_rename(network, settings["name"])
     changed = await context.intent.networks.set(network, **settings)
     for warning in excess_targets(changed):
         context.warn(warning)

@@ -260,11 +260,11 @@ async def set_(
     if not (ports := target.ports) and shared:
         if not settings.keys() <= {"enabled", "groups"}:
             raise NotFound(f"container {port!r} has no port now", "start it first")
-        await store_settings(context, target, shared)
+        await store_settings(context, port, target, shared)
         return Result(StoppedContainer(name=str(target.selector)), [str(target.selector)])
     first = ports[0] if shared and shared == settings else await lookup.one(port)
     others = await lookup.other_ports([port]) if len(ports) > 1 else {}
-    disabled, changed = await store_settings(context, target, shared), list[Port]()
+    disabled, changed = await store_settings(context, port, target, shared), list[Port]()
     for id, own in (
         {first.id: settings} | {each.id: shared for each in ports if each.id != first.id}
     ).items():

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TypedDict
 
 from plait.intent import Intent
-from plait.intent.errors import some
+from plait.intent.errors import IntentError, some
 from plait.intent.lookup import listing
 from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import NamedRestrictions, end_name
 from plait.intent.targets import Target
 from plait.model import spelling
-from plait.model.containers import container_key
+from plait.model.containers import PORT, container_key
 from plait.model.entities import ATTACHED_DEVICE, DEFAULT_PROJECT
 from plait.model.policy import Group
 from plait.model.qos import Qos
@@ -101,33 +101,37 @@ def _limits_text(qos: Qos) -> str:
     return ", ".join(words if qos.dscp is None else [*words, f"dscp {qos.dscp}"])
 
 
-async def store_settings(context: Context, target: Target, settings: Settings) -> set[str]:
+async def store_settings(context: Context, ref: str, target: Target, settings: Settings) -> set[str]:
     """Store the settings that outlast a container's ports. Return the ports (ids) that stay disabled."""
     restrictions, enabled = NamedRestrictions(context.intent), settings.get("enabled")
+    if enabled is False or settings.get("groups"):
+        await check_lasting(context, [ref], [target])
     if enabled is False:
         await restrictions.disable(target)
     if "groups" in settings:
         await restrictions.set_groups(target, settings["groups"], has_security=settings.get("security"))
-    if enabled is False or settings.get("groups"):
-        await warn_unless_lasting(context, [target])
     return await restrictions.enable(target) if enabled else set()
 
 
-async def warn_unless_lasting(context: Context, targets: Iterable[Target]) -> None:
-    """Warn of the containers that lose a new restriction when they restart."""
-    unnamed, is_named = list[str](), False
-    for target in targets:
-        is_named |= target.selector is not None
-        unnamed += (
-            port.name
-            for port in target.ports
-            if port.namespace
-            and ATTACHED_DEVICE.fullmatch(port.device or "")
-            and not (port.workload or port.pod)
-        )
+async def check_lasting(context: Context, refs: Iterable[str], targets: Sequence[Target]) -> None:
+    """Refuse a restriction that a runtime's restart would end, unless `refs` ask for exactly that port.
+
+    Warn if it ends with an endpoint of `plait port plug`, or until an agent is upgraded. Raises IntentError.
+    """
+    given, unnamed = set(refs), list[str]()
+    for port in (port for target in targets for port in target.ports):
+        if port.workload or port.pod or not (port.namespace and ATTACHED_DEVICE.fullmatch(port.device or "")):
+            continue
+        if port.is_of_unnamed_container and given.isdisjoint((port.id, PORT + port.id, PORT + port.name)):
+            raise IntentError(
+                f"a restart would end this, because the container of port {port.name!r} has no lasting name",
+                f"write {PORT}{port.name} to restrict it until then, or name groups in its CNI configuration",
+            )
+        unnamed.append(port.name)
     if unnamed:
         context.warn(
             f"this ends with {some('port', unnamed)}, because Plait knows no lasting name of the container"
         )
+    is_named = any(target.selector for target in targets)
     if is_named and (older := await NamedRestrictions(context.intent).older_agents()):
         context.warn(f"a restart of the container ends this until you upgrade {some('host', older)}")

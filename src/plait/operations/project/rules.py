@@ -288,14 +288,13 @@ async def connect(context: Context, one: str, other: str) -> Result[ConnectionRo
 async def _pair(context: Context, one: str, other: str, policy: PairPolicy | None) -> tuple[str, str]:
     from plait.intent.restrictions import NamedRestrictions
     from plait.intent.targets import Target
-    from plait.operations.project.restrictions import warn_unless_lasting
+    from plait.operations.project.restrictions import check_lasting
 
     restrictions = NamedRestrictions(context.intent)
-    names = await restrictions.pair(one, other, policy)
     if policy is PairPolicy.DISCONNECT:
         ends = [await restrictions.end(ref) for ref in (one, other)]
-        await warn_unless_lasting(context, (end for end in ends if isinstance(end, Target)))
-    return names
+        await check_lasting(context, (one, other), [end for end in ends if isinstance(end, Target)])
+    return await restrictions.pair(one, other, policy)
 
 
 async def _reach(intent: Intent, end: str) -> set[str]:
