@@ -71,8 +71,8 @@ def test_a_remedy_names_a_container_outside_compose_and_not_its_address(closed) 
     assert "'shop-sql' denies" in ask(closed, "why heir shop/sql:5432")["reason"]
 
 
-def rename(plait, choice: int) -> None:
-    """Rename sql to postgres. The move must be refused, and pass after one of the commands that it prints."""
+def renaming(plait):
+    """Return a host whose files have renamed sql to postgres, and its move."""
     h1, _ = hosts({}, api={}, sql={})
     h1.world.config = config_of(api={}, postgres={})
 
@@ -81,6 +81,12 @@ def rename(plait, choice: int) -> None:
         cluster = dataclasses.replace(read, stored=h1.world.stored, runs_on={})
         h1.move("api", "postgres", cluster=cluster, removes_orphans=True)
 
+    return h1, move
+
+
+def rename(plait, choice: int) -> None:
+    """The move must be refused, and pass after one of the commands that it prints."""
+    h1, move = renaming(plait)
     with pytest.raises(Invalid, match="'sql' leaves the files") as refusal:
         move()
     for command in re.findall("run '(.*?)'", str(refusal.value))[choice].split(" && "):
@@ -113,6 +119,19 @@ def test_a_rename_carries_over_what_a_command_has_restricted(shop, command: str,
     (before,) = [row["restriction"] for row in ask(shop, "restrictions") if "sql" in row["container"]]
     rename(shop, 0)
     assert (carried, before) in [(row["container"], row["restriction"]) for row in ask(shop, "restrictions")]
+
+
+def test_a_service_that_was_only_connected_leaves_without_a_refusal(shop) -> None:
+    ask(shop, "connect shop/api shop/sql")
+    h1, move = renaming(shop)
+    move()
+    assert h1.running() == ["api", "postgres"]
+
+
+def test_a_new_service_that_was_only_connected_is_refused_as_one_without_restrictions(closed) -> None:
+    start(closed, "shop-postgres-1", "shop/postgres", "inner")
+    ask(closed, "connect shop/api shop/postgres")
+    rename(closed, 0)
 
 
 @pytest.mark.parametrize("peer", ["cli", "cli2"])

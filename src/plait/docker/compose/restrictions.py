@@ -17,6 +17,7 @@ from typing import NamedTuple, Self
 from plait.docker.compose.client import Service
 from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.frontends.engines import labels
+from plait.intent.policy.connections import PairPolicy
 from plait.intent.restrictions import end_name
 from plait.model.applications import Application
 from plait.model.checks import Invalid
@@ -53,6 +54,7 @@ class _Restriction(NamedTuple):
     """One restriction by a command, which has {} for its target. `place`: a selector without a name.
 
     `peer`: the service at the other end of a pair policy, if that leaves or arrives, too.
+    `is_opening`: it is a `connect`, which a successor gets, too, but which restricts nothing.
     """
 
     text: str
@@ -60,6 +62,7 @@ class _Restriction(NamedTuple):
     place: Selector
     peer: Selector | None = None
     listed_in: Group | None = None
+    is_opening: bool = False
 
     def covers(self, other: "_Restriction") -> bool:
         return self.command == other.command and self.place.covers(other.place)
@@ -71,6 +74,10 @@ class _Service(NamedTuple):
     name: str
     labels: _Labels
     restrictions: list[_Restriction]
+
+    @property
+    def is_restricted_by_command(self) -> bool:
+        return not all(one.is_opening for one in self.restrictions)
 
     def lacking(self, old: "_Service") -> list[_Restriction]:
         return [had for had in old.restrictions if not any(has.covers(had) for has in self.restrictions)]
@@ -89,7 +96,7 @@ class _Service(NamedTuple):
             return False
         groups = self.labels.groups.difference(*(old.labels.groups for old in leaving))
         domains = self.labels.domains.difference(*(old.labels.domains for old in leaving))
-        return bool(self.restrictions or groups or domains)
+        return bool(self.is_restricted_by_command or groups or domains)
 
     def __str__(self) -> str:
         texts = [one.text for one in self.restrictions]
@@ -130,7 +137,7 @@ def check_renames(project: Project, cluster: ClusterFacts, placed: Application) 
     leaving = [service(name, _former_labels(project, stored, name), gone + come) for name in gone]
     # A pair policy with a leaving service is no substitute for that with its successor.
     arriving = [service(name, _future_labels(project, name), come) for name in come]
-    restricted = [old for old in leaving if old.restrictions or any(old.labels)]
+    restricted = [old for old in leaving if old.is_restricted_by_command or any(old.labels)]
     related = [new for new in arriving if not new.is_unrelated(restricted)]
     lost = [old for old in restricted if not any(new.succeeds(old) for new in arriving)]
     bare = [new for new in related if not any(map(new.succeeds, restricted))]
@@ -215,7 +222,7 @@ def _opening(project: Project, cluster: ClusterFacts, new: _Service) -> str:
 
 
 def _leaving_open(project: Project, cluster: ClusterFacts, new: _Service) -> str:
-    if new.restrictions:
+    if new.is_restricted_by_command:
         return "or end the restrictions that no service needs"
     command = f"plait {_opening(project, cluster, new)}{cluster.stored.project_option}"
     return f"to leave {new.name!r} open, run '{command}'"
@@ -305,7 +312,8 @@ def _restrictions(
                         (end._replace(name=name) for name in peers if _is_meant(end, peers[name])), None
                     )
                     command = f"{pair.policy} {{}} {'{}' if peer else shown}"
-                    yield _Restriction(f"{pair.policy} {shown}", command, place, peer)
+                    is_opening = pair.policy is PairPolicy.CONNECT
+                    yield _Restriction(f"{pair.policy} {shown}", command, place, peer, is_opening=is_opening)
 
 
 def _limit_options(qos: Qos) -> Iterator[str]:
