@@ -34,7 +34,7 @@ FILES = {
     "expect.yaml": "expect: []\n",
     **{
         f"{name}.traffic": '{"project": "default", "began": 0, "ended": 1}\n'
-        for name in ("shop", "monday", "sunday")
+        for name in ("shop", "day", "monday", "sunday")
     },
     "net.yaml": "networks: {shop: {}}\n",
     "networks/shop.yaml": "networks: {shop: {}}\n",
@@ -82,6 +82,7 @@ service create shop --network web --port 80:8080 --port 443
 function create fw --member fw-in:fw-out
 function create ids --member ids-in:ids-out
 floating create --network wan --address 203.0.113.20
+router create edge
 
 host create h4
 host create h3
@@ -104,6 +105,7 @@ application create shop
 application place shop mailer h1
 api token create ci --role reader --all-projects
 problem accept host-dead h2 --force
+maintenance start h2
 bundle case.zip
 store dump plait.dump
 """
@@ -112,10 +114,10 @@ store dump plait.dump
 NEEDS_MORE = re.compile(
     r"^(agent|bgp|cluster|controller|doctor|gossip|metrics|host (add|confine|rotate-key)|port (un)?plug)\b"
     r"|^store (accept$|copy|load|reopen)|^flows --port|--counters|^proxy (setup|configure|remove)"
-    r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt|swarm)"
-    r"|^notify (set|test)|^problem accept firewall-"
+    r"|^api --listen 192|^device (add|config)|^forward|^docker (move|adopt|override|swarm)"
+    r"|^notify (set|test)|^problem accept firewall-|^logs "
 )
-"""Examples that need an agent, a cluster, Docker, a second store, an address or a receiver.
+"""Examples that need an agent, a cluster, Docker, Compose, a second store, an address or a receiver.
 
 They run until they are refused.
 """
@@ -169,7 +171,7 @@ def ends(installed: Path) -> dict[str, Ends]:
         "stages": stages,
         "commands": [
             (
-                shlex.split(each),
+                shlex.split(each.replace("/var/backups/", "")),
                 START_S if ENDLESS.search(each) else 0,
                 len(stages) if each in MUST_SUCCEED else 1,
             )
