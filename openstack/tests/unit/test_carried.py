@@ -89,6 +89,17 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
 
         with_settler(self.hosts, work)
 
+    def test_a_security_group_leaves_dns_open(self) -> None:
+        group = self.cloud.create("security_group", name="web")["id"]
+
+        async def work(settler: Settler) -> None:
+            assert await settler.settle(await Audit(settler).differing()) == {}
+            stored = await settler.plait.groups.get(group)
+            assert (stored.egress, stored.dns_choice) == (Action.DENY, False)
+            assert await Audit(settler).differing() == []
+
+        with_settler(self.hosts, work)
+
     @pytest.mark.slow
     def test_a_security_group_is_logged_as_its_logs_say(self) -> None:
         group = self.cloud.create("security_group", name="web", stateful=False)["id"]
@@ -101,7 +112,6 @@ class TestCarried(WithPlait, ml2.Ml2PluginV2TestCase):
                 return await settler.plait.groups.get("web")
 
             assert ((await found()).stateful, (await found()).log) == (False, None)
-            assert (await found()).dns_choice is False
             accepted = self._log(resource_id=group, event="ACCEPT")
             assert (await found()).log is Logged.ACCEPTED
             self._log(event="DROP")
