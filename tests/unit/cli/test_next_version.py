@@ -243,6 +243,18 @@ def test_drops_show_until_their_suggested_rules_are_applied(closed, tmp_path) ->
 
 
 @pytest.mark.ci
+def test_the_drops_of_an_application_are_no_notices_after_its_end(closed) -> None:
+    drop = drop_of("shop/api", 22, time.time(), ask(closed, "network show inner")["id"])
+    closed.put(Put(REPORT.key("h1"), encode(HostDrops(host="h1", drops=(drop,)))))
+    for port in ask(closed, "port list"):
+        if "shop-" in port["name"]:
+            on_store(closed, lambda store, id=port["id"]: Intent(store).ports.delete(id))
+    assert "suggest --drops" in closed("status").out
+    assert closed("application", "end", "shop").code == 0
+    assert "suggest --drops" not in closed("status").out
+
+
+@pytest.mark.ci
 def test_a_drop_is_news_unless_a_deny_rule_or_an_expectation_intends_it(closed, tmp_path) -> None:
     def news(*expectations: str, options: tuple[str, ...] = ()) -> set[str]:
         if expectations or options:

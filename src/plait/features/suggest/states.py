@@ -7,7 +7,7 @@ name is not sent, because the notification would carry the container's text out.
 
 import shlex
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
@@ -137,9 +137,25 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
             "dropped",
             (replace(_notice(lasting.drop), is_news=not lasting.is_intended),),
         )
-        for lasting in await _lasting(store, reports, None)
+        for lasting in await _to_deployed(store, await _lasting(store, reports, None))
     )
     return (*of_drops, *await _refused_names(store, reports))
+
+
+async def _to_deployed(store: Store, drops: Sequence[LastingDrop]) -> list[LastingDrop]:
+    """Return the drops, except those to a Compose project that has neither a placement nor a port."""
+    if not drops:
+        return []
+    placed = readable(Application, (await store.snapshot(keys.APPLICATIONS)).items)
+    ports = readable(Port, (await store.snapshot(keys.PORTS)).items)
+    deployed = {(application.project, application.name) for application in placed if application.services}
+    deployed |= {(port.project, (port.workload or "").partition("/")[0]) for port in ports}
+
+    def is_deployed(drop: Drop) -> bool:
+        application, _, service = drop.destination.workload.partition("/")
+        return not service or (drop.project, application) in deployed
+
+    return [lasting for lasting in drops if is_deployed(lasting.drop)]
 
 
 async def _refused_names(store: Store, reports: Iterable[HostDrops]) -> list[ObjectOverview]:
