@@ -97,6 +97,28 @@ def test_the_notice_has_the_rule_that_opens_a_port_in_any_forward_chain(firewall
     assert "ct original proto-dst 8080 accept" in notice.remedy
 
 
+@pytest.mark.parametrize(
+    ("rules", "is_closed"),
+    [
+        ([], False),
+        (["ufw-user-forward -d 10.0.0.0/8 -j DROP"], True),
+        (["ufw-user-forward -p tcp -m tcp --dport 3000 -j DROP"], True),
+    ],
+)
+def test_the_rule_that_the_status_prints_for_ufw_opens_a_port(
+    firewall, tmp_path, monkeypatch, rules, is_closed
+):
+    allow = "ufw-user-forward -o plait-host -p tcp -m tcp --dport 8080 -j ACCEPT"
+    ufw = iptables("filter", "FORWARD -j ufw-user-forward", "FORWARD -j DROP", *rules, allow)
+    monkeypatch.setattr(listing, "read", lambda: [ufw])
+    assert bool(judged(tmp_path, SHOP).closed) == is_closed
+
+
+def test_firewalld_s_default_blocks_no_port(firewall, tmp_path):
+    firewall(others=[nft("forward", "ct status dnat accept", "reject with icmpx admin-prohibited")])
+    assert not judged(tmp_path, SHOP).faults
+
+
 def test_a_port_from_before_the_upgrade_stays_open_until_it_changes(firewall, tmp_path):
     firewall(PRIVATE)
     (tmp_path / PID_FILE).touch()
@@ -111,6 +133,18 @@ def test_a_port_from_before_the_upgrade_stays_open_until_it_changes(firewall, tm
         assert f"'iptables -I DOCKER-USER 1 {OF_PORT} -j DROP'" in hidden.faults[0].remedy
         judged(tmp_path)
     assert judged(tmp_path, changed).closed == {changed}
+
+
+def test_a_port_stays_closed_while_the_firewall_can_not_be_listed(firewall, tmp_path, monkeypatch):
+    firewall(PRIVATE)
+    hidden = judged(tmp_path, SHOP)
+    unreadable = listing.Table("iptables", "filter", (4,), error="timed out")
+    monkeypatch.setattr(listing, "read", lambda: [unreadable])
+    hidden.judge([SHOP], is_suspect=True)
+    assert hidden.closed == {SHOP}
+    firewall()
+    hidden.judge([SHOP], is_suspect=True)
+    assert not hidden.closed
 
 
 def test_a_new_host_exempts_no_port_at_a_later_start(firewall, tmp_path):

@@ -6,6 +6,7 @@ port misses it, although it blocks `-p`.
 Rule 1: the host drops the forwarded clients of a port if its firewall would drop them at the real target.
 Rule 2: a port that this host served before its upgrade stays open, and is a problem instead. The host notes
 that on its disk, because the store's record of a label's port ends with each stop of its containers.
+Rule 3: while a tool fails to list rules that it has listed before, the former rules count.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -26,6 +27,10 @@ from plait.net.host_uplink import link
 _MOST_FAULTS = 64
 
 
+def _failing_tools(tables: Sequence[Table]) -> set[str]:
+    return {table.tool for table in tables if table.error}
+
+
 class HiddenTargets:
     """`closed`: the ports of rule 1. `faults`: one for each of these, and for each port of rule 2."""
 
@@ -35,7 +40,8 @@ class HiddenTargets:
         self._state_dir = state_dir
         self._exempt: set[str] | None = None
         """The ids of the published ports of rule 2, and their `HiddenTarget.name`."""
-        self._tables: Sequence[Table] | None = None
+        self._tables: Sequence[Table] = ()
+        self._is_stale = True
         self._devices: Mapping[int, str] = {}
         self._evasions: dict[HostPort, Evasion | None] = {}
 
@@ -46,10 +52,11 @@ class HiddenTargets:
         """
         exempt = self._note_exempt(wanted)
         hidden = [port for port in wanted if port.hidden and not port.listener.address.startswith("127.")]
-        if is_suspect:
-            self._tables, self._evasions = None, {}
-        if hidden and self._tables is None:
-            self._devices, self._tables = link.internet_devices(), listing.read()
+        self._is_stale |= is_suspect
+        if hidden and self._is_stale:
+            self._devices, tables = link.internet_devices(), listing.read()
+            if not self._tables or _failing_tools(tables) <= _failing_tools(self._tables):
+                self._tables, self._evasions, self._is_stale = tables, {}, False
         self._evasions = {
             port: self._evasions[port] if port in self._evasions else self._evasion(port) for port in hidden
         }
@@ -66,7 +73,7 @@ class HiddenTargets:
         version = version_of(port.listener.address)
         device = self._devices.get(version) if port.listener.address == EVERY_ADDRESS[version] else None
         seen = Published(port.listener, port.target.address, port.target.number, device)
-        return closures.evasion(self._tables or (), seen, port.hidden.prefix, port.hidden.number)
+        return closures.evasion(self._tables, seen, port.hidden.prefix, port.hidden.number)
 
     def _faults(self) -> Iterator[Fault]:
         for port, evasion in self._evasions.items():

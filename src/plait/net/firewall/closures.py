@@ -6,7 +6,7 @@ Plait overrides none of these decisions (`forward_rules.py`), so each fault has 
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import groupby, starmap
+from itertools import groupby
 from typing import NamedTuple
 
 from plait.model import fault_kinds
@@ -57,11 +57,15 @@ def evasion(tables: Iterable[Table], port: Published, prefix: str, number: int) 
     """
     seen, found = port.packet(), None
     real = replace(seen, destination=Unnamed(prefix), port=number)
-    chains = _chains(table for table in tables if seen.version in table.versions)
-    for table, base in starmap(operators_part, chains):
-        if estimate(decisions(table, base, seen)).verdict == DROP:
+    for whole in _chains(table for table in tables if seen.version in table.versions):
+        table, base = operators_part(*whole)
+        if (actual := estimate(decisions(table, base, seen))).verdict == DROP:
             return None
         if found is None and (refusal := estimate(decisions(table, base, real))).verdict == DROP:
+            at_switch = estimate(decisions(table, base, replace(seen, port=number)))
+            is_default = at_switch.position == refusal.position and not refusal.names_port
+            if is_default and actual.names_port and behind_docker(*whole) is None:
+                continue  # The operator has opened this port, as `of_ports` advises.
             rules = (
                 _rule_ahead(table, refusal, _of_ports(port, port), verdict) for verdict in (ACCEPT, DROP)
             )
