@@ -389,6 +389,17 @@ async def test_running_ports_migrate_to_their_containers_once_all_agents_are_upg
 
 
 @on_site
+async def test_a_foreign_vtep_does_not_delay_the_migration(site):
+    await set_agent(site)
+    await pair(site)
+    await site.plait("group member add db pg")
+    rack = LiveHost(name="vtep-192.0.2.9", vtep="192.0.2.9")
+    site.hosts["h1"].agent.engine.change([Change(LiveHost, rack.name, rack)])
+    await set_agent(site, SAFE_DEFAULTS)
+    assert await listed(site) == [("pg@h1", "in group db", 1)]
+
+
+@on_site
 async def test_a_manager_migrates_the_ports_of_a_confined_host(site):
     await set_agent(site)
     await pair(site)

@@ -13,7 +13,7 @@ from typing import Protocol
 
 import msgspec
 
-from plait.model.entities import Endpoint
+from plait.model.entities import Endpoint, LiveHost
 
 Place = tuple[str, str]
 """(network, port)"""
@@ -25,6 +25,11 @@ FOREIGN_HOST, FOREIGN_PORT = "vtep-", "mac-"
 def is_foreign(endpoint: Endpoint) -> bool:
     """Whether the endpoint is foreign: no host of this cluster has a record of it."""
     return endpoint.port.startswith(FOREIGN_PORT)
+
+
+def all_members_have(ability: str, hosts: Iterable[LiveHost]) -> bool:
+    """Whether all hosts of this cluster have an ability. A foreign VTEP has none, and does not count."""
+    return all(ability in host.abilities or host.name.startswith(FOREIGN_HOST) for host in hosts)
 
 
 class Announced(msgspec.Struct, frozen=True, gc=False):

@@ -37,6 +37,7 @@ from plait.model.view.routed_subnets import candidates, choose, claim_of, lastin
 from plait.model.view.view import View
 from plait.net.host_uplink.link import TO_SWITCH
 from plait.net.vswitch.connection import Vswitch
+from plait.reach.api import all_members_have
 from plait.store import keys
 from plait.tasks import until_one_ends, until_tick_s, wait_at_most
 
@@ -317,8 +318,8 @@ class HostUplink(DevicePart):
             self._described = fields
             self._on_addresses()
         warnings = report.warnings
-        if any(map(_is_new, warnings)) and not all(
-            SAFE_DEFAULTS in host.abilities for host in self._engine.view.all(LiveHost)
+        if any(map(_is_new, warnings)) and not all_members_have(
+            SAFE_DEFAULTS, self._engine.view.all(LiveHost)
         ):
             warnings = tuple(fault for fault in warnings if not _is_new(fault))
         self._engine.faults.set("firewall", *warnings)

@@ -23,6 +23,7 @@ from plait.model.grants import Confinement
 from plait.model.policy import Group
 from plait.model.restrictions import Restrictions, Subject, after_rename, names_in
 from plait.net.threads import to_its_end
+from plait.reach.api import all_members_have
 from plait.store import keys
 
 _GIVEN, _RENAMED, _MIGRATED = "restrictions", "former names", "migrated"
@@ -47,7 +48,7 @@ class RestrictionNotes:
         """A step that runs the migration once, when all agents are upgraded. Managers do it if confined."""
         view, records = self._site.engine.view, self._records
         trusted = (host for host in view.all(LiveHost) if view.get(Confinement, host.name) is None)
-        if any(SAFE_DEFAULTS not in host.abilities for host in trusted):
+        if not all_members_have(SAFE_DEFAULTS, trusted):
             records.note(_MIGRATED, _GIVEN, None)
             return True  # A change of the hosts repeats this.
         if self.is_confined or _GIVEN in records.notes(_MIGRATED, bool):
