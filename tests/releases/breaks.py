@@ -64,5 +64,6 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Apply each file with rules once before you edit it": (),
     "Declare a virtual IP by `--address-pair`": (),
     "Exempt unencrypted tunnels from source NAT": (),
+    "Set [`unannounced_vteps`](configuration.md#unannounced_vteps) on each host": (),
     "Open or block each published service that passes your rules in `DOCKER-USER`": (),
 }

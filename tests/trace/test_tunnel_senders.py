@@ -80,3 +80,10 @@ def test_a_further_host_costs_one_flow_and_a_further_network_none() -> None:
 
     assert cost(Change(LiveHost, "h9", LiveHost(name="h9", vtep="192.0.2.9"))) == cost() + 1
     assert cost(Change(Network, "more", Network(id="more", name="more", vni=777))) == cost()
+
+
+def test_a_declared_vtep_may_send_without_an_announcement() -> None:
+    declared = Change(TunnelSenders, "", TunnelSenders(4, declared=(STRANGER, VTEPS["h2"], "2001:db8::1")))
+    assert accepts(STRANGER, declared)
+    assert accepts(VTEPS["h2"], declared)
+    assert not accepts(STRANGER, declared, CHECKED)

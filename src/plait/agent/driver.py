@@ -138,7 +138,9 @@ class Driver:
             PacketServices(self.engine, self.switch, self.store, query_interval_s=config.multicast_query_s)
         )
         is_new = tenure is None and not self._has_last_view  # A controller keeps no whole view of a host.
-        self.parts.add(TunnelSenderCheck(self.engine, self.switch, vtep, is_new=is_new))
+        self.parts.add(
+            TunnelSenderCheck(self.engine, self.switch, vtep, is_new=is_new, declared=config.declared_vteps)
+        )
         self._wire_switch(access)
         self._wire_reports()
         if config.self_checks and tenure is None:

@@ -1,7 +1,7 @@
 """Source validation of unencrypted tunnels: only the addresses of known hosts may send them.
 
     CLASSIFY        from a tunnel, unless it is a probe or comes across the border --> TUNNEL_SENDERS
-    TUNNEL_SENDERS  from a live host, or from a router that BGP has announced --> CLASSIFY again
+    TUNNEL_SENDERS  from a live host, a router that BGP has announced or a declared VTEP --> CLASSIFY again
                     any other packet --> dropped, and reported to the agent
 
 Each other host costs one flow, whatever its networks and transports. A host can't do with fewer, because it
@@ -38,6 +38,7 @@ def switch_flows(lens: Lens, id: str) -> Iterator[Flow | Meter]:
         return
     yield UNKNOWN_VTEP_METER
     yield TunnelSendersTable.UNKNOWN.flow(match(), _REPORT)
+    yield from _admitting(senders, senders.declared)
     for tunnel in (tunnel for transport in Transport for tunnel in lens.tunnels_in(transport)):
         yield ClassifyTable.UNCHECKED_TUNNEL.flow(unchecked_match(tunnel), goto(Table.TUNNEL_SENDERS))
 

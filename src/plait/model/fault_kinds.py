@@ -689,6 +689,11 @@ TUNNELS_TRANSLATED = _warning(
     "exempt them from source NAT, or set option underlay_address of {host} to {address} if that is its own",
     subject="{address}",
 )
+TUNNELS_UNCHECKED = _warning(
+    "tunnels-unchecked",
+    "it accepts tunnels from any address, because a foreign VTEP may send from one that it does not announce",
+    "set option unannounced_vteps to such addresses, or to none, and restart the agent",
+)
 TUNNELS_TOO_SMALL = FaultKind(
     "path-mtu", "{transport} tunnels lose packets of {size} bytes", "run 'plait doctor mtu'", check="mtu"
 )

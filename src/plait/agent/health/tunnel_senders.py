@@ -9,6 +9,8 @@ begins to check, so that it loses no packet. A new host checks from its start.
 Rule 3: a host asks again after its switch has dropped a packet, and while it accepts a translated address.
 Otherwise it sends nothing.
 Rule 4: a translated address is a problem, because each machine behind that NAT can send tunnels, too.
+Rule 5: a foreign VTEP answers no probe. So with the plane `evpn`, the host of rule 2 begins to check only
+when its operator has declared the VTEPs' unannounced addresses, and is a problem until then.
 """
 
 import asyncio
@@ -32,7 +34,7 @@ from plait.model.entities import SAFE_DEFAULTS, LiveHost, Network, Transport
 from plait.model.faults import Fault
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, TranslatedVtep, TunnelSenders
-from plait.reach.api import FOREIGN_HOST
+from plait.reach.api import FOREIGN_HOST, all_members_have
 from plait.retry import Retry
 from plait.tasks import wait_at_most
 from plait.wire.tunnel_probe import MIN_BYTES, TunnelProbe, decode_probe, encode_echo, encode_probe
@@ -49,9 +51,17 @@ _Path = tuple[LiveHost, Transport]
 
 
 class TunnelSenderCheck(Part):
-    """`is_new`: the host has not run before."""
+    """`is_new`: the host has not run before. `declared`: see `Config.declared_vteps`."""
 
-    def __init__(self, engine: Engine, switch: SwitchLink, vtep: Vtep, *, is_new: bool) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        switch: SwitchLink,
+        vtep: Vtep,
+        *,
+        is_new: bool,
+        declared: tuple[str, ...] | None = (),
+    ) -> None:
         self._engine = engine
         self._switch = switch
         self._version = _checked_version(vtep)
@@ -61,6 +71,9 @@ class TunnelSenderCheck(Part):
         self._has_dropped = asyncio.Event()
         if self._version != self._senders.version:
             self._keep(None if self._version is None else TunnelSenders(self._version, is_checked=is_new))
+        if self._version is not None:
+            self._keep(replace(self._senders, declared=declared or ()))
+        self._awaits_choice = self._version is not None and declared is None and not self._senders.is_checked
         engine.on_dirty(self._report, "host", "tunnel senders")
 
     def punts(self) -> Mapping[Punt, PuntService]:
@@ -72,6 +85,8 @@ class TunnelSenderCheck(Part):
             return
         await self._engine.gate.opened()
         self._report()
+        if self._awaits_choice:
+            return
         retry = Retry(first_s=ANSWER_S, last_s=AGAIN_S)
         while True:
             senders, began_at = self._senders, monotonic()
@@ -170,8 +185,9 @@ class TunnelSenderCheck(Part):
 
     def _faults(self) -> Iterator[tuple[str, Fault]]:
         view, translated = self._engine.view, list(self._translated())
-        members = (host for host in view.all(LiveHost) if not host.name.startswith(FOREIGN_HOST))
-        if translated and all(SAFE_DEFAULTS in host.abilities for host in members):
+        if (translated or self._awaits_choice) and all_members_have(SAFE_DEFAULTS, view.all(LiveHost)):
+            if self._awaits_choice:
+                yield "", fault_kinds.TUNNELS_UNCHECKED()
             for each in translated:
                 # A host that moves into the mesh sends from the address of its route for that time.
                 if (host := view.get(LiveHost, each.host)) is not None and not host.other_vtep:

@@ -135,6 +135,14 @@ class ClusterOptions:
             "listen only locally (its `--api-hosts`), because any client of the API can redirect traffic.",
         ),
     ] = "127.0.0.1:50051"
+    unannounced_vteps: Annotated[
+        tuple[str, ...],
+        Option(
+            "For the reach plane `evpn`: the addresses from which foreign VTEPs send tunnels, besides those "
+            "that BGP announces, or `none`. Each of them can send into every network of this host.",
+            automatic="`none`; a host that has run 0.5.0 accepts all senders, and `plait status` reports it",
+        ),
+    ] = ()
     reach_grace_s: Annotated[
         float,
         Option(

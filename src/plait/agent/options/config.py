@@ -27,6 +27,7 @@ from plait.agent.options.services import MetricsOptions, ServiceOptions
 from plait.agent.options.switch import SwitchOptions
 from plait.agent.options.underlay import DirectOptions, EncryptionOptions
 from plait.features import OPTIONS, Hook
+from plait.model import checks
 from plait.model.entities import Transport
 from plait.model.fault_kinds import OVERRULED_OPTION
 from plait.model.faults import Fault
@@ -106,6 +107,11 @@ class Config(
         self.check_metrics()
         self._check_udp_ports()
         self._check_direct()
+        try:
+            for address in set(self.unannounced_vteps) - {"none"}:
+                checks.ip(address, "option unannounced_vteps")
+        except checks.Invalid as error:
+            raise ConfigError(str(error)) from None
         if self.offload and (rate := self.port_first_packets_per_s):
             raise ConfigError(
                 f"option port_first_packets_per_s = {rate} does nothing with offload", "remove one of the two"
@@ -128,6 +134,14 @@ class Config(
                 transport: port or transport.standard_port for transport, port in configured.items()
             }
         return {transport: port for transport, port in configured.items() if port is not None}
+
+    @property
+    def declared_vteps(self) -> tuple[str, ...] | None:
+        """The addresses of `unannounced_vteps`; None if that option applies, and is not set."""
+        if Plane.EVPN not in self.reach:
+            return ()
+        addresses = tuple(str(checks.ip(each)) for each in self.unannounced_vteps if each != "none")
+        return addresses if self.unannounced_vteps else None
 
     def _check_direct(self) -> None:
         link = self.link_of(self.host)

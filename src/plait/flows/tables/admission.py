@@ -85,8 +85,8 @@ class TunnelSendersTable(TableDeclaration, table=Table.TUNNEL_SENDERS):
     miss = "drop: no known host has the source address of its tunnel"
 
     KNOWN = Priority(100)
-    """A packet from a live host, or from a router that BGP has announced, gets FROM_KNOWN_VTEP and returns to
-    CLASSIFY."""
+    """A packet from a live host, from a router that BGP has announced, or from one of `unannounced_vteps`
+    gets FROM_KNOWN_VTEP and returns to CLASSIFY."""
     UNKNOWN = Priority(1)
     """Any other packet is dropped, and reported to the agent."""
 

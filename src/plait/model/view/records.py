@@ -225,12 +225,13 @@ class TranslatedVtep(NamedTuple):
 class TunnelSenders(msgspec.Struct, frozen=True):
     """The senders of this host's unencrypted tunnels, which have the IP `version`.
 
-    `is_checked`: the switch drops the tunnels of all others.
+    `is_checked`: the switch drops the tunnels of all others. `declared`: the option `unannounced_vteps`.
     """
 
     version: int
     is_checked: bool = True
     translated: tuple[TranslatedVtep, ...] = ()
+    declared: tuple[str, ...] = ()
 
     def translated_of(self, host: LiveHost) -> list[str]:
         """Return the addresses besides its own from which a host's tunnels arrive."""

@@ -1,5 +1,6 @@
 """The agent finds the addresses of other hosts' tunnels, and begins to check them without loss."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
@@ -42,8 +43,11 @@ class Host:
         self.engine.on_dirty(lambda _: self.records.append(self.senders), "tunnel senders")
 
     @asynccontextmanager
-    async def started(self, *, is_new: bool, vtep: object = Vtep(OWN)) -> AsyncIterator[None]:
-        self.punts = (check := TunnelSenderCheck(self.engine, self, vtep, is_new=is_new)).punts()
+    async def started(
+        self, *, is_new: bool, vtep: object = Vtep(OWN), declared: tuple[str, ...] | None = ()
+    ) -> AsyncIterator[None]:
+        check = TunnelSenderCheck(self.engine, self, vtep, is_new=is_new, declared=declared)
+        self.punts = check.punts()
         self.engine.open_gate()
         async with running(self.engine.run(), check.run()):
             yield
@@ -129,3 +133,31 @@ async def test_a_host_that_encrypts_all_tunnels_has_no_check(host) -> None:
         is_new=False, vtep=SimpleNamespace(accepts_plain=False, next_hops={"100.64.0.1": ""})
     ):
         assert host.senders is None
+
+
+async def test_an_upgraded_host_of_the_plane_evpn_accepts_all_senders_until_its_operator_chooses(
+    host,
+) -> None:
+    rack = LiveHost(name=f"vtep-{NAT}", vtep=NAT)
+    host.engine.change([Change(LiveHost, rack.name, rack), Change(LiveHost, "h2", replace(H2, abilities=()))])
+    async with host.started(is_new=False, declared=None):
+        assert host.problems == []
+        host.engine.change([Change(LiveHost, "h2", H2)])
+        await asyncio.sleep(0.02)
+        assert not host.senders.is_checked
+        (problem,) = host.problems
+        assert "accepts tunnels from any address" in problem
+    chosen = Host()
+    chosen.engine.change([Change(TunnelSenders, "", host.senders)])
+    async with chosen.started(is_new=False, declared=(STRANGER,)):
+        await until(lambda: chosen.senders == TunnelSenders(4, declared=(STRANGER,)))
+        assert chosen.problems == []
+
+
+async def test_a_new_host_of_the_plane_evpn_needs_no_choice_and_forgets_a_former_one(host) -> None:
+    async with host.started(is_new=True, declared=None):
+        assert (host.senders, host.problems) == (TunnelSenders(4), [])
+    restarted = Host()
+    restarted.engine.change([Change(TunnelSenders, "", TunnelSenders(4, declared=(STRANGER,)))])
+    async with restarted.started(is_new=False, declared=None):
+        assert (restarted.senders, restarted.problems) == (TunnelSenders(4), [])

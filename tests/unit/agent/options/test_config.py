@@ -234,6 +234,7 @@ def test_the_page_of_the_documentation_is_up_to_date() -> None:
         ("dns_upstreams", "fd70:6c61:6974::101", "is not a valid server address"),
         ("dns_zone", "a..b", "domain 'a..b' is not a domain name"),
         ("host_networks_from", "wg0,10.0.0.0/8", "'10.0.0.0/8' is not a device's name"),
+        ("unannounced_vteps", "192.0.2.9,leaf1", "'leaf1'"),
         ("dns_ttl_s", "6", "takes a whole number from 0 to 5"),
         ("gossip_seeds", "172.16.0.1", "write it like 172.16.0.1:7947"),
         ("gossip_seeds", "172.16.0.1:7947,h2:7947", "'h2:7947' is not an address and port"),
@@ -277,3 +278,12 @@ def test_a_pipe_is_as_good_as_a_file_if_somebody_writes_to_it(
     assert load(file=Path(f"/dev/fd/{reader}"), environment={}).host == "piped"
     os.close(reader)
     assert load(file=Path(os.devnull), environment={}).log_level == "info"
+
+
+def test_only_the_plane_evpn_waits_for_the_choice_of_unannounced_vteps() -> None:
+    def vteps(**flags: str) -> tuple[str, ...] | None:
+        return load(flags, environment={}).declared_vteps
+
+    assert (vteps(), vteps(reach="evpn")) == ((), None)
+    assert vteps(reach="evpn", unannounced_vteps="none") == ()
+    assert vteps(reach="evpn", unannounced_vteps="192.0.2.9") == ("192.0.2.9",)
