@@ -34,6 +34,10 @@ _WITHOUT_CODES = {
     GATEWAY_SILENT: "gateway {gateway} of network {network!r} does not answer",
 }
 """How the releases that had no codes begin these reports. Their agents still run during an upgrade."""
+_FIX_ADDRESS = (
+    ". A rule can't name a security group of another project, so first give that container a fixed address "
+    "(--ip, or ipv4_address in Compose), which no later container gets"
+)
 _CLOSED_PORTS = re.compile(r"published port ([0-9]{1,5})(?:-([0-9]{1,5}))?/(\w+)")
 """The subject of `FIREWALL_DROPS_PORT`."""
 
@@ -59,7 +63,8 @@ def allow(stored: Stored, denial: Judgement, attempt: Attempt) -> str:
     peer = next((holder for holder in holders if holder.workload and holder.project == port.project), None)
     if peer is None or attempt.domain:
         option = _peer_option(stored, attempt, denial.direction)
-        return f"'{_add_rule(stored, denial, attempt, option)}' allows it"
+        is_dynamic = not peer and option.startswith("--cidr") and any(each.workload for each in holders)
+        return f"'{_add_rule(stored, denial, attempt, option)}' allows it{_FIX_ADDRESS if is_dynamic else ''}"
     denials, notes = [(denial, peer)], []
     if denial.direction is Direction.EGRESS and not (inward := check.ingress(port, peer, attempt)).is_allowed:
         if other_remedy := _instead_of_rule(stored, inward):

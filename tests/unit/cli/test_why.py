@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from plait.diagnose.why import Question, why
-from plait.model.codec import encode
-from plait.model.entities import DISABLES, LiveHost, Port
+from plait.model.codec import decode, encode
+from plait.model.entities import DISABLES, LiveHost, Port, PortState, PortStatus
 from plait.model.policy import Protocol
 from plait.model.view.announced import endpoint_of
 from plait.store import keys, kinds
@@ -175,6 +175,31 @@ def test_a_one_sided_peering_is_named_with_the_remedy(world) -> None:
     )
     world.ok("router", "peer", "add", "far", "r")
     assert ask(world, "a", "o", passes=True)["back"]["router"] == "far"
+
+
+@pytest.mark.parametrize("workload", ["job", None])
+def test_a_container_of_another_project_is_advised_a_fixed_address(world, workload: str | None) -> None:
+    for words in (
+        "network create theirs --subnet 10.0.8.0/24",
+        "router create theirs",
+        "router interface add theirs --network theirs",
+        "router peer add theirs default/r",
+        "port create job --network theirs --host h1",
+    ):
+        world.ok("-p", "other", *words.split())
+    world.ok("router", "peer", "add", "r", "other/theirs")
+    ports = (decode(Port, item.value) for key, item in world.stored().items() if key.startswith(keys.PORTS))
+    port = msgspec.structs.replace(next(port for port in ports if port.name == "job"), workload=workload)
+    status = PortStatus(port=port.id, host="h1", state=PortState.UP, sequence=port.sequence)
+    world.put(
+        Put(keys.port(port.network, port.id), encode(port)),
+        Put(keys.status("h1", port.id), encode(status)),
+        Put(keys.reach(port.network, port.id, "h1"), encode(endpoint_of(port, "h1", ()))),
+    )
+    target = port_of(world, "d").ips[0]
+    way_out = world("-p", "other", "why", "job", target, "--port", "443", "-o", "json").json["way_out"]
+    assert f"--cidr {port.ips[0]}' allows it" in way_out
+    assert ("give that container a fixed address" in way_out) == bool(workload)
 
 
 def test_why_names_a_missing_return_route(world) -> None:
