@@ -31,6 +31,7 @@ from plait.model.view.numbering import renumber
 from plait.model.view.records import (
     Arrival,
     Change,
+    EarlierAddresses,
     HostServices,
     LearnedAddresses,
     Neighbour,
@@ -119,6 +120,7 @@ def _learned(view: View) -> list[Change]:
         Change(Metadata, web.id, Metadata(port=web.id, user_data=b"#cloud-config")),
         Change(ForwardedPort, f"{web.id}/5432", ForwardedPort(web.id, 5432)),
         Change(TunnelSenders, "", TunnelSenders(4)),
+        Change(EarlierAddresses, "", EarlierAddresses()),
         Change(Plugins, "", Plugins((Plugin("missing", None),))),
         Change(OnDemandNetwork, web.network, OnDemandNetwork(web.network)),
         Change(LearnedAddresses, web.id, LearnedAddresses(web.id, (("fd00:1::77", web.mac),))),

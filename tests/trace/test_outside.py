@@ -47,6 +47,7 @@ from plait.model.view.records import (
     Attachment,
     Change,
     Claim,
+    EarlierAddresses,
     HostServices,
     LearnedAddresses,
     Neighbour,
@@ -296,6 +297,19 @@ def test_a_stopped_port_s_floating_ip_does_not_serve_a_port_that_has_learned_its
     assert isinstance(end, Dropped)
     _, end = hosts.sent("h1", 1, from_inside(A, tcp(inside, 4000, client, 80)))
     assert ends_of(out(end))[0] == ends_of(tcp(of(version, EXITS["h1"]), 4000, client, 80))[0]
+
+
+def test_a_floating_ip_serves_the_port_that_has_learned_a_virtual_ip_from_before_the_upgrade() -> None:
+    inside = address(C, 4)
+    holder = msgspec.structs.replace(view_of("h1").get(Port, "a"), security=False)
+    changes = (
+        Change(Attachment, "c", None),
+        Change(Port, "a", holder),
+        Change(LearnedAddresses, "a", LearnedAddresses("a", ((inside, holder.mac),))),
+        Change(EarlierAddresses, "", EarlierAddresses(frozenset({(holder.network, inside)}))),
+    )
+    request = from_outside(FLOATING_MAC[4], tcp(CLIENT[0], 5000, FLOATING[0], 22))
+    arrived(Hosts({"h1": changes}).sent("h1", UPLINK, request)[1], A)
 
 
 def test_a_floating_ip_serves_a_declared_virtual_ip_that_its_port_has_learned() -> None:
@@ -646,3 +660,8 @@ def test_a_published_port_of_a_shared_address_follows_the_endpoint_that_announce
     assert ends_of(seen) == ends_of(tcp(CLIENT[0], 5000, shared, 80))
     moved = msgspec.structs.replace(remote, ips=(*remote.ips, shared))
     assert isinstance(end_after(Change(Claim, "a", None), Change(Endpoint, "b", moved)), Sent)
+
+    learned = Change(LearnedAddresses, "a", LearnedAddresses("a", ((shared, own.mac),)))
+    arrived(end_after(Change(Endpoint, "b", remote), learned), A)
+    assert isinstance(end_after(Change(Port, "a", msgspec.structs.replace(own, security=False))), Dropped)
+    arrived(end_after(Change(EarlierAddresses, "", EarlierAddresses(frozenset({(own.network, shared)})))), A)

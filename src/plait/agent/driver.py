@@ -31,6 +31,7 @@ from plait.agent.machines.taps import MachineTaps
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part, Parts, Task, UnderlayPart
 from plait.agent.planes import ReachPlanes
+from plait.agent.punts.earlier_addresses import EarlierVirtualIps
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.replica.own_ports import OwnPorts
 from plait.agent.report.barriers import BarrierReport
@@ -137,6 +138,8 @@ class Driver:
         self.parts.add(
             PacketServices(self.engine, self.switch, self.store, query_interval_s=config.multicast_query_s)
         )
+        if tenure is None:
+            self.parts.add(EarlierVirtualIps(self.engine, self.store))
         is_new = tenure is None and not self._has_last_view  # A controller keeps no whole view of a host.
         self.parts.add(
             TunnelSenderCheck(self.engine, self.switch, vtep, is_new=is_new, declared=config.declared_vteps)

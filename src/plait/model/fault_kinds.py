@@ -683,6 +683,13 @@ TUNNELS_SILENT = FaultKind(
     check="tunnels",
     explained_by=("tunnels",),
 )
+VIRTUAL_IP_UNDECLARED = _warning(
+    "virtual-ip-undeclared",
+    "port {port!r} holds {address} without an address pair, and so may any port that can learn addresses",
+    "{first}give each port that may hold it --port-security and a further --address-pair {address}, and "
+    "assign its floating IP and published ports to one of these; or remove the address from that machine",
+    subject="{address}",
+)
 TUNNELS_TRANSLATED = _warning(
     "tunnels-translated",
     "tunnels of {host} arrive from {address} instead of {vtep}, which others behind a NAT may use, too",

@@ -1,8 +1,10 @@
 """Endpoints with addresses that Plait does not know, in tunnels and in a VLAN."""
 
+import json
+import signal
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -22,6 +24,7 @@ from tests.lab.test_trace import plait
 from tests.support.traffic import crafted
 from tests.support.traffic.wire import Wire
 
+from plait.agent.state_cache_journal import DiskView
 from plait.intent import Intent
 from plait.intent.ports.port_spec import PortSpec
 from plait.lab.endpoint import Endpoint
@@ -169,3 +172,43 @@ def test_a_stopped_port_of_another_host_keeps_its_address(lab: Lab, of: str, mak
 
     wait_until(lambda: "10.0.0.61" in learned(), "the neighbour has the free address")
     assert "10.0.0.60" not in learned()
+
+
+def test_a_virtual_ip_that_a_port_reserves_fails_over_after_the_upgrade(
+    lab: Lab, of: str, make: Make
+) -> None:
+    lab.frontend.run(lambda intent: intent.subnets.create(of, "10.0.0.0/24"))
+    address, name = "10.0.0.70", f"reserving{next(_numbers)}"
+
+    def holders() -> list[str]:
+        announced = lab.frontend.run(
+            lambda intent: read_below(intent.store, Announced, keys.reach.prefix(of))
+        )
+        return [each.host for each in announced if address in each.learned]
+
+    def take_over(host: str) -> None:
+        take(holder := make(host, **OPEN), address)
+        with Wire(holder.namespace) as wire:
+            ends = {"sender": (holder.mac, address), "target": ("00:00:00:00:00:00", address)}
+            wire.send(crafted.arp(holder.mac, crafted.BROADCAST, operation=1, **ends))
+        wait_until(lambda: holders() == [host], f"{host} has the address")
+
+    def problems() -> str:
+        return json.dumps(plait(lab, "h1", "status")[1]["problems"])
+
+    make("h2", **OPEN)
+    take_over("h1")
+    lab.frontend.run(
+        lambda intent: intent.ports.create(PortSpec(name=name, network=of, addresses=(address,)))
+    )
+    for host in ("h1", "h2"):
+        # Version 0.5 leaves no such record.
+        lab.host(host).kill_agent(signal.SIGTERM)
+        with closing(DiskView(lab.host(host).directory / "state" / "view")) as cache:
+            cache.save([(key, None) for key in cache.load() if key == "earlier-addresses/"])
+        lab.host(host).start_agent()
+        lab.wait_ready(host)
+    take_over("h2")
+    wait_until(lambda: "virtual-ip-undeclared" in problems() and name in problems(), "a problem")
+    lab.frontend.run(lambda intent: intent.ports.delete(name))
+    wait_until(lambda: "virtual-ip-undeclared" not in problems(), "the problem ends", timeout_s=60)

@@ -6,7 +6,7 @@
     the address's multicast group is left (MLD)   --> the port has it no more
 
 Rule 1: an address that another object in the network has is never learned, also while that is a stopped
-port (`address_owners.py`).
+port (`address_owners.py`). `earlier_addresses.py` has the exception.
 Rule 2: if two ports on two hosts learn an address at the same time, all hosts give it to the same port.
 Rule 3: a machine behind an endpoint, known by its MAC, belongs to the port that it sent from last.
 Rule 4: among ports with unknown addresses, a learned address belongs to the one that used it last. With port
@@ -41,6 +41,7 @@ from plait.model.flooding import REQUESTS, is_within_pair, reserved_groups
 from plait.model.lookups import LookupKind, Question
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local, is_made_at, is_of_another_mac, is_of_mac
+from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, LearnedAddresses
 from plait.protocols.identity import service_mac
 from plait.protocols.token_buckets import TokenBuckets
@@ -163,7 +164,7 @@ class Learning(Part):
         if not self._allowance.take(port.id, monotonic()):
             log.debug("endpoint has new addresses too often", port=port.id, address=address)
             return False
-        if owners is None or (mac == port.mac and is_link_local(address)):
+        if owners is None or (mac == port.mac and is_link_local(address)) or self._is_earlier(port, address):
             self._add(port, address, mac)
         else:
             owners.ask(candidate, port, self._subnets(port))
@@ -301,7 +302,10 @@ class Learning(Part):
         if network is None or self._engine.behind:
             return True
         for id, other in self._engine.view.members("ports of network", network.id).items():
-            if isinstance(other, Port) and id != port.id and (address in other.ips or mac == other.mac):
+            is_owner = (
+                isinstance(other, Port) and id != port.id and (address in other.ips or mac == other.mac)
+            )
+            if is_owner and not self._is_earlier(port, address):
                 return True
         flows = self._engine.compiler.flows
         holders = {flows[key].owner for key in responder_keys(network.vni, address) if key in flows}
@@ -316,6 +320,9 @@ class Learning(Part):
         owners.update(holder for holder in holders if not self._is_movable(port, holder, address))
         owners.discard(Key("station", port.id))
         return not all(owner.kind == "station" and self._is_behind(owner.id, mac) for owner in owners)
+
+    def _is_earlier(self, port: Port, address: str) -> bool:
+        return Lens(self._engine.view).is_earlier(port.network, address)
 
     def _is_announced(self, port: str, address: str) -> bool:
         """Whether the reach plane has returned this host's announcement of an address."""

@@ -24,6 +24,7 @@ from plait.model.view.records import (
     Claim,
     CollectorPorts,
     DirectHere,
+    EarlierAddresses,
     EarlierPublications,
     HostServices,
     Key,
@@ -266,6 +267,7 @@ _CORE: Mapping[type[ViewRecord], ViewKind] = {
     # The agent's own state.
     Number: ViewKind("number", "number", _by("numbers", "space"), is_own=True),
     DirectHere: ViewKind("direct here", "direct", is_own=True),
+    EarlierAddresses: ViewKind("earlier addresses", "earlier-addresses", is_own=True),
     EarlierPublications: ViewKind("earlier publications", "earlier-publications", is_own=True),
     RoutedSubnet: ViewKind("routed subnet", "routed-subnet", is_own=True),
     RouteClaim: ViewKind(None, "route-claim", is_own=True),

@@ -22,6 +22,7 @@ from plait.model.view.records import (
     Attachment,
     CollectorPorts,
     DirectHere,
+    EarlierAddresses,
     HostServices,
     Key,
     KeyKind,
@@ -134,16 +135,21 @@ class Lens:
         return self._view.holder(network, address)
 
     def floating_holder(self, floating: FloatingAddress) -> ResolvedEndpoint | None:
-        """The endpoint of this host that a floating IP serves: its port, or a declared virtual IP's holder.
-
-        An endpoint that has only learned the inside address does not count.
-        """
+        """The local endpoint that a floating IP serves: its port, or a declared virtual IP's holder."""
         network, address = floating.port_network or "", floating.inside or ""
         for id in sorted(self.members(*holders(network, address))):
-            port = self.port(id)
-            if port is not None and address in (*port.ips, *port.shared_ips):
+            if (port := self.port(id)) is not None and self._may_serve(port, address):
                 return self.endpoint(id)
         return None
+
+    def _may_serve(self, port: Port, address: str) -> bool:
+        """Whether a port gets an address's packets from outside. Learning the address is not enough."""
+        return address in (*port.ips, *port.shared_ips) or self.is_earlier(port.network, address)
+
+    def is_earlier(self, network: str, address: str) -> bool:
+        """Whether an address is one of `EarlierAddresses`."""
+        earlier = self.get(EarlierAddresses, "")
+        return earlier is not None and (network, address) in earlier.places
 
     def endpoint_at(self, network: str, address: str) -> ResolvedEndpoint | None:
         """As `holder`, or else the endpoint of another host."""
@@ -477,10 +483,13 @@ class Lens:
         return self.get(Publication, id)
 
     def receiver(self, publication: Publication, address: str) -> str | None:
-        """See `View.receiver`."""
-        if publication.is_shared:
-            self.reads.add(Key("next hop", f"{publication.port_network}/{address}"))
-        return self._view.receiver(publication, address)
+        """See `View.receiver`. Only the receiver's own host knows its address pairs, and checks them."""
+        id = self._view.receiver(publication, address)
+        if not publication.is_shared:
+            return id
+        self.reads.add(Key("next hop", f"{publication.port_network}/{address}"))
+        port = None if id is None else self.port(id)
+        return id if port is None or self._may_serve(port, address) else None
 
     def publishes(self, network: str) -> bool:
         """Whether any port is published on the external network."""

@@ -46,6 +46,7 @@ _CoreKey = Literal[
     "restraint",
     "remote prefix",
     "routed subnet",
+    "earlier addresses",
     "earlier publications",
     "router",
     "rule",
@@ -285,6 +286,15 @@ class RouteClaim(msgspec.Struct, frozen=True, gc=False):
     id: str
     network: str
     prefix: str
+
+
+class EarlierAddresses(msgspec.Struct, frozen=True):
+    """The (network, address) that a port may learn and serve although it is another port's, as in 0.5.0.
+
+    The record's id is empty. See `agent/punts/earlier_addresses.py`.
+    """
+
+    places: frozenset[tuple[str, str]] = frozenset()
 
 
 class EarlierPublications(msgspec.Struct, frozen=True):

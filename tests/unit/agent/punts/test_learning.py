@@ -12,13 +12,16 @@ from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
 from plait.agent.machines.static_addresses import StaticAddresses
+from plait.agent.punts import earlier_addresses
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dispatch import Punted
+from plait.agent.punts.earlier_addresses import EarlierVirtualIps
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch.access import SwitchLink
 from plait.intent.commit import spares
 from plait.model.entities import (
+    SAFE_DEFAULTS,
     AddressPair,
     Endpoint,
     FixedAddress,
@@ -28,11 +31,12 @@ from plait.model.entities import (
     Port,
     Subnet,
 )
+from plait.model.external import FloatingAddress
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
-from plait.model.view.records import Attachment, Change, LearnedAddresses
+from plait.model.view.records import Attachment, Change, EarlierAddresses, LearnedAddresses
 from plait.store import keys
-from plait.store.api import Put
+from plait.store.api import Delete, Put
 from plait.store.memory import MemoryStore
 from plait.wire.announcement import decode_announcement
 
@@ -370,3 +374,80 @@ async def test_addresses_are_learned_without_the_store_and_checked_when_it_retur
         await until(lambda: bool(made(engine)))
         store.find()
         await until(lambda: made(engine) == {"p1": (FREE,)})
+
+
+def earlier(engine: Engine) -> set[str]:
+    return {address for _, address in engine.view.get(EarlierAddresses, "").places}
+
+
+def problems(engine: Engine) -> list[str]:
+    return [f"{problem.text} {problem.remedy}" for problem in engine.faults.health().problems]
+
+
+def upgrade(engine: Engine, *abilities: str) -> None:
+    hosts = (msgspec.structs.replace(host, abilities=abilities) for host in engine.view.all(LiveHost))
+    engine.change([Change(LiveHost, host.name, host) for host in hosts])
+
+
+@pytest.fixture
+def quickly(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(earlier_addresses, "AGAIN_S", 0.001)
+    engine.open_gate()
+
+
+async def test_a_reserved_virtual_ip_fails_over_after_the_upgrade_and_is_a_problem(
+    engine, open_port, store, quickly
+):
+    active = Endpoint(
+        network="n1", port="p7", mac=mac(7), host="h2", ips=(STOPPED, FREE), learned=(STOPPED, FREE)
+    )
+    engine.change([Change(Endpoint, "p7", active)])
+    part, learning = EarlierVirtualIps(engine, store), Learning(engine, store)
+    async with running(engine.run(), part.run()):
+        await until(lambda: earlier(engine) == {STOPPED})
+        engine.change([Change(Endpoint, "p7", None)])
+        assert learning.learn(open_port, STOPPED, mac=mac(1))
+        assert (made(engine), problems(engine)) == ({"p1": (STOPPED,)}, [])
+        upgrade(engine, SAFE_DEFAULTS)
+        (problem,) = problems(engine)
+        assert "delete port p9, which reserves it, give each port" in problem
+        assert f"--address-pair {STOPPED}" in problem
+        await store.commit((), [Delete(keys.address("s4", STOPPED))])
+        await until(lambda: not earlier(engine) and not problems(engine))
+
+
+async def test_an_earlier_address_is_guarded_once_its_port_has_run(engine, open_port, store) -> None:
+    engine.change([Change(LearnedAddresses, "p1", LearnedAddresses("p1", ((STOPPED, mac(1)),)))])
+    EarlierVirtualIps(engine, store)
+    assert earlier(engine) == {STOPPED}
+    engine.change(
+        [Change(Endpoint, "p9", Endpoint(network="n1", port="p9", mac=mac(9), host="h2", ips=(STOPPED,)))]
+    )
+    engine.change([Change(Endpoint, "p9", None)])
+    EarlierVirtualIps(engine, store)
+    assert earlier(engine) == set()
+
+
+async def test_a_holder_without_the_pair_keeps_its_floating_ip_until_it_has_one(
+    engine, open_port, store, quickly
+):
+    floating = FloatingAddress(
+        id="f",
+        name="f",
+        network="ext",
+        subnet="e",
+        address="203.0.113.9",
+        mac=mac(8),
+        port="p9",
+        port_network="n1",
+        inside=FREE,
+    )
+    learned = LearnedAddresses("p1", ((FREE, mac(1)),))
+    engine.change([Change(FloatingAddress, "f", floating), Change(LearnedAddresses, "p1", learned)])
+    upgrade(engine, SAFE_DEFAULTS)
+    async with running(engine.run(), EarlierVirtualIps(engine, store).run()):
+        await until(lambda: bool(problems(engine)))
+        assert earlier(engine) == {FREE}
+        paired = msgspec.structs.replace(open_port, address_pairs=(AddressPair(f"{FREE}/32"),))
+        engine.change([Change(Port, "p1", paired)])
+        await until(lambda: not earlier(engine) and not problems(engine))
