@@ -87,6 +87,26 @@ def test_a_port_is_closed_if_only_its_real_target_would_be_refused(firewall, tmp
     assert (bool(hidden.closed), len(hidden.faults)) == (is_closed, is_closed)
 
 
+@pytest.mark.parametrize(
+    ("rules", "is_closed"),
+    [
+        (["ip saddr 192.0.2.0/24 tcp dport 8080 accept", "tcp dport 8080 drop"], True),
+        (["ip saddr != 192.0.2.0/24 tcp dport 8080 drop"], True),
+        (["ip saddr 192.0.2.0/24 accept", "drop"], True),
+        (["iifname wg0 accept", "tcp dport 8080 drop"], True),
+        (["tcp dport 8080 drop"], False),
+        (["iifname docker0 accept", "drop"], False),
+    ],
+)
+def test_a_drop_of_the_subnet_holds_for_the_clients_that_another_chain_admits(
+    firewall, tmp_path, rules, is_closed
+):
+    firewall(PRIVATE, others=[nft("forward", *rules)])
+    assert bool(judged(tmp_path, SHOP).closed) == is_closed
+    firewall(f"DOCKER-USER {OF_PORT} -j ACCEPT", PRIVATE, others=[nft("forward", *rules)])
+    assert not judged(tmp_path, SHOP).faults
+
+
 def test_the_notice_has_the_rule_that_opens_a_port_in_any_forward_chain(firewall, tmp_path):
     firewall("DOCKER-USER -s 192.0.2.7/32 -j DROP", PRIVATE)
     (notice,) = judged(tmp_path, SHOP).faults

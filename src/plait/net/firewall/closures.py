@@ -53,15 +53,17 @@ class Evasion(NamedTuple):
 def evasion(tables: Iterable[Table], port: Published, prefix: str, number: int) -> Evasion | None:
     """Return the rule that would refuse a stranger, if the host saw a port's real subnet and `number`.
 
-    None if a rule refuses the stranger as it is, because the firewall then decides about that port.
+    A chain that refuses the stranger as it is decides about that port itself. None if it admits no client.
     """
     seen, found = port.packet(), None
     real = replace(seen, destination=Unnamed(prefix), port=number)
     for whole in _chains(table for table in tables if seen.version in table.versions):
         table, base = operators_part(*whole)
         if (actual := estimate(decisions(table, base, seen))).verdict == DROP:
-            return None
-        if found is None and (refusal := estimate(decisions(table, base, real))).verdict == DROP:
+            of_anybody = decisions(table, base, replace(seen, source=None))
+            if _closing(table, base, seen) and all(other.verdict != ACCEPT for other in of_anybody):
+                return None
+        elif found is None and (refusal := estimate(decisions(table, base, real))).verdict == DROP:
             at_switch = estimate(decisions(table, base, replace(seen, port=number)))
             is_default = at_switch.position == refusal.position and not refusal.names_port
             if is_default and actual.names_port and behind_docker(*whole) is None:
