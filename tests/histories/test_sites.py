@@ -14,11 +14,12 @@ from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
 from plait.features.https.model import ABILITY, OPTIONS_ABILITY
+from plait.features.https.nesting import closed_paths
 from plait.features.https.proxy.sites import routes_to_serve
 from plait.features.https.records import ROUTE
 from plait.features.https.states import overviews
 from plait.intent import InUse, audit
-from plait.intent.label_objects import end_all_unused
+from plait.intent.label_objects import end_all_unused, read_census
 from plait.model.applications import ApplicationService
 from plait.model.codec import encode
 from plait.model.container_records import LISTS_CONTAINERS
@@ -64,11 +65,15 @@ async def announce(host, abilities=(*EARLIER, SAFE_DEFAULTS)):
 
 
 async def answer(host, url=NAME):
-    """Return the site that a proxy would choose for a request; None for its 404."""
+    """Return the site that a proxy would choose; None for its 404. A closed path has no network."""
     routes = routes_to_serve((await host.intent.store.snapshot(ROUTE.prefix)).items)
-    matching = (route for route in routes if f"{url}/".startswith(f"{route.name}/"))
-    if (route := max(matching, key=lambda route: len(route.name), default=None)) is None:
+    census, by_name = await read_census(host.intent.store), {route.name: route for route in routes}
+    closed = closed_paths(routes, {report.host: report for report in census.reports}, census.confined)
+    matching = (name for name in (*by_name, *closed) if f"{url}/".startswith(f"{name}/"))
+    if (name := max(matching, key=len, default=None)) is None:
         return None
+    if (route := by_name.get(name)) is None:
+        return Answer(name, None, True)
     network = await host.intent.networks.get((await host.intent.services.get(route.service)).network)
     return Answer(route.name, network.name, route.options.is_restricted)
 
@@ -262,6 +267,39 @@ async def test_a_restricted_path_stays_closed_while_its_container_exists(h1, h2)
     assert await answer(h1, f"{ADMIN}/users") == (ADMIN, "back", True)
     await stop(h2, typo, remove=True)
     assert await answer(h1, f"{ADMIN}/users") == (NAME, "back", False)
+
+
+@pytest.mark.parametrize("is_site_first", [False, True])
+@on_cluster
+async def test_a_restricted_path_is_closed_before_its_container_starts(h1, h2, is_site_first):
+    web = h1.docker.create("web", labels(), ("back",))
+    if is_site_first:
+        await h1.docker.start(web)
+    admin = h2.docker.create("admin", labels(ADMIN, allow=OFFICE), ("back",))
+    h2.docker.create("api", labels(API), ("back",))
+    if not is_site_first:
+        await h1.docker.start(web)
+    await asyncio.sleep(40)
+    assert await answer(h1, f"{ADMIN}/users") == (ADMIN, None, True)
+    assert await answer(h1, API) == (NAME, "back", False)
+    assert (await codes(h1), h1.status(), h2.status()) == ({"site-path-closed"}, "ok", "ok")
+    await h2.docker.start(admin)
+    await asyncio.sleep(5)
+    assert (await answer(h1, ADMIN), await codes(h1)) == ((ADMIN, "back", True), set())
+    await check_nothing_is_left(h1, h2)
+
+
+@on_cluster
+async def test_a_created_container_takes_no_name_and_closes_its_path_only_until_its_removal(h1, h2):
+    await run(h1, "web", labels())
+    copy = h2.docker.create("copy", labels(f"{NAME},{ADMIN}", service="copy", allow=OFFICE), ("front",))
+    await asyncio.sleep(5)
+    admin = await run(h1, "admin", labels(ADMIN))
+    assert (await answer(h1), await answer(h1, ADMIN)) == ((NAME, "back", False), (ADMIN, "back", False))
+    await stop(h1, admin, remove=True)
+    assert await answer(h1, ADMIN) == (ADMIN, None, True)
+    await stop(h2, copy, remove=True)
+    assert (await answer(h1, ADMIN), await codes(h1)) == ((NAME, "back", False), set())
 
 
 @pytest.mark.parametrize("is_released", [False, True])

@@ -11,7 +11,7 @@ from tests.lab.https.stage import Stage
 
 from plait.features.https.proxy.addresses import PROXIES, aliases
 from plait.features.https.syntax import MAX_NAME
-from plait.lab.image import PAGE
+from plait.lab.image import IMAGE, PAGE
 from plait.lab.outside import FAR_V4, FAR_V6
 from plait.lab.waiting import wait_until
 
@@ -71,6 +71,22 @@ def test_a_stopped_site_keeps_its_name_and_restricts_its_paths(lab, stage: Stage
     assert statuses() == [403, 403, 404]
     plait(lab.host("h1"), "http", "release", name)
     assert stage.browser.soon(name, stage.h1) == PAGE.decode()
+
+
+def test_a_created_container_closes_its_restricted_path(stage: Stage) -> None:
+    name, web, docker = stage.name(), stage.network(), stage.engines["h2"].docker
+
+    def statuses() -> list[int]:
+        return [stage.browser.request(name, stage.h1, path).status for path in ("/", "/admin/x")]
+
+    stage.run(web, "site", f"plait.http={name}")
+    assert stage.browser.soon(name, stage.h1) == PAGE.decode()
+    labels = f"--label=plait.http={name}/admin", "--label=plait.http.allow=192.0.2.1"
+    docker("create", "--name=admin", f"--network={web}", *labels, IMAGE, "true")
+    wait_until(lambda: statuses() == [200, 403], "the path is closed", every_s=0.2)
+    stage.wait_until_well()
+    docker("rm", "admin")
+    wait_until(lambda: statuses() == [200, 404], "the site answers for the path", every_s=0.2)
 
 
 @pytest.mark.slow

@@ -125,7 +125,9 @@ async def test_a_superseded_copy_serves_no_site_while_the_store_still_has_its_ba
         h2.reaches()
         lens = Lens(h2.agent.engine.view)
         (backend,) = lens.backends(service.id)
-        plan = SitePlan(lens, [route], [service], own={proxy.network: proxy}, devices=(), former={})
+        plan = SitePlan(
+            lens, [route], [service], own={proxy.network: proxy}, devices=(), former={}, closed={}
+        )
         by_proxy = (proxy.network, backend.ips[0]) in plan.upstreams
         return {"by the switch": is_healthy(lens, service, backend), "by the proxy": by_proxy}
 

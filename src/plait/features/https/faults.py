@@ -133,6 +133,13 @@ PATH_OPEN = FaultKind(
     "restrict it too, or confirm that with plait.http.allow=all",
     is_warning=True,
 )
+PATH_CLOSED = FaultKind(
+    "site-path-closed",
+    "it admits nobody, because a container's labels restrict it, and no container serves it",
+    "start that container, or remove it to let {enclosing} answer for the path",
+    is_warning=True,
+    is_notice=True,
+)
 PATH_FOR_DEVICES = FaultKind(
     "site-path-for-devices",
     "devices don't reach it, because they resolve {host} to its public address",

@@ -16,6 +16,7 @@ from plait.features.https.model import (
 from plait.features.https.records import REPORT, ROUTE
 from plait.features.https.syntax import DEVICES
 from plait.intent.errors import IntentError
+from plait.intent.label_objects import reports_among
 from plait.intent.lookup import names
 from plait.model.causes import on_hosts
 from plait.model.checks import Invalid
@@ -81,7 +82,20 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
         problems = (*([problem] if problem else ()), *_option_faults(route, by_name))
         condition = "ok" if all(fault.kind.is_notice for fault in problems) else "failing"
         found.append(ObjectOverview(HttpRoute.kind, route.name, route.project, condition, problems))
-    return (*found, *await _lost(store, hosts))
+    return (*found, *await _closed(store, routes), *await _lost(store, hosts))
+
+
+async def _closed(store: Store, routes: Sequence[HttpRoute]) -> list[ObjectOverview]:
+    reported, confined = await store.snapshots([keys.HOST_REPORTS, keys.CONFINED])
+    paths = nesting.closed_paths(
+        routes, reports_among(reported.items), screened.confinements_in(confined.items)
+    )
+    return [
+        ObjectOverview(
+            HttpRoute.kind, path, above.project, "stopped", (faults.PATH_CLOSED(enclosing=above.name),)
+        )
+        for path, above in sorted(paths.items())
+    ]
 
 
 def _option_faults(route: HttpRoute, by_name: Mapping[str, HttpRoute]) -> Iterator[Fault]:

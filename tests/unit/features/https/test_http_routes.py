@@ -13,7 +13,7 @@ from plait.diagnose.bundle.redaction import Redactor
 from plait.diagnose.status import HostOverview, Overview
 from plait.features.https import faults, label
 from plait.features.https.model import PLAIN, HttpRoute, RouteOptions
-from plait.features.https.nesting import all_as_served
+from plait.features.https.nesting import all_as_served, closed_paths
 from plait.features.https.paths import sites_of
 from plait.features.https.proxy import caddy, proxy
 from plait.features.https.proxy.addresses import dialled_ports
@@ -29,6 +29,7 @@ from plait.intent.services.service_spec import ServiceSpec, parse_port
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Health, Host, LiveHost
+from plait.model.label_needs import LabelNeed, LabelReport
 from plait.model.services import Service
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -202,6 +203,23 @@ def test_a_path_inherits_from_the_nearest_route_that_names_its_clients() -> None
     assert served == own | {"/a": office, "/a/b/c": login, "/a/bc": office}
     service = Service(id="s", name="s", network="n", mac="02:00:00:00:00:01", ports=(parse_port("80"),))
     assert [site.clients for site in sites_of(routes[:2], [service])] == [office.allow] * 2
+
+
+@pytest.mark.parametrize(
+    ("project", "name", "confined", "is_closed"),
+    [
+        ("default", f"{NAME}/a/b", (), True),
+        ("default", f"{NAME}/a", ("h1",), False),
+        ("other", f"{NAME}/a", (), False),
+        ("default", f"www.{NAME}/a", (), False),
+        ("default", NAME, (), False),
+    ],
+)
+def test_a_report_closes_only_a_path_below_a_route_of_its_project(project, name, confined, is_closed) -> None:
+    route = HttpRoute(id="r", name=NAME, service="s")
+    need = LabelNeed(project, "admin", "n", name, "", RouteOptions(users=(USER,)).digest)
+    closed = closed_paths([route], {"h1": LabelReport(host="h1", needs=(need,))}, confined)
+    assert closed == ({name: route} if is_closed else {})
 
 
 def test_a_command_that_restricts_a_site_of_an_earlier_version_restricts_its_paths() -> None:

@@ -9,7 +9,7 @@ Rule 3: a network that refuses the proxy's port hinders no other.
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from datetime import UTC, datetime
 from functools import partial
@@ -20,7 +20,7 @@ import structlog
 from plait.agent.frontend import Site
 from plait.features.devices.model import Device
 from plait.features.devices.records import DEVICE
-from plait.features.https import faults
+from plait.features.https import faults, nesting
 from plait.features.https.model import ProxyReport
 from plait.features.https.proxy import addresses, caddy, namespace
 from plait.features.https.proxy.caddy import Validity
@@ -36,10 +36,12 @@ from plait.features.https.settings import COMPONENT, ProxySettings, namespace_of
 from plait.features.https.syntax import DEVICES, split_name
 from plait.frontends.attachments import REFUSALS, Attachments
 from plait.intent import IntentError
+from plait.intent.label_objects import reports_among
 from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
+from plait.model.grants import Confinement
 from plait.model.messages import Message
 from plait.model.services import Service
 from plait.model.view.lens import Lens
@@ -49,7 +51,7 @@ from plait.net.links import LinkUnusable
 from plait.net.threads import to_its_end
 from plait.net.unix_http import HttpError
 from plait.retry import Retry
-from plait.store import keys
+from plait.store import keys, screened
 from plait.store.follow import follow
 from plait.store.reads import read_all, readable
 from plait.tasks import wait_at_most
@@ -85,6 +87,7 @@ class Proxy:
         self._checks = BackendChecks(self._namespace, self._sites_changed.set)
         self.report = ReportWriter(site.store)
         site.engine.on_dirty(self._view_changed)
+        site.own.records.watchers.append(self._records_changed)
 
     @property
     def count(self) -> int:
@@ -161,6 +164,10 @@ class Proxy:
             async for _ in events:
                 self._store_changed.set()
 
+    def _records_changed(self, changed: Collection[str]) -> None:
+        if any(key == keys.label_needs(screened.author_of(key)) for key in changed):
+            self._store_changed.set()
+
     def _view_changed(self, dirty: set[Key]) -> None:
         known = self._ports.known
         changed = {key.id for key in dirty if key.kind == "port"}
@@ -191,7 +198,7 @@ class Proxy:
         """Return the problems of single networks. Raises `FAILURES`."""
         await to_its_end(partial(namespace.create, self._namespace))
         await self._site.engine.gate.opened()
-        self._site.own.replica.keep(COMPONENT, [ROUTE.prefix, DEVICE.prefix])
+        self._site.own.replica.keep(COMPONENT, [ROUTE.prefix, DEVICE.prefix, keys.HOST_REPORTS])
         await self._site.own.loaded()
         if not self._site.own.replica.has(ROUTE.prefix):
             await self._site.own.replica.complete()
@@ -200,6 +207,9 @@ class Proxy:
         ends = {PUBLIC_INTERFACE: public.config.end}
         await self._site.own.loaded()
         routes = routes_to_serve((await store.snapshot(ROUTE.prefix)).items)
+        reports = reports_among((await store.snapshot(keys.HOST_REPORTS)).items)
+        confined = {host for host in reports if self._site.engine.view.get(Confinement, host)}
+        closed = nesting.closed_paths(routes, reports, confined)
         ids = {each.service for each in routes}
         watched = {Key("endpoints", public.port.network), *(Key("service", id) for id in ids)}
         self._watched |= watched
@@ -220,7 +230,7 @@ class Proxy:
                 problems.append(f"it {lack} in the network of service {service.name!r}, {error}")
         lens, former = Lens(self._site.engine.view), {} if self._plan is None else self._plan.ports
         of_devices = {each.port for device in devices for each in device.ports}
-        plan = SitePlan(lens, routes, services, own=own, devices=of_devices, former=former)
+        plan = SitePlan(lens, routes, services, own=own, devices=of_devices, former=former, closed=closed)
         self._watched = watched | lens.reads
         upstreams = tuple(sorted(plan.upstreams.values()))
         wiring = Wiring(ends=ends, upstreams=upstreams, peers=self._peers(public.port), ports=plan.ports)
@@ -250,7 +260,7 @@ class Proxy:
     async def _serve(self, settings: ProxySettings, plan: SitePlan) -> str:
         """Return Caddy's problem, or "". The problems of sites are faults of the host."""
         ordering = {name for name in plan.sites if split_name(name)[0] in self._ordering}
-        sites = self._reloads.sites(plan.sites, ordering, monotonic())
+        sites = self._reloads.sites(plan.sites | plan.closed, ordering, monotonic())
         own, unusable = await to_its_end(partial(read_certificates, settings.certificates))
         try:
             if await self._loader.load(Configuration(settings, sites, own)):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from plait.apps.balance import is_healthy, is_local_backend
 from plait.features.https import nesting
-from plait.features.https.model import BackendProtocol, HttpRoute, port_of, tcp_port
+from plait.features.https.model import BackendProtocol, HttpRoute, RouteOptions, port_of, tcp_port
 from plait.features.https.proxy import addresses
 from plait.features.https.proxy.caddy_config import Route, Target
 from plait.features.https.proxy.namespace import Upstream
@@ -19,6 +19,9 @@ from plait.model.host_uplink import version_of
 from plait.model.services import Backend, Service
 from plait.model.view.lens import Lens
 from plait.store.reads import Items, readable
+
+_NOBODY = RouteOptions(allow=(DEVICES,))
+"""It admits no client to a site that has no devices."""
 
 
 def routes_to_serve(stored: Items) -> list[HttpRoute]:
@@ -39,7 +42,7 @@ class SitePlan:
     """`own`: the proxy's port by network. `devices`: their ports' ids. `former`: the last `ports`.
 
     `ports`: the real port behind each target. `probes`: by route, unless it has no port or no living backend.
-    `unpicked`: the routes whose backends Caddy should pick, but can't.
+    `unpicked`: the routes whose backends Caddy should pick, but can't. `closed`: see `nesting.closed_paths`.
     """
 
     def __init__(
@@ -51,6 +54,7 @@ class SitePlan:
         own: Mapping[str, Port],
         devices: Collection[str],
         former: Mapping[Target, int],
+        closed: Mapping[str, HttpRoute],
     ) -> None:
         self.sites: dict[str, Route] = {}
         self.ports: dict[Target, int] = {}
@@ -83,6 +87,11 @@ class SitePlan:
             of_service = named[service.project, service.id]
             for name, dialled in addresses.dialled_ports(of_service).items():
                 self._add(of_service[name], service, Target(alias, dialled))
+        self.closed = {
+            path: Route(self.sites[above.name].target, _NOBODY)
+            for path, above in closed.items()
+            if above.name in self.sites
+        }
 
     def _translate(
         self, alias: str, network: str, address: str, mac: str, *, is_device: bool = False
