@@ -27,7 +27,7 @@ from plait.model.docker import (
 from plait.model.messages import Message
 from plait.model.service_data import ServiceData
 from plait.model.volumes import Arrival
-from plait.model.watched_files import digests_on
+from plait.model.watched_files import digests_on, unchanged_digests
 from plait.net.docker.containers import Container
 
 
@@ -158,7 +158,11 @@ def _lacking(project: Project, arrival: Arrival) -> list[str]:
         left = {v.name for v in data.application.volumes if any(h.is_on(arrival.machine) for h in v.left)}
         in_files = [mount for mount in in_files if mount.source not in left]
     recorded = needed or data.mounts or in_files
-    return [path.path for mount in recorded if (path := DataPath(project, data, mount)).has_data]
+    paths = [path for mount in recorded if (path := DataPath(project, data, mount)).has_data]
+    # Another host's checkout may be of another version, but has no data while no service changes it.
+    return [
+        p.path for p in paths if p.here.is_empty or not unchanged_digests(data.application, p.recorded.source)
+    ]
 
 
 def _missing_data(

@@ -359,3 +359,12 @@ def test_a_move_back_takes_a_replicas_edited_file_for_data_only_if_it_differs(is
     else:
         with pytest.raises(Invalid, match="has the data of api, but not that of db"):
             h2.plan_undo()
+
+
+def test_a_move_back_takes_no_other_version_of_the_checkout_for_data():
+    h1, h2 = hosts({"orders": FILES}, checkout={"/shop/a.conf": TEXT}, db=DB, web=mounting("./a.conf:/a"))
+    h1.move("db")
+    h2.move("web")
+    h2.check_out({"/shop/a.conf": FILES})
+    h2.take(h2.plan_undo().steps)
+    assert h1.plan_undo().here == ["db", "web"]
