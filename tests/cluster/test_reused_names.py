@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from plait.cluster import options
 from plait.cluster.admission import joining
@@ -19,6 +20,8 @@ from plait.cluster.admission.join_protocol import (
 )
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates, renewal
+from plait.cluster.recovery import returning
+from plait.cluster.recovery.standby import Copies
 from plait.model.codec import encode
 from plait.model.entities import LiveHost
 from plait.model.membership import Admission
@@ -78,3 +81,17 @@ async def test_a_certificate_that_a_manager_has_signed_for_itself_gets_its_user(
     files.host.write(certificates.issue(cluster.files.signer(), "host:h2", now=time.time() + 2))
     await renewal.renew(files, time.time())
     assert files.user("h2") == user
+
+
+async def test_a_reinstalled_host_follows_a_store_from_before_its_reinstallation(
+    cluster, restarted, tmp_path
+):
+    await cluster.member("h2")
+    key = keys.admitted("h2")
+    former, _ = await read_object(cluster.store, Admission, key)
+    await cluster.store.commit([], [Delete(key)])
+    admitted = await joining.join(new := Files(tmp_path / "new"), await cluster.token(), "h2")
+    options.change(new, {"host": "h2", "store": options.store_url(new, admitted.managers)})
+    await cluster.store.commit([], [Put(key, encode(replace(former, expires_at=former.expires_at - 60)))])
+    await returning.return_to(new, await cluster.token(), Copies(tmp_path / "state"), print)
+    assert new.user("h2") == former.user

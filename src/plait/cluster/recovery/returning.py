@@ -24,6 +24,7 @@ from plait.cluster.admission.tokens import Token
 from plait.cluster.confinement.forwarding import for_member
 from plait.cluster.etcd import etcd, managing
 from plait.cluster.files import Files, write
+from plait.cluster.pki import certificates
 from plait.cluster.pki.certificates import Identity
 from plait.cluster.recovery import following, losses, recovery_plan, standby, trust
 from plait.cluster.recovery.history import History, history_of
@@ -155,13 +156,23 @@ async def _term_at(token: Token) -> tuple[str, Term]:
 
 
 async def _renew(files: Files, token: Token, trusted: str, *, returns: bool) -> Admitted | None:
-    """Return the manager's response if it still knows this member's certificate."""
+    """Return the manager's response if it still knows this member's certificate.
+
+    A store from before this machine's reinstallation has another user for it, which needs a new certificate.
+    """
+
+    async def ask(request: str) -> Admitted:
+        question = AskToRenew(request, trusts=joining.trusted_by(files), is_limited=True, returns=returns)
+        return await join_protocol.ask(
+            token.address, token.port, question, Admitted, trusted=trusted, member=files.host
+        )
+
     if joining.is_of(files, token):
         with suppress(NotAdmitted, OSError):
-            question = AskToRenew(trusts=joining.trusted_by(files), is_limited=True, returns=returns)
-            return await join_protocol.ask(
-                token.address, token.port, question, Admitted, trusted=trusted, member=files.host
-            )
+            admitted = await ask("")
+            if admitted.user in ("", files.user(files.read().host)):
+                return admitted
+            return await ask(certificates.request(files.host.read().key).decode())
     return None
 
 
