@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from frame.meters import cpu_with_children_s
 from frame.record import Record
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 
@@ -45,7 +45,7 @@ def main() -> None:
     with Lab.up(f"bans{os.getpid()}", hosts=1, provider=True, cluster=True) as lab:
         lab.start_agents(docker=True)
         engine = Engine(lab.host("h1"))
-        engine.start(AS_INSTALLED)
+        engine.start()
         engine.host.run("sh", "-ec", "iptables -N bans; iptables -I DOCKER-USER -j bans")
         for number in range(given.networks):
             engine.docker("network", "create", "--driver=plait", "--ipam-driver=plait", f"net{number}")

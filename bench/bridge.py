@@ -33,7 +33,7 @@ from frame.meters import cpu_s, cpu_with_children_s, pids
 from frame.record import Record
 from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
@@ -184,7 +184,7 @@ def two_hosts() -> Iterator[tuple[Lab, dict[str, Engine]]]:
         lab.wait_ready("h1")
         lab.host("h2").switch.kill_vswitchd()
         Engine(lab.host("h2")).configuration.write_text(json.dumps({"dns": [FAR_V4]}))
-        ours, theirs = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        ours, theirs = start_engines(lab.hosts.values()).values()
         create_network("web", ours)
         theirs.docker("network", "create", "web")
         yield lab, {PLAIT: ours, BRIDGE: theirs}
@@ -205,7 +205,7 @@ def earlier_host(commit: str) -> Iterator[tuple[Lab, Engine]]:
             lab.host("h1").run(plait_command(), "host-uplink", "enable")
         lab.wait_ready("h1")
         lab.host("h2").switch.kill_vswitchd()
-        engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
+        engine = start_engines([lab.host("h1")])["h1"]
         create_network("web", engine)
         yield lab, engine
 

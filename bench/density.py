@@ -33,7 +33,7 @@ from frame.meters import cpu_with_children_s, memory_mb, pids
 from frame.record import Record
 from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -47,7 +47,7 @@ SETTLES_S = 3.0
 REST_S = 20.0
 STALLED_S = 180.0
 DOCKER_S = 3600
-DOCKERD = AS_INSTALLED, f"--shutdown-timeout={DOCKER_S}", "--containerd=/run/containerd/containerd.sock"
+DOCKERD = f"--shutdown-timeout={DOCKER_S}", "--containerd=/run/containerd/containerd.sock"
 """By default dockerd ends after 15 s, whether its containers have stopped or not."""
 START_CONTAINERD = """
 cd "$1"
@@ -74,7 +74,7 @@ class CrowdedHost:
         else:
             self.host.switch.kill_vswitchd()
         self.engine = Engine(self.host)
-        self.engine.start(AS_INSTALLED)
+        self.engine.start()
         self.engine.kill_dockerd(signal.SIGTERM)
         self.engine.inside("sh", "-c", START_CONTAINERD, "sh", str(self.host.directory))
         self.engine.start_dockerd(*DOCKERD)

@@ -31,7 +31,7 @@ from peers import plain_wireguard
 from peers.docker_networks import container, form_swarm
 from peers.overlay import SEEN_BY_IPTABLES
 from plait.lab import fabric, host, netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.net import wireguard
 from plait.net.offloads import checksum_offload_on
@@ -52,7 +52,7 @@ def contenders() -> Iterator[dict[str, dict[str, Pair]]]:
             lab.host(name).start_agent(docker=True, self_checks=None, **host.AS_INSTALLED)
         lab.wait_ready("h1", "h2")
         lab.enable_host_uplink()
-        engines = list(start_engines(lab.hosts.values(), AS_INSTALLED).values())
+        engines = list(start_engines(lab.hosts.values()).values())
         ours, theirs = engines[:2], engines[2:]
         clear_the_wire(lab)
 

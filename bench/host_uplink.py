@@ -22,7 +22,7 @@ from frame.pair import PORT, Pair, converses, gbit_a_cpu_second, take_large_pack
 from frame.record import Record
 from peers.docker_release import NEWEST, use_docker_of
 from plait.lab import fabric, netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab, uses_kernel_datapath
 from plait.lab.outside import FAR_V4
@@ -46,7 +46,7 @@ def contenders() -> Iterator[dict[str, dict[str, Pair]]]:
             (lab.provider.far, "eth0"),
         ):
             netns.inside(namespace, partial(checksum_offload_on, device))
-        ours, theirs = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        ours, theirs = start_engines(lab.hosts.values()).values()
         ours.docker("network", "create", "--driver", "plait", "--ipam-driver", "plait", "bench")
         theirs.docker("network", "create", "bench")
         version = theirs.docker("version", "--format", "{{.Server.Version}}").partition("+")[0]

@@ -15,7 +15,7 @@ from frame.pair import take_large_packets
 from peers import plain_wireguard
 from plait.intent import Intent
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -69,7 +69,7 @@ def _project_on_bridges() -> Iterator[Stage]:
     with _lab("bridges") as lab, ExitStack() as stack:
         for host in lab.hosts.values():
             host.switch.kill_vswitchd()
-        first, second = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        first, second = start_engines(lab.hosts.values()).values()
         plain_wireguard.route_over_wireguard([first, second], stack)
         run = partial(_run, network=plain_wireguard.NETWORK)
         client, near = run(first, "client", "--publish=443:443"), run(first, "near", *_PUBLISH)
@@ -91,7 +91,7 @@ def _project_on_plait(contenders: list[str]) -> Iterator[Stage]:
         lab.enable_host_uplink()
         lab.frontend.run(create_group)
         _restart_agents(lab, "wireguard", contenders[0])
-        first, second = start_engines(lab.hosts.values(), AS_INSTALLED).values()
+        first, second = start_engines(lab.hosts.values()).values()
         for engine in (first, second):
             engine.docker(
                 "network", "create", "-dplait", "--ipam-driver=plait", "-oplait.network=shop", "shop"

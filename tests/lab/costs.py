@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import WAIT
 
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -39,7 +39,7 @@ def ten_containers(name: str) -> Iterator[tuple[Lab, Engine]]:
         for host in lab.hosts.values():
             host.start_agent(docker=host.name == "h1", dns_upstreams=FAR_V4)
         lab.wait_ready(*lab.hosts)
-        engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
+        engine = start_engines([lab.host("h1")])["h1"]
         create_network("web", engine)
         engine.docker("run", "--detach", "--network=web", "-p8080:80", IMAGE, "httpd", "-f")
         for _ in range(9):

@@ -9,7 +9,7 @@ from tests.lab.failures.test_unknown_store import plait
 from tests.support.guide_blocks import blocks_below
 
 from plait.lab.endpoint import Endpoint
-from plait.lab.engine import WITHOUT_BRIDGE, Engine, require_docker
+from plait.lab.engine import Engine, require_docker
 from plait.lab.errors import LabError
 from plait.lab.image import IMAGE, PAGE, write_image
 from plait.lab.lab import Lab
@@ -28,7 +28,7 @@ def engine_in(lab: Lab, machine: Endpoint) -> Engine:
     guest.directory.mkdir()
     engine = Engine(guest)
     engine.configuration.write_text("{}")
-    engine.start(WITHOUT_BRIDGE)
+    engine.start()
     for name, change in (("nginx", 'CMD ["httpd", "-f"]'), ("alpine", 'ENTRYPOINT ["busybox"]')):
         engine.docker("import", "--change", change, str(write_image(guest.directory)), name)
     return engine

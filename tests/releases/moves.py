@@ -12,7 +12,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.reference.folders import NOTES, Folder
 from tests.releases.answers import answer_of
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
@@ -39,7 +39,7 @@ def play(lines: Iterable[str], scratch: Path) -> Iterator[tuple[str, dict[str, A
     """Yield each line with its answer, and with the state in which it has left its host."""
     with Lab.up(lab_name(), hosts=2, provider=True, cluster=True) as lab:
         lab.start_agents(docker=True, timeout_s=_TIMEOUT_S)
-        engines = start_engines(lab.hosts.values(), AS_INSTALLED)
+        engines = start_engines(lab.hosts.values(), "--userland-proxy=true")
         folders = {name: Folder(engine, scratch / name / "notes") for name, engine in engines.items()}
         for folder in folders.values():
             folder.write(NOTES)

@@ -33,7 +33,7 @@ from tests.releases.running import store_as_json
 from tests.support.receiver import Receiver
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, COMPOSE, start_engines
+from plait.lab.engine import COMPOSE, start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -119,7 +119,7 @@ def record_host(source: Path, scratch: Path) -> dict[str, bytes]:
             write_files(_WIKI, scratch / name / "wiki")
         write_files({"compose.yaml": _BOOKS}, scratch / "h2/ledger")
         lab.start_agents(docker=True, timeout_s=_PATIENCE_S)
-        start_engines((h1, h2), AS_INSTALLED)
+        start_engines((h1, h2), "--userland-proxy=true")
         for line in ("host-uplink enable", "group create servers", "rule add servers --port 80/tcp"):
             run(h1, f"plait {line}")
         run(h2, "plait docker move worker")

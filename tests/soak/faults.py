@@ -13,7 +13,6 @@ from tests.soak.bad_line import bad_line
 from tests.soak.stage import Stage
 
 from plait.lab import netns
-from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.host import BRIDGE, LabHost
 from plait.lab.processes import Process
 from plait.lab.switch import run
@@ -191,7 +190,7 @@ def _gobgp_killed(stage: Stage, host: LabHost) -> Iterator[None]:
 def _docker_killed(stage: Stage, host: LabHost) -> Iterator[None]:
     stage.engine.kill_dockerd()
     yield
-    stage.engine.start_dockerd(WITHOUT_BRIDGE)
+    stage.engine.start_dockerd()
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from tests.support.daemons import gobgp
 
-from plait.lab.engine import WITHOUT_BRIDGE, Engine
+from plait.lab.engine import Engine
 from plait.lab.errors import CommandError
 from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
@@ -40,7 +40,7 @@ class Stage:
             self.set_clock(host, 0)
             self.start_agent(host)
         self.wait_ready(timeout_s=60)
-        self.engine.start(WITHOUT_BRIDGE)
+        self.engine.start()
 
     def start_agent(self, host: LabHost) -> None:
         with pytest.MonkeyPatch.context() as patched:

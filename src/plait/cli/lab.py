@@ -12,7 +12,7 @@ from plait.cli.commands import given, refuse_given
 from plait.cli.output import Printer, remark
 from plait.cli.session import Session, output_options
 from plait.lab import directory, leaves, rack, rights, user_namespace
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.host import PHYSICAL
 from plait.lab.internet.laptop import LAPTOP, LabLaptop
@@ -183,7 +183,7 @@ def up(
             made.start_agents(docker=docker)
         made.enable_host_uplink()
         if docker:
-            start_engines(made.members.values(), AS_INSTALLED)
+            start_engines(made.members.values())
         if internet:
             start_internet(made)
         if evpn:

@@ -3,6 +3,8 @@
 The box separates an engine from others on the machine: it has its own /run, /etc/docker, storage and process
 ids. One process keeps it alive; when that ends, everything in the box ends, containers too. Another process
 keeps the storage, like a disk that the host still has after a power failure.
+
+The engine runs as it installs itself: with its own choice of an image store, its bridge, firewall and proxy.
 """
 
 import json
@@ -26,10 +28,6 @@ from plait.lab.switch import run
 from plait.lab.waiting import wait_until
 from plait.model.host_address import RESOLVERS
 
-WITHOUT_BRIDGE = "--bridge=none"
-"""An option of dockerd: make no default network."""
-AS_INSTALLED = "--userland-proxy=true"
-"""An option of dockerd: with it alone, the engine has its bridge, firewall rules and proxy, as users' has."""
 DISK = "disk"
 """The name, behind its host's name, of the process that keeps an engine's storage."""
 _SETTINGS = ("--change", 'CMD ["/bin/sh"]', "--change", "EXPOSE 80")
@@ -82,11 +80,11 @@ def require_docker() -> None:
         raise LabError("docker-init not found: install Docker's whole package, or add its folder to PATH")
 
 
-def start_engines(hosts: Iterable[LabHost], option: str = WITHOUT_BRIDGE) -> dict[str, "Engine"]:
-    """Start an engine on each host, by default without Docker's own network; by name. Raises LabError."""
+def start_engines(hosts: Iterable[LabHost], *options: str) -> dict[str, "Engine"]:
+    """Start an engine on each host, with more `options` of dockerd; by name. Raises LabError."""
     made = {host.name: Engine(host) for host in hosts}
     with ThreadPoolExecutor(max_workers=8) as pool:
-        list(pool.map(lambda engine: engine.start(option), made.values()))
+        list(pool.map(lambda engine: engine.start(*options), made.values()))
     return made
 
 
@@ -154,8 +152,6 @@ class Engine:
                 f"--config-file={self.configuration}",
                 f"--cgroup-parent=/{self._cgroup}",
                 "--exec-opt=native.cgroupdriver=cgroupfs",
-                "--storage-driver=overlay2",
-                "--userland-proxy=false",
                 *options,
             ],
             name=self._name("dockerd"),

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -60,7 +60,7 @@ class Swarm:
         for engine in self.engines.values():
             engine.configuration.write_text("{}")
             engine.resolv_conf.write_text(f"nameserver {FAR_V4}\n")
-        first, *others = start_engines(self.lab.hosts.values(), AS_INSTALLED).values()
+        first, *others = start_engines(self.lab.hosts.values()).values()
         first.docker("swarm", "init", "--advertise-addr", first.host.address)
         for number, engine in enumerate(others, 2):
             token = first.docker(

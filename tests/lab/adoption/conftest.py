@@ -8,7 +8,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.dns_server import dns_server
 
 from plait.intent import audit
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
@@ -19,7 +19,7 @@ def lab() -> Iterator[Lab]:
         lab.start_agents(**AGENT_OPTIONS)
         for host in lab.hosts.values():
             Server(lab, Engine(host)).write_configuration({})
-        start_engines(lab.hosts.values(), AS_INSTALLED)
+        start_engines(lab.hosts.values())
         with dns_server(lab.provider.far):
             yield lab
 

@@ -12,7 +12,7 @@ from tests.lab.host_uplink.servers import ask, serving
 from tests.support import power
 from tests.support.peers import neighbours, reference
 
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -79,11 +79,11 @@ class Server:
         self.engine.configuration.write_text(json.dumps(settings))
         self.engine.resolv_conf.write_text(f"nameserver {FAR_V4}\n")
 
-    def configure(self, settings, option=AS_INSTALLED):
+    def configure(self, settings, *options):
         """Restart Docker with these settings in daemon.json."""
         self.engine.kill_dockerd(signal.SIGTERM)
         self.write_configuration(settings)
-        self.engine.start_dockerd(option)
+        self.engine.start_dockerd(*options)
         self.is_configured = True
 
     def start_agent(self):
@@ -96,7 +96,7 @@ class Server:
         power.cut(self.lab, self.engine.host.name)
         power.restore(self.lab, self.engine.host.name)
         self.start_agent()
-        self.engine.start(AS_INSTALLED)
+        self.engine.start()
 
     def clear(self):
         if containers := self.containers():

@@ -12,7 +12,6 @@ from tests.lab.adoption.server import Server
 from tests.lab.alerts.projects import Project
 
 from plait.diagnose.status import overview
-from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import CommandError
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.model.accepted_problems import object_of
@@ -110,7 +109,7 @@ def test_a_failed_start_and_the_end_of_docker_are_problems(h1: Server, tmp_path)
     try:
         texts(h1, "error docker-silent h1")
     finally:
-        h1.engine.start_dockerd(AS_INSTALLED)
+        h1.engine.start_dockerd()
     assert "was not restarted" in texts(h1, "error application-service-failed blog:db@h1")[0]
     h1.adopt("--undo", "--all")
     paste(h1, texts(h1, "notice application-unwatched blog:h1")[0])

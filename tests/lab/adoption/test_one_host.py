@@ -7,7 +7,6 @@ import pytest
 from tests.lab.adoption.server import Server
 from tests.lab.host_uplink.judge import _get_all
 
-from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import CommandError
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
@@ -248,7 +247,7 @@ def test_ipv6_stays_closed_if_docker_has_neither_rules_nor_a_proxy_for_it(h1: Se
 def test_containers_keep_their_addresses_when_docker_or_the_host_restarts(h1: Server):
     def restart(number):
         h1.engine.kill_dockerd(number)
-        h1.engine.start_dockerd(AS_INSTALLED)
+        h1.engine.start_dockerd()
 
     h1.network("web", "--subnet=10.62.0.0/24")
     h1.run("fixed", "web", "--restart=always", "--ip=10.62.0.2")

@@ -21,7 +21,7 @@ from tests.support import power
 from tests.support.receiver import Receiver
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
@@ -87,7 +87,7 @@ def dead_host(server: Server) -> Deed:
     yield "h3"
     power.restore(server.lab, "h3")
     server.start_agent()
-    server.engine.start(AS_INSTALLED)
+    server.engine.start()
 
 
 def announced_reboot(server: Server) -> Deed:
@@ -110,7 +110,7 @@ def lab() -> Iterator[Lab]:
         for number, host in enumerate(lab.hosts.values()):
             pools = [{"base": f"172.{20 + number}.0.0/16", "size": 24}]
             Server(lab, Engine(host)).write_configuration({"default-address-pools": pools})
-        start_engines(lab.hosts.values(), AS_INSTALLED)
+        start_engines(lab.hosts.values())
         yield lab
 
 

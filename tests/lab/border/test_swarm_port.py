@@ -8,7 +8,7 @@ from tests.lab.border.conftest import eventually, wait_prints
 from tests.lab.conftest import lab_name
 from tests.lab.observe.conftest import do, plait
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.switch import run
@@ -35,7 +35,7 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
     # No cluster, because no packet is sent.
     with Lab.up(lab_name(), hosts=3, provider=True, rack=True) as lab:
         lab.start_agents()
-        manager, worker = start_engines(lab.members.values(), AS_INSTALLED).values()
+        manager, worker = start_engines(lab.members.values()).values()
 
         def form(*options: str, has_ingress: bool = True) -> None:
             """Form a new swarm while the agents are stopped, because a starting agent asks Docker at once."""
@@ -62,7 +62,7 @@ def test_the_border_has_its_port_only_beside_a_swarm_with_another_one() -> None:
         lab.start_agents()
         wait_yields(lab, worker.host)
 
-        worker.start_dockerd(AS_INSTALLED)
+        worker.start_dockerd()
         form("--data-path-port", "7777")
         wait_both_have_it()
 

@@ -18,7 +18,7 @@ from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.lab.host_uplink.conftest import problems
 from tests.support.internet import Internet, upstream_of
 
-from plait.lab.engine import WITHOUT_BRIDGE, Engine
+from plait.lab.engine import Engine
 from plait.lab.host import LabHost
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
@@ -331,7 +331,7 @@ def test_bursts_of_queries_and_many_connections_are_all_answered(engines: Engine
 def test_names_of_plait_outlast_dockerd_and_those_of_bridges_return_with_it(engines: Engines) -> None:
     h1 = engines["h1"]
     h1.kill_dockerd(signal.SIGTERM)
-    h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
+    h1.start_dockerd("--live-restore")
     shared(engines, "live")
     h1.docker("network", "create", "side")
     beside, near = start(h1, "side", "beside"), start(h1, "live", "near")
@@ -342,5 +342,5 @@ def test_names_of_plait_outlast_dockerd_and_those_of_bridges_return_with_it(engi
     try:
         assert (stub("near"), stub("beside")) == ({near}, {"SERVFAIL"})
     finally:
-        h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
+        h1.start_dockerd("--live-restore")
     assert stub("beside") == {beside}

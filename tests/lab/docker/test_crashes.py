@@ -13,7 +13,7 @@ from tests.support import power
 
 from plait.docker.driver.protocol import GENERIC, MAC
 from plait.intent.closing import closed_group
-from plait.lab.engine import WITHOUT_BRIDGE, ask, start_engines
+from plait.lab.engine import ask, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
@@ -35,7 +35,7 @@ def test_port_is_removed_when_its_dockerd_was_killed(
     start(h1, web, "lost")
     other = start(h2, web, "other")
     h1.kill_dockerd()
-    h1.start_dockerd(WITHOUT_BRIDGE)
+    h1.start_dockerd()
     wait_until(lambda: len(ports(lab, web)) == 1, "the port of the container that died is gone")
     # Docker says nothing anew of the network, and it is still the same one.
     h1.docker("start", "lost")
@@ -53,7 +53,7 @@ def test_containers_that_outlive_dockerd_are_reached_all_the_time_and_can_be_rem
     before = ports(lab, web)
     pings = Pinger(str(h2.namespaces()["there"]), [here], interval_s=0.01).start()
     h1.kill_dockerd()
-    h1.start_dockerd(WITHOUT_BRIDGE, "--live-restore")
+    h1.start_dockerd("--live-restore")
     assert "1 packets received" in h1.docker("exec", "here", "ping", "-c", "1", "there")
     assert pings.stop(wait_s=10).lost == 0
     assert ports(lab, web) == before
@@ -119,7 +119,7 @@ def test_endpoint_is_removed_when_dockerd_never_finished_it(
     assert len(ports(lab, web)) == 2
     assert ask(plugin, "POST", "/NetworkDriver.DeleteEndpoint", about) == {}
     assert len(ports(lab, web)) == 1
-    engines["h1"].start_dockerd(WITHOUT_BRIDGE)
+    engines["h1"].start_dockerd()
     wait_until(lambda: not ports(lab, web), "the port that no container came for is gone")
 
     def networks() -> set[str]:
@@ -184,7 +184,7 @@ def test_a_new_agent_starts_the_container_that_docker_has_given_up(
     try:
         if is_dockerd_new:
             h3.kill_dockerd()
-            h3.start_dockerd(WITHOUT_BRIDGE)
+            h3.start_dockerd()
         with pytest.raises(CommandError, match=r"plait\.sock|not found"):
             h3.docker("start", "given-up", timeout_s=120)
     finally:
@@ -235,7 +235,7 @@ def test_a_host_that_dies_with_its_containers_is_forgotten_until_it_is_back(
         host.start_agent(docker=True)
         # Docker would wait for its plugin, but in pauses of up to 8 s.
         wait_until((host.directory / "plugins/plait.sock").exists, "the agent has its plugin's socket")
-        h2.start(WITHOUT_BRIDGE)
+        h2.start()
         lab.wait_ready("h2")
 
     look_up = ("exec", "near", "nslookup", "lost")
@@ -270,7 +270,7 @@ def test_a_container_that_is_to_restart_does_when_the_store_is_back_after_its_ho
         next(host.directory.rglob("replica")).unlink()
         host.start_agent(docker=True)
         wait_until((host.directory / "plugins/plait.sock").exists, "the agent has its plugin's socket")
-        engine.start(WITHOUT_BRIDGE)
+        engine.start()
         assert "Plait starts it when the store is back" in engine.docker("inspect", "server")
         wait_until(lambda: "'server' could not start" in problems(lab, "h1"), "the status names it")
         # Docker 29 does this to a container that the plugin refuses after `CreateEndpoint`.

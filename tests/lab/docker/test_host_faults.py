@@ -12,7 +12,6 @@ from tests.lab.failures.test_switch_restart import finish_start, restart_switch
 from tests.lab.outside.ways import exit_of
 
 from plait.diagnose.status import overview
-from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.errors import CommandError
 from plait.lab.image import PAGE
 from plait.lab.switch import run
@@ -39,7 +38,7 @@ def test_containers_have_their_own_groups_while_dockerd_starts(lab, engines, net
 
     wait_until(lambda: results(1), "both have probed", every_s=0.5)
     h1.kill_dockerd(signal.SIGTERM)
-    h1.start_dockerd(WITHOUT_BRIDGE)
+    h1.start_dockerd()
     assert wait_until(lambda: results(2), "both have probed again", every_s=0.5) == ["0", "1"]
     h1.docker("rm", "--force", "member")
     engines["h2"].docker("rm", "--force", "target")

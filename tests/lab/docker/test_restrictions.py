@@ -16,7 +16,6 @@ from tests.support.restrictions import GROUPS, HOSTS, SERVICES, Box, Entry, Name
 from tests.support.tiers import sized
 
 from plait.frontends.attachments import CONFIRMED_WITHIN_S
-from plait.lab.engine import WITHOUT_BRIDGE
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
@@ -73,7 +72,7 @@ class History:
                 engine.kill_dockerd()
                 host.kill_agent()
                 host.start_agent(docker=True)
-                engine.start_dockerd(WITHOUT_BRIDGE)
+                engine.start_dockerd()
         wait_until(lambda: self.output(box).count("end") > runs, f"{box} has started", timeout_s=90)
         for sender in started:
             reached = " ".join(self.output(sender)).rpartition("begin")[2].split()

@@ -16,7 +16,7 @@ from plait.agent.api.calls import CallFailed
 from plait.intent import egress
 from plait.lab import netns
 from plait.lab.endpoint import Endpoint
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -155,7 +155,7 @@ def v4_servers(lab: Lab) -> Iterator[Servers]:
 @pytest.fixture(scope="package")
 def all_engines(lab: Lab) -> Engines:
     """With their own bridge, proxy and firewall rules."""
-    return start_engines(lab.hosts.values(), AS_INSTALLED)
+    return start_engines(lab.hosts.values())
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from tests.lab.mesh.devices import address_of
 
 from plait.intent.external.publishing import PortNumber
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 
@@ -71,7 +71,7 @@ def test_without_docker_ufw_closes_a_port_until_it_gets_the_rule_from_status(
 def test_ufw_s_rules_for_containers_hold_as_on_docker_s_bridge(firewalled: tuple[Servers, Packages]) -> None:
     """DOCKER-USER is set up as by ufw-docker."""
     servers, run = firewalled[0], firewalled[1].shell
-    h1, engines = servers.h1, start_engines([servers.h1], AS_INSTALLED)
+    h1, engines = servers.h1, start_engines([servers.h1])
     run("ufw allow from 203.0.113.0/24; ufw --force enable")
     for each in PRIVATE:
         run(f"ufw allow from {each} to any port 7001")

@@ -24,7 +24,7 @@ from tests.support.reachability import KINDS, Probe, arriving
 from tests.support.rulesets import random_firewall
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
@@ -92,7 +92,7 @@ class Trial:
         if with_plait:
             self.start_agent()
         # Before version 27, Docker has rules for IPv6 only on request.
-        self.engine.start(AS_INSTALLED, "--experimental", "--ip6tables")
+        self.engine.start("--experimental", "--ip6tables")
         self._connect_neighbours()
 
     def start_agent(self) -> None:

@@ -14,7 +14,7 @@ from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.lab.host_uplink.edge import Box, Stage
 from tests.lab.host_uplink.servers import is_silent
 
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -60,7 +60,7 @@ def test_containers_keep_the_only_server_that_knows_a_name(
     stage, resolv_conf = Stage(lab, {"h1": (engine := Engine(host))}), host.directory / "resolv.conf"
     resolv_conf.write_text(f"nameserver 127.0.0.1\nnameserver {DEAD[0]}\n")
     engine.configuration.write_text(json.dumps({} if is_stub else {"dns": [*DEAD, FAR_V4]}))
-    engine.start(AS_INSTALLED)
+    engine.start()
     engine.inside("mount", "--bind", str(resolv_conf), "/etc/resolv.conf")
     (command := tmp_path / "plait").write_text(_WITH_FILES.format(host.directory, plait_command()))
     command.chmod(0o755)
@@ -77,7 +77,7 @@ def test_containers_keep_the_only_server_that_knows_a_name(
         host.kill_agent()
         lab.start_agents(docker=True)
         engine.kill_dockerd(signal.SIGTERM)
-        engine.start_dockerd(AS_INSTALLED)
+        engine.start_dockerd()
         stage.network("web")
         all_resolve(stage, "web", *outside)
 

@@ -22,7 +22,7 @@ from tests.support.internet import Internet, resolve, upstream_of
 
 from plait.features.suggest.recording import Recording, decoded
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.host import LabHost, plait_command
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
@@ -107,7 +107,7 @@ def recorder(host: LabHost, traffic: Path, rules: Path, *options: str) -> Iterat
 
 def test_suggested_rules_pass_recorded_traffic_and_close_all_else(lab: Lab, tmp_path: Path) -> None:
     h1 = lab.host("h1")
-    engine = start_engines([h1], AS_INSTALLED)["h1"]
+    engine = start_engines([h1])["h1"]
     file, traffic, rules = (tmp_path / each for each in ("compose.yaml", "shop.traffic", "rules.yaml"))
     services = (f"  {each}: {SERVICE % ('8080:80' if each == 'proxy' else '')}\n" for each in NAMES)
     file.write_text(
@@ -165,7 +165,7 @@ def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_pat
         dns.records = {API: [f"{API}. A {FAR_V4}"]}
         start_agent(lab)
         h1, rules = lab.host("h1"), tmp_path / "rules.yaml"
-        one, two = start_engines([h1, lab.host("h2")], AS_INSTALLED).values()
+        one, two = start_engines([h1, lab.host("h2")]).values()
         for engine in (one, two):
             create_network("web", engine)
         plait(h1, "group", "create", "db", "--isolated", "--egress=deny", "--container=shop/db")
@@ -231,7 +231,7 @@ def test_drops_of_a_job_on_another_host_show_in_the_status_and_get_rules(tmp_pat
 
 def test_idle_connections_from_before_the_recording_get_their_rules(lab: Lab) -> None:
     h1 = lab.host("h1")
-    engine = start_engines([h1], AS_INSTALLED)["h1"]
+    engine = start_engines([h1])["h1"]
     create_network("web", engine)
     start(engine, "web", "cache", "--label=plait.service=queue:80:40000")
     start(engine, "web", "worker")

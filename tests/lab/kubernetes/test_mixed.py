@@ -9,7 +9,7 @@ from tests.support.daemons.caddy import Browser, LabProxy
 from tests.support.daemons.libvirt import INITRD, Libvirt, Shell, blocks
 from tests.support.daemons.pebble import Pebble
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
@@ -22,7 +22,7 @@ SITE = "ledger.example.com"
 
 @pytest.fixture(scope="module")
 def engine(lab, cluster):
-    engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
+    engine = start_engines([lab.host("h1")])["h1"]
     yield engine
     engine.kill_dockerd()
 

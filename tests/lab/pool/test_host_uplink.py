@@ -11,7 +11,7 @@ from tests.lab.docker.containers import logs, page, says, start, status
 from tests.support.flowwatch import FlowWatch
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -42,7 +42,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def engines(lab: Lab) -> Engines:
-    engines = start_engines(lab.hosts.values(), AS_INSTALLED)
+    engines = start_engines(lab.hosts.values())
     for number, (host, engine) in enumerate(engines.items(), 11):
         create_network("red", "--subnet=10.0.0.0/24", "--ipv6", "--subnet=fd00:10::/64", engine)
         labels = "-lplait.groups=web", "-lplait.service=site:80", "-lplait.publish=80:80"

@@ -18,7 +18,7 @@ from tests.support.tiers import sized
 from plait.cli.main import run
 from plait.diagnose.status import overview
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.host import LabHost
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4, FAR_V6
@@ -184,7 +184,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def all_engines(lab: Lab) -> dict[str, Engine]:
-    engines = start_engines(lab.hosts.values(), AS_INSTALLED)
+    engines = start_engines(lab.hosts.values())
     for (host, engine), (name, (number, options)) in product(engines.items(), NETWORKS.items()):
         subnets = f"--subnet=10.{number}.0.0/24", "--ipv6", f"--subnet=fd00:{number}::/64"
         create_network(f"{name}-{host}", *subnets, *options, engine)

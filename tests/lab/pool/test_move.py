@@ -5,7 +5,7 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import says
 from tests.lab.reference.folders import NOTES, Folder
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 
@@ -60,7 +60,7 @@ def test_a_moved_project_has_egress_only_if_its_bridge_had(tmp_path, is_closed):
     with Lab.up(lab_name(), hosts=1, provider=True) as lab:
         lab.enable_host_uplink()
         lab.pool.start(docker=True)
-        engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+        engine = start_engines(lab.hosts.values())["h1"]
         folder = Folder(engine, tmp_path / "notes")
         folder.write({"compose.yaml": "services: {app: {image: lab, command: sleep 600, stop_signal: KILL}}"})
         folder.compose("up", "-d")

@@ -8,7 +8,7 @@ from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 
 from plait.controller.docker.other_containers import TABLE
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine
+from plait.lab.engine import Engine
 from plait.lab.host import plait_command
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
@@ -29,7 +29,7 @@ def test_the_first_server_answers_as_before_the_setup_also_after_a_flush() -> No
         engine = Engine(host := lab.host("h1"))
         engine.configuration.write_text("{}")
         engine.resolv_conf.write_text(f"nameserver {FAR_V4}\n")
-        engine.start(AS_INSTALLED)
+        engine.start()
         engine.docker("network", "create", "own")
         before = resolving(engine, FAR_V4)
         assert len(before) == 3

@@ -12,7 +12,7 @@ from tests.support import power
 
 from plait.diagnose.status import overview
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.storage import wait_served
@@ -34,7 +34,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def engine(lab: Lab) -> Engine:
-    engine = start_engines(lab.hosts.values(), AS_INSTALLED)["h1"]
+    engine = start_engines(lab.hosts.values())["h1"]
     create_network("web", "--subnet=10.7.0.0/24", engine)
     start(engine, "web", "server", RESTART, "--ip=10.7.0.200", "-p8080:80", command=(*SERVE, "80"))
     for name in ("client", "stopped"):
@@ -109,7 +109,7 @@ def test_containers_return_after_a_boot_without_a_controller(lab: Lab, engine: E
     power.cut(lab, "h1")
     power.restore(lab, "h1")
     lab.pool.start_relay(engine.host)
-    engine.start(AS_INSTALLED)
+    engine.start()
     await_refusal(lab, engine)
     lab.pool.start_controller("c1")
     check_is_whole(lab, engine)
@@ -121,7 +121,7 @@ def test_containers_return_after_a_boot_with_a_new_controller(lab: Lab, engine: 
     power.restore(lab, "h1")
     lab.pool.start_relay(engine.host)
     lab.pool.start_controller("c1")
-    engine.start(AS_INSTALLED)
+    engine.start()
     check_is_whole(lab, engine)
 
 
@@ -131,7 +131,7 @@ def test_a_crash_of_dockerd_is_reported_and_leaves_no_port(lab: Lab, engine: Eng
     engine.docker("update", "--restart=always", "server", "client")
     engine.kill_dockerd()
     await_problem(lab, "Docker does not answer")
-    engine.start_dockerd(AS_INSTALLED, timeout_s=120)
+    engine.start_dockerd(timeout_s=120)
     check_is_whole(lab, engine)
 
 

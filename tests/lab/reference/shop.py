@@ -26,7 +26,7 @@ from tests.support.daemons.pebble import Pebble
 
 from plait.diagnose.status import overview
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import CommandError, LabError, require
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -59,7 +59,7 @@ class Servers:
         lab.start_agents(timeout_s=120, **AGENT_OPTIONS)
         for host in lab.hosts.values():
             Engine(host).configuration.write_text(json.dumps({"dns": docker_dns}))
-        self.engines = start_engines(lab.hosts.values(), AS_INSTALLED)
+        self.engines = start_engines(lab.hosts.values())
         self.proxy = LabProxy(lab.host("h1"), ca)
         self.proxy.set_up()
         load_images(self.engines.values(), lab.directory)

@@ -10,7 +10,6 @@ from tests.support import power
 
 from plait.intent import audit
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import CommandError
 from plait.lab.storage import wait_served
 from plait.lab.waiting import wait_until
@@ -104,7 +103,7 @@ def test_the_shop_returns_after_a_power_failure(lab, servers, shop):
     power.restore(lab, "h1")
     host.start_agent(**AGENT_OPTIONS)
     wait_until((host.directory / "plugins/plait.sock").exists, "the agent has its plugin's socket")
-    servers.engines["h1"].start(AS_INSTALLED)
+    servers.engines["h1"].start()
     servers.proxy.start()
     check(shop)
 

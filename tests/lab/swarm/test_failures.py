@@ -20,7 +20,6 @@ from tests.lab.swarm.nodes import (
 )
 from tests.support import power
 
-from plait.lab.engine import AS_INSTALLED
 from plait.lab.errors import LabError
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
@@ -135,7 +134,7 @@ def test_tasks_serve_after_a_change_of_leader(swarm: Swarm, absent: str) -> None
         start_store(lab)
     power.restore(lab, former)
     lab.host(former).start_agent(**AGENT)
-    swarm.engines[former].start(AS_INSTALLED)
+    swarm.engines[former].start()
     swarm.wait(lambda: len(of_service(swarm.tasks(), "s_web")) == 3, "the former leader has a task")
     _assert_recovered(swarm)
 
@@ -162,7 +161,7 @@ def test_tasks_serve_after_a_power_cut(swarm: Swarm, order: tuple[str, ...]) -> 
             )
         else:
             with ThreadPoolExecutor() as pool:
-                list(pool.map(lambda engine: engine.start(AS_INSTALLED), swarm.engines.values()))
+                list(pool.map(lambda engine: engine.start(), swarm.engines.values()))
             swarm.wait(lambda: _leader(swarm), "the swarm has a leader")
     swarm.wait(lambda: len(of_service(swarm.tasks(), "s_web")) == 3, "every node has a task")
     _assert_recovered(swarm)

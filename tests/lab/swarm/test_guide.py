@@ -8,7 +8,6 @@ from tests.lab.conftest import lab_name
 from tests.lab.docker.containers import says
 from tests.lab.swarm.nodes import AGENT
 
-from plait.lab.engine import AS_INSTALLED
 from plait.lab.lab import Lab
 from plait.lab.outside import FAR_V4
 from plait.lab.swarm import Swarm
@@ -43,7 +42,7 @@ def test_a_moved_stack_keeps_its_networks_settings_and_the_swarms_pool() -> None
     with Lab.up(lab_name(), hosts=1, provider=True, cluster=True) as lab:
         engine = (swarm := Swarm(lab)).manager
         engine.configuration.write_text("{}")
-        engine.start(AS_INSTALLED)
+        engine.start()
         lab.start_agents(**AGENT)
         lab.enable_host_uplink()
         swarm.plait("docker", "swarm")

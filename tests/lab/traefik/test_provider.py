@@ -15,7 +15,7 @@ from tests.lab.host_uplink.test_programs import PROGRAMS
 from tests.support import power
 from tests.support.traefik import TRAEFIK, definitions, needs_traefik
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.image import IMAGE
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
@@ -43,7 +43,7 @@ def underlay() -> None:
 
 @pytest.fixture(scope="module")
 def stage(lab: Lab) -> Stage:
-    stage = Stage(lab, start_engines(lab.hosts.values(), AS_INSTALLED))
+    stage = Stage(lab, start_engines(lab.hosts.values()))
     for name in ("proxy", "private"):
         stage.network(name, is_wide=True)
     run(stage, "h2", "hidden", *site("hidden"), network="private")

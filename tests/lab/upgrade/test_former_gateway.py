@@ -16,7 +16,7 @@ from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import SERVE, page, says, start, status, taking
 
 from plait.lab import netns
-from plait.lab.engine import AS_INSTALLED, Engine, start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import CommandError
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
@@ -89,7 +89,7 @@ def lab(release: Path) -> Iterator[Lab]:
 
 @pytest.fixture(scope="module")
 def engine(lab: Lab) -> Engine:
-    engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
+    engine = start_engines([lab.host("h1")])["h1"]
     create_network("web", engine)
     create_network("inner", "--internal", engine)
     start(engine, "web", "open", "--restart=always", "-p8080:80", command=(*SERVE, "80"))
@@ -382,7 +382,7 @@ def test_a_restart_does_not_evade_a_rule_for_the_bridge(lab: Lab, engine: Engine
 
 def test_a_restart_of_docker_ends_the_guard_and_opens_nothing(lab: Lab, engine: Engine) -> None:
     engine.kill_dockerd(signal.SIGTERM)
-    engine.start_dockerd(AS_INSTALLED)
+    engine.start_dockerd()
     check_only_one_is_open(lab, engine)
     wait_until(
         lambda: "plait-relay" not in lab.host("h1").run("nft", "list tables"), "they end", timeout_s=60
@@ -400,7 +400,7 @@ def test_the_other_order_and_a_downgrade_give_containers_their_egress_back(relea
             lab.pool.start("h1", docker=True)
             lab.pool.add(lab.host("h2"))
             lab.pool.wait_settled("h1", "h2")
-        engine = start_engines([lab.host("h1")], AS_INSTALLED)["h1"]
+        engine = start_engines([lab.host("h1")])["h1"]
         create_network("web", engine)
         start(engine, "web", "earlier")
         upgrade_controller(lab)

@@ -9,7 +9,7 @@ from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.reference.folders import NOTES, Folder
 
-from plait.lab.engine import AS_INSTALLED, start_engines
+from plait.lab.engine import start_engines
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
@@ -29,7 +29,7 @@ def lab():
 def folders(lab, tmp_path):
     with patch.dict(os.environ, PYTHONPATH=str(unpack(RELEASE, tmp_path))):
         lab.start_agents(docker=True, timeout_s=120)
-        engines = start_engines(lab.hosts.values(), AS_INSTALLED)
+        engines = start_engines(lab.hosts.values())
         h1, h2 = (Folder(engine, tmp_path / name / "notes") for name, engine in engines.items())
         h1.run(plait_command(), "host-uplink", "enable")
         for folder, services in ((h1, ["db"]), (h2, ["app", "sidecar"])):

@@ -13,7 +13,7 @@ from plait.docker.compose.client import find_compose
 from plait.lab import netns
 from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.demo.progress import showing_progress
-from plait.lab.engine import AS_INSTALLED, COMPOSE, Engine, require_docker, start_engines
+from plait.lab.engine import COMPOSE, Engine, require_docker, start_engines
 from plait.lab.errors import CommandError, LabError
 from plait.lab.host import plait_command
 from plait.lab.image import PAGE
@@ -88,9 +88,7 @@ def main(name: str | None = None, *, stays: bool = False) -> int:
         lab.start_agents(docker=True)
         for host in lab.hosts.values():
             Engine(host).configuration.write_text("{}")
-        h1, h2 = (
-            Server(engine, compose) for engine in start_engines(lab.hosts.values(), AS_INSTALLED).values()
-        )
+        h1, h2 = (Server(engine, compose) for engine in start_engines(lab.hosts.values()).values())
         print(f"up after {monotonic() - began:.0f} s", flush=True)
         stage = Stage(lab)
         _adopt(stage, h1)

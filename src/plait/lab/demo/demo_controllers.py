@@ -14,7 +14,7 @@ from plait.lab.answering import TCP_PORT, Answering, connect
 from plait.lab.demo.demo_stage import Check, Stage, soon
 from plait.lab.demo.progress import showing_progress
 from plait.lab.endpoint import Endpoint
-from plait.lab.engine import AS_INSTALLED, Engine, require_docker
+from plait.lab.engine import Engine, require_docker
 from plait.lab.errors import LabError, require
 from plait.lab.host import BRIDGE, UNDERLAY_LINK, LabHost
 from plait.lab.image import IMAGE
@@ -135,7 +135,7 @@ def _gateway(stage: Stage) -> str | None:
     lab.enable_host_uplink()
     lab.pool.add(host, docker=True, replaces=True)
     lab.pool.start_relay(host)
-    (engine := Engine(host)).start(AS_INSTALLED)
+    (engine := Engine(host)).start()
     lab.pool.wait_settled(*lab.hosts)
     stage.plait("group", "create", "web", "--isolated", "--egress", "deny")
     stage.plait("rule", "add", "web", "--protocol", "tcp", "--port", "80", "--cidr", f"{FAR_V4}/32")
