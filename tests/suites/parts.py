@@ -24,6 +24,7 @@ GATE = {
     # Docker 28 calls the plugin for each gateway, and has more settings of endpoints.
     "docker": (
         "docker",
+        "specification",
         "container_names",
         "container_names/test_first_answers.py::"
         "test_a_restricted_container_starts_behind_its_guard_while_no_resolver_can_start",
