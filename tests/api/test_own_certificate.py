@@ -14,6 +14,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from tests.support.certificates import write_former_api_certificate
 from tests.support.daemons.api import api_server
 
@@ -101,6 +102,16 @@ def test_a_restart_changes_no_file_until_the_address_changes(tmp_path: Path) -> 
         return own.for_clients.read_bytes(), served
 
     assert files("192.0.2.1") == files("192.0.2.1") != files("api.example")
+
+
+def test_no_name_of_the_ca_ends_with_a_dot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "getfqdn", lambda: "h1.example.")
+    trusted = tls.OwnCertificate(tmp_path, "api.example.", NOW).for_clients.read_bytes()
+    limits = x509.load_pem_x509_certificate(trusted).extensions.get_extension_for_class(x509.NameConstraints)
+    names = {str(name.value) for name in (*limits.value.permitted_subtrees, *limits.value.excluded_subtrees)}
+    assert {"api.example", "h1.example", ".h1.example"} <= names
+    assert not any(name.endswith(".") for name in names)
+    assert tls.OwnCertificate(tmp_path, "api.example.", NOW).for_clients.read_bytes() == trusted
 
 
 @pytest.mark.parametrize("end", ["expiry", "removal"])

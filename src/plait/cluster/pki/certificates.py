@@ -278,7 +278,7 @@ def hosts(certificate: bytes) -> list[str]:
 def is_for(certificate: bytes, host: str) -> bool:
     """Whether a certificate is for a server with this DNS name or address."""
     with suppress(x509.ExtensionNotFound):
-        return _alternative_name(host) in _alternative_names(certificate)
+        return _alternative_name(host) in map(_alternative_name, hosts(certificate))
     return False
 
 
@@ -357,7 +357,8 @@ def _alternative_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
-        return x509.DNSName(host.encode("idna").decode())
+        # RFC 5280, 4.2.1.6 allows no dot at the end, and Go refuses a whole CA for one.
+        return x509.DNSName(host.encode("idna").decode().removesuffix("."))
 
 
 def _alternative_names(certificate: bytes) -> x509.SubjectAlternativeName:
