@@ -1,7 +1,7 @@
 """Tells the rules that Docker writes by iptables from the operator's rules among them. Pure.
 
 Docker marks none of its rules, so they are known by their shapes. An unknown shape counts as the operator's.
-Source: moby 20.10 to 29, libnetwork/drivers/bridge and integration/network/bridge/iptablesdoc.
+Source: moby 20.10 to 29.10, libnetwork/drivers/bridge and integration/network/bridge/iptablesdoc.
 """
 
 import re
@@ -19,6 +19,8 @@ _SHAPES = {
         rf"(FORWARD|DOCKER-\S+) (-[io] BRIDGE|-m set --match-set docker-ext\S+ dst) ({_REPLIES}|-j DOCKER)",
         r"(FORWARD|DOCKER-FORWARD) -i BRIDGE ((! )?-o BRIDGE )?-j ACCEPT",
         rf"DOCKER -d \S+ ! -i BRIDGE -o BRIDGE {_PORT} -j ACCEPT",
+        rf"DOCKER -d \S+ -i BRIDGE -o BRIDGE {_PORT} -m conntrack ! --ctorigdst \S+ -j ACCEPT",
+        r"DOCKER -i BRIDGE -o BRIDGE -p ipv6-icmp -m icmp6 --icmpv6-type 13[56] -j ACCEPT",
         r"DOCKER ! -i BRIDGE -o BRIDGE -j (ACCEPT|DROP)",
         r"DOCKER -o BRIDGE -p \S*icmp\S* -j ACCEPT",
         r"DOCKER-ISOLATION-STAGE-1 (-i BRIDGE ! -o BRIDGE -j DOCKER-ISOLATION-STAGE-2|-o BRIDGE -j RETURN)",
