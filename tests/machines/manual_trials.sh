@@ -40,6 +40,18 @@ a_visitor_buys() { # at both proxies; an order passes all five services and the 
     done
 }
 
+before_move() { # $1: host; containerd's store gives an unchanged build a new id, and forgets the image of its containers
+    [ "$1" = "$ubuntu_host" ] || return 0
+    say "$1 builds the shop's images again"
+    on "$1" <<'END'
+for image in shop-api shop-worker; do
+    before=$(docker image inspect -f '{{.Id}}' $image)
+    echo "FROM $image" | docker build --quiet --tag $image -
+    [ "$(docker image inspect -f '{{.Id}}' $image)" != "$before" ]
+done
+END
+}
+
 routes_for_no_neighbour() { # $1: host; a neighbour's datagram to Docker's bridge arrives at it, and is not forwarded
     local nft=(ip netns exec "$run-$1" nft) hook
     "${nft[@]}" add table ip probe
@@ -74,6 +86,11 @@ plait_is_installed() {
 the_shop_is_split() {
     walk docs/tutorial/shop.md '^## [1-4]'
     walk docs/how-to/compose.md '^## Verify it'
+    before_move h2
+    on h2 <<'END'
+[ "$(docker image inspect "$(docker inspect -f '{{.Image}}' shop-api-1)")" = '[]' ]
+cd shop; plait docker move; docker restart shop-worker-1; plait status --wait 60
+END
     routes_for_no_neighbour h1
 }
 

@@ -21,6 +21,7 @@ follow() {
         for mark in $marks; do
             for host in ${hosts_for[$mark]:-$mark}; do
                 text=$(block "$1" "$line" | sed "${OWN_VALUES:-}")
+                [[ $text != *'plait docker move'* ]] || before_move "$host"
                 say "$1:$line on $host"$'\n'"$text"$'\n'
                 [[ $text != *TOKEN* ]] || text=${text/TOKEN/${TOKEN:-$(token ${TOKEN_OPTIONS:-})}}
                 expected=$(sed -n '$s/.*# exits with //p' <<<"$text")
@@ -30,6 +31,8 @@ follow() {
         done
     done
 }
+
+before_move() { :; } # $1: a host; a kind of trial may change it here.
 
 walk() { compares_output=yes follow "$@"; } # The same, on hosts that are in the state that the page describes.
 

@@ -2,7 +2,8 @@
 # A stand-in for a rented server with Ubuntu 26.04, made of Debian's unstable release.
 #
 # It calls itself Ubuntu, and has sudo-rs, uutils, an enabled ufw, networkd and resolved. Its repository has that release's
-# Docker, and conda-forge's Compose under Ubuntu's package name. It lacks Ubuntu's kernel, AppArmor, netplan and snapd.
+# Docker, and conda-forge's Compose under Ubuntu's package name. Docker keeps its images in containerd, like a fresh Docker 29.
+# The stand-in lacks Ubuntu's kernel, AppArmor, netplan and snapd.
 # To get newer programs, remove sid.ready and compose from the cache.
 
 fetch_newest_compose() {
@@ -24,8 +25,20 @@ offer_newest_compose() { # $1: root
     inside "$1" sh -c 'cd /var/local/packages && apt-ftparchive packages . >Packages && apt-get update'
 }
 
+prepare_newest_docker() { # $1: root; with DOCKERD, the programs in its folder replace those of the packages
+    local program
+    printf '%s\n' [Service] Environment=DOCKER_OPTS=--feature=containerd-snapshotter=true |
+        install -D -m 644 /dev/stdin "$1/etc/systemd/system/docker.service.d/images.conf"
+    [ -n "${DOCKERD:-}" ] || return 0
+    for program in /usr/sbin/docker{d,-proxy} /usr/libexec/docker/cli-plugins/docker-compose; do
+        inside "$1" dpkg-divert --quiet --local --no-rename --add "$program"
+        install -D "$(dirname "$DOCKERD")/${program##*/}" "$1$program"
+    done
+}
+
 resemble_ubuntu() { # $1: root, $2: its address, $3: its gateway and DNS server
     offer_newest_compose "$1"
+    prepare_newest_docker "$1"
     inside "$1" sh -e <<'END' >/dev/null
 apt-get purge ifupdown </dev/null
 apt-get install --no-install-recommends sudo-rs rust-coreutils ufw systemd-resolved </dev/null
@@ -47,6 +60,7 @@ sort --version | grep uutils
 ufw status verbose | grep 'deny (incoming)'
 networkctl list eth1 | grep -w configured
 grep -x 'nameserver 127.0.0.53' /etc/resolv.conf
+docker info | grep 'driver-type: io.containerd.snapshotter'
 docker compose version
 docker=$(docker version --format '{{.Server.Version}}') compose=$(dpkg-query -Wf '${Version}' docker-compose-v2)
 echo "Docker $docker, Compose $compose"
