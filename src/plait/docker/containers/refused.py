@@ -5,8 +5,8 @@ the error in the container's state, which is the only link between a refusal and
 
 Rule 1: such a container with a restart policy is a problem in the status until it runs or is removed.
 Rule 2: the agent starts it again and again, unless the container's own settings are at fault.
-Rule 3: Docker 29 removes the network from a container that is refused after `CreateEndpoint`. The host
-remembers that until the container has the network again. Source: moby, daemon/container_operations.go.
+Rule 3: Docker 29.0 to 29.9 removes the network from a container that is refused after `CreateEndpoint`. The
+host remembers that until the container has the network again. Source: moby, daemon/container_operations.go.
 Rule 4: the error's text is enough for rules 1 and 2, because a relay notes nothing, and a controller loses
 its notes.
 Rule 5: a problem quotes only the plugin's words, because Docker's may have a password.
