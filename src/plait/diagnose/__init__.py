@@ -11,6 +11,7 @@ why.py, trace.py, status.py
 problems.py      the problems of ports, services and published ports, for the verdict in status.py
 applications.py  those of Compose projects; idle_services.py has their notices
 pool.py          the notices about controllers, and about the features that their hosts lack
+mtus.py          the MTU of a network that asks for more than the hosts carry
 connectivity/    the exception: `plait connectivity-test` creates endpoints, and removes them
 bundle/          an archive for support, and answers from it
 pipeline_manual/ the generator of the pipeline's manual, with traces of an example

@@ -22,6 +22,7 @@ from plait.diagnose.confinement import confinement_problems, copy_notices, hosts
 from plait.diagnose.extension import ObjectOverview
 from plait.diagnose.floating import floating_problems
 from plait.diagnose.hooks import FEATURE_STATUS
+from plait.diagnose.mtus import mtu_notices
 from plait.diagnose.pool import pool_notices
 from plait.diagnose.problems import (
     PUBLISHED,
@@ -308,7 +309,7 @@ class Overview(msgspec.Struct, frozen=True):
 async def overview(store: Store) -> Overview:
     """Read the state of this moment: a port that is coming up counts as a problem."""
     shared = SharedReads(store)
-    of_hosts, services, pool, filling, of_features = await asyncio.gather(
+    of_hosts, services, pool, filling, capped, of_features = await asyncio.gather(
         asyncio.gather(
             held_hosts(shared),
             host_states(shared),
@@ -322,6 +323,7 @@ async def overview(store: Store) -> Overview:
         shared.snapshot(keys.SERVICES),
         read_pool(shared),
         subnet_notices(shared),
+        mtu_notices(shared),
         asyncio.gather(*(read(shared) for read in _OF_FEATURES)),
     )
     holding, known, snapshots, of_admission, reported, records = of_hosts
@@ -365,7 +367,14 @@ async def overview(store: Store) -> Overview:
         floating=len(floating.items),
         published=len(published.items),
         of_features=tuple(feature_object for objects in of_features for feature_object in objects),
-        others=(*sorted(of_objects, key=_problem_order), *of_admission, *reported, *notices, *filling),
+        others=(
+            *sorted(of_objects, key=_problem_order),
+            *of_admission,
+            *reported,
+            *notices,
+            *filling,
+            *capped,
+        ),
         copies=copies,
         acceptances=acceptances,
     )

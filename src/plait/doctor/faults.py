@@ -254,11 +254,6 @@ UNDERLAY_FAMILIES = FaultKind(
     "the underlay of {hosts} is IPv6 and that of the others IPv4, so no tunnel joins them",
     "give all hosts an underlay_address of one family",
 )
-NETWORK_MTU_TOO_LARGE = _warning(
-    "network-mtu-too-large",
-    "the MTU of {networks} is more than the underlay of {hosts} carries",
-    "raise the underlay's MTU, or 'plait network set --mtu' a lower one",
-)
 UNDERLAY_MTUS_DIFFER = _warning(
     "underlay-mtus-differ",
     "the underlay of {hosts} has an MTU of {least} and others have {most}, so networks shrink",

@@ -127,7 +127,10 @@ class NetworkFields:
 
 
 class NetworkRow(TypedDict):
-    """A layer-2 network. `external` is an older name of `physical`; `subnets` are prefixes."""
+    """A layer-2 network. `external` is an older name of `physical`; `subnets` are prefixes.
+
+    `capped_mtu` is the endpoints' MTU if the hosts carry less than `mtu`.
+    """
 
     name: str
     title: str | None
@@ -136,6 +139,7 @@ class NetworkRow(TypedDict):
     vni: int
     transport: str
     mtu: int | None
+    capped_mtu: int | None
     physical: str | None
     external: str | None
     vlan: int | None
@@ -151,9 +155,10 @@ class NetworkRow(TypedDict):
     subnets: list[str]
 
 
-def network_row(network: Network, subnets: list[str]) -> NetworkRow:
+def network_row(network: Network, subnets: list[str], *, capped_mtu: int | None) -> NetworkRow:
     """A network with the prefixes of its subnets."""
     return row_of(NetworkRow, NetworkFields, network) | {
+        "capped_mtu": capped_mtu,
         "external": network.physical,
         "other_segments": list(network.other_segments),
         "qos": qos_row(network.qos),

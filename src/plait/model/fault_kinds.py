@@ -385,6 +385,18 @@ IMAGE_UNREAD = _notice(
     "create them again; on a host without an agent, upgrade its relay first",
     subject="{image} {label}",
 )
+DOCKER_OPTION_IGNORED = _notice(
+    "docker-option-ignored",
+    "option {option} of Docker network {network!r} has no effect",
+    "leave it out",
+    subject="{network} {option}",
+)
+DOCKER_SETTING_IGNORED = _notice(
+    "docker-setting-ignored",
+    "dockerd's {setting} holds for bridges, but not for network {network!r}",
+    "give the network that option, if Plait follows it",
+    subject="{network} {setting}",
+)
 SWARM_WAITS = FaultKind(
     "swarm-waits",
     "the swarm has no address for {waiting} ({reason})",
@@ -733,6 +745,11 @@ NETWORK_DISABLED = _notice(
     "network-disabled",
     "it is disabled, with {ports} down",
     "enable it with 'plait network set {network} --enabled{options}'",
+)
+NETWORK_MTU_TOO_LARGE = _notice(
+    "network-mtu-too-large",
+    "its endpoints get an MTU of {mtu} instead of {asked}, because the paths between hosts carry no more",
+    "ask for at most {mtu}, or see docs/how-to/mtu.md for larger packets",
 )
 SUBNET_NEARLY_FULL = _notice(
     "subnet-nearly-full",

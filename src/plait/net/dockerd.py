@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+DAEMON_JSON = Path("/etc/docker/daemon.json")
 _COMM = b"dockerd\n"
 _PID_FILE = Path("/run/docker.pid")
 _STARTED_FIELD = 19
@@ -37,8 +38,14 @@ class Dockerd(NamedTuple):
 
     def values(self, flag: str) -> list[str]:
         """Return the values of a flag, in either spelling."""
-        words = [part for each in self.arguments for part in each.split("=", 1)]
+        split = (each.split("=", 1) if each.startswith("-") else [each] for each in self.arguments)
+        words = [word for parts in split for word in parts]
         return [value for name, value in pairwise(words) if name == flag]
+
+    @property
+    def configuration(self) -> Path:
+        """Its daemon.json, which it has read at its start."""
+        return Path(f"{self.process}/root/{next(iter(self.values('--config-file')), DAEMON_JSON)}")
 
     @property
     def is_snap(self) -> bool:

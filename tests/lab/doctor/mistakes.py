@@ -407,7 +407,7 @@ def one_host_has_an_underlay_of_ipv6(lab: Lab) -> None:
 # -- MTU and clocks
 
 
-@mistake("mtu", "the MTU of 1 network (wide) is more than", "plait network set --mtu", is_alone=False)
+@mistake("mtu", "get an MTU of 1350 instead of 1450", "ask for at most 1350", is_alone=False)
 def the_underlay_shrank_below_a_networks_mtu(lab: Lab) -> None:
     lab.frontend.run(lambda intent: intent.networks.create("wide", mtu_bytes=1450))
     one_host_has_a_smaller_mtu(lab)

@@ -12,6 +12,7 @@ from plait.model.policy import Protocol
 from plait.model.services import Check, HealthCheck, ServicePort
 
 BRIDGE = "com.docker.network.bridge."
+MTU = "com.docker.network.driver.mtu"
 
 
 def test_options_say_what_a_network_is_to_be() -> None:
@@ -45,6 +46,8 @@ def test_options_say_what_a_network_is_to_be() -> None:
             {"com.docker.network.driver.mtu": "1400", "plait.mtu": "1300"},
             "option plait.mtu=1300 contradicts another one with 1400",
         ),
+        ({MTU: "-1"}, f"option {MTU}=-1: write a number"),
+        ({MTU: "70000"}, f"option {MTU}=70000: MTU 70000 is out of range"),
         ({"parent": "eth0"}, "unknown network option 'parent': there are plait.network, "),
         ({"plait.network": "a b"}, "option plait.network=a b: network 'a b' is not a name"),
         ({"plait.vni": "many"}, "option plait.vni=many: write a number"),
@@ -77,6 +80,11 @@ def test_options_of_docker_s_bridge_are_followed_or_passed_over() -> None:
     }
     assert options.read(given) == options.read({})
     assert options.read({f"{BRIDGE}host_binding_ipv4": "127.0.0.1"}).listen == "127.0.0.1"
+
+
+def test_an_mtu_of_0_is_the_default() -> None:
+    assert options.read({MTU: "0"}) == options.read({"plait.mtu": "0"}) == options.read({})
+    assert options.read({"plait.mtu": "1300", MTU: "0"}) == options.read({MTU: "0", "plait.mtu": "1300"})
 
 
 def test_a_network_s_label_may_be_meant_to_filter() -> None:

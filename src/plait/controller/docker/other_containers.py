@@ -14,6 +14,7 @@ import structlog
 from plait.cluster.docker import keeps_resolver
 from plait.model.host_address import LINK_LOCAL_V4
 from plait.net import nftables
+from plait.net.dockerd import DAEMON_JSON
 from plait.net.host_uplink import docker_dns
 from plait.net.namespaces import NamespaceUnusable
 
@@ -40,7 +41,7 @@ def chains(server: str) -> tuple[str, ...]:
 class DnsTranslation:
     """Follows Docker's configuration `file`, and the host's DNS servers."""
 
-    def __init__(self, file: Path = docker_dns.DAEMON_JSON) -> None:
+    def __init__(self, file: Path = DAEMON_JSON) -> None:
         self._file = file
         self._table = nftables.Table(TABLE)
         self._has_failed = False

@@ -9,7 +9,7 @@ from plait.docker.containers.roster import sandbox_owner
 from plait.net import dockerd
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.saved import read_saved
-from plait.net.host_uplink.docker_dns import DAEMON_JSON
+from plait.net.dockerd import DAEMON_JSON
 
 
 def saved_container(sandbox: str) -> ListedContainer | None:

@@ -16,7 +16,7 @@ from plait.model.docker import AddressPool, NetworkDefinition
 from plait.model.topology import span
 
 _OF_COMPOSE = "com.docker.compose."
-_IPV4, _IPV6 = "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"
+_IPV4, _IPV6 = options.ENABLE_IPV4, options.ENABLE_IPV6
 _IDENTITY = (options.NETWORK, "plait.project")
 
 

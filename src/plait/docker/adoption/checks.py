@@ -102,6 +102,8 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
     requested = options.read(wanted.options)
     for option in (option for option in _LOST_OPTIONS if option in wanted.options):
         yield f"option {option} of {subject} has no effect any more, because Plait makes no Linux bridge"
+    for setting in () if wanted.is_internal or requested.has_docker_gateway else server.direct_routing:
+        yield Message(f"dockerd's {setting} will not hold for {subject}", options.WITHOUT_DIRECT_ROUTING)
     for label in filter(options.may_filter, wanted.labels):
         yield Invalid(f"label {label!r} of {subject} would cut its containers off", "make it an option")
     if requested.has_docker_gateway:

@@ -27,6 +27,7 @@ from plait.net.docker.containers import Container
 from plait.net.docker.engine import TROUBLE, DockerEngine, in_full
 from plait.net.docker.networks import PresentNetwork
 from plait.net.docker.selection import agents_engine
+from plait.net.docker.settings import settings_of
 from plait.net.host_uplink import link
 from plait.net.inventory import Inventory
 from plait.net.namespaces import NamespaceUnusable, output
@@ -67,7 +68,8 @@ class Server:
     """This host. `routes`: those of other devices than Docker's bridges and Plait's.
 
     Of Docker: `version`, its major one; `defaults`, the settings of a new bridge; `ranges`, its
-    `default-address-pools`; `has_proxy`, its `userland-proxy`. `filtered`, `shared`: see `HostState`.
+    `default-address-pools`; `has_proxy`, its `userland-proxy`; `direct_routing`, the settings that allow it.
+    `filtered`, `shared`: see `HostState`.
 
     `images`: their labels by id, or None unless the agent refuses the labels of images. `in_files`: the
     labels that Compose files set, by project and service.
@@ -83,6 +85,7 @@ class Server:
     defaults: NetworkDefinition = field(default_factory=lambda: NetworkDefinition(name=""))
     ranges: Sequence[str] = ()
     has_proxy: bool = True
+    direct_routing: Sequence[str] = ()
     filtered: Collection[str] = ()
     shared: Collection[str] = ()
     images: Mapping[str, Labels] | None = None
@@ -225,6 +228,7 @@ async def read_server(socket: str, *, with_defaults: bool = False) -> Server:
         defaults=defaults,
         ranges=[pool.base for pool in info.default_address_pools or ()],
         has_proxy=_has_proxy(bridges),
+        direct_routing=settings_of(dockerd.of_host()).direct_routing,
     )
 
 

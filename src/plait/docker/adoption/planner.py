@@ -36,7 +36,7 @@ from plait.model.topology import span
 
 _OWNERSHIP = (COMPOSE_PROJECT, COMPOSE_HASH)
 """The labels by which Compose removes or replaces a network."""
-_IP_VERSIONS = ("com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6")
+_IP_VERSIONS = (options.ENABLE_IPV4, options.ENABLE_IPV6)
 _DEFAULT_ROUTE_BITS = 7
 """A shorter prefix is a part of a default route, such as a VPN's 0.0.0.0/1."""
 PROJECT_OPTION, _GATEWAY = "plait.project", "plait.gateway"

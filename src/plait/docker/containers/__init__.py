@@ -11,6 +11,7 @@ listing         the records that `plait ps` lists
 roster          containers until they are removed: their groups, addresses and services
 leftovers       endpoints and networks that Docker has lost in a crash
 dns_servers     containers with DNS servers of their own
+bridge_settings settings of bridges that Plait does not follow
 placement       the guard that refuses an application's services of other hosts
 data            the machines that have the data of those services
 mount_watch     whether those services change their bind mounts

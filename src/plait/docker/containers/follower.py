@@ -21,6 +21,7 @@ import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
+from plait.docker.containers import bridge_settings
 from plait.docker.containers.describing import Describer, lacks_default_route, member_of
 from plait.docker.containers.dns_servers import DnsServers
 from plait.docker.containers.expected_starts import ExpectedStarts
@@ -226,9 +227,12 @@ class ContainerFollower:
             self._on_event(changed, event)
         elif (event.kind, event.action) == ("network", "create"):
             await self._on_new_network(event)
+        elif (event.kind, event.action) == ("network", "destroy"):
+            self._queue.add("", self._report_settings)
 
     async def _on_new_network(self, event: DockerEvent) -> None:
         self._networks.know(await self._engine.networks())
+        self._queue.add("", self._report_settings)
         self._listing.judge_again()
         if event.actor.attributes.get("type") == BRIDGE:
             for id in self._health.idle:  # The adoption of its network may be undone.
@@ -358,6 +362,13 @@ class ContainerFollower:
             self._queue.add("", self._gateway.list_earlier)
         self._queue.add("", self._keep_in)
         self._queue.add("", self._note_root)
+        self._queue.add("", self._report_settings)
+
+    async def _report_settings(self, _: str) -> bool:
+        if self._starting.has_started:
+            await self._site.own.loaded()
+            bridge_settings.report(self._site, await self._engine.networks())
+        return True
 
     async def _note_root(self, _: str) -> bool:
         if self._starting.has_started:

@@ -14,6 +14,7 @@ from plait.doctor.firewall import of_tunnel
 from plait.doctor.probes import Direction, ProbedPath, Prober, clock_ahead_s
 from plait.flows.pipeline import Table
 from plait.intent.errors import counted, some
+from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Transport
 from plait.model.faults import Fault
 from plait.model.ipv6_mtu import too_small_for_ipv6
@@ -57,7 +58,7 @@ async def tunnels(facts: Facts) -> Results:
 
 async def mtu(facts: Facts) -> Results:
     """The underlay carries packets as large as the hosts assume, and the networks get their MTU."""
-    for finding in (*_small_hosts(facts), *_small_for_ipv6(facts)):
+    for finding in (*_capped(facts), *_small_hosts(facts), *_small_for_ipv6(facts)):
         yield finding
     narrow: dict[tuple[Direction, int], list[str]] = {}
     paths = await _answered(facts)
@@ -224,6 +225,14 @@ def _other_families(facts: Facts) -> Iterator[Finding]:
         yield Finding(faults.UNDERLAY_FAMILIES(hosts=_named(by_v6)))
 
 
+def _capped(facts: Facts) -> Iterator[Finding]:
+    from plait.diagnose.problems import line_of  # The agent's self-checks don't need it.
+
+    for notice in () if isinstance(facts.cluster, Exception) else facts.cluster.overview.coded_notices:
+        if notice.code == (kind := fault_kinds.NETWORK_MTU_TOO_LARGE).code:
+            yield Finding(Fault(kind, line_of(notice), notice.remedy), is_advice=True)
+
+
 def _small_hosts(facts: Facts) -> Iterator[Finding]:
     if not facts.living:
         return
@@ -231,8 +240,6 @@ def _small_hosts(facts: Facts) -> Iterator[Finding]:
     small = [each for each in facts.living.values() if each.underlay_mtu_bytes == least]
     names = _named([each.name for each in small])
     fixed = [each for each in _tunnelled(facts) if not each.is_direct]
-    if cut := [each.name for each in fixed if (each.mtu_bytes or 0) > small[0].room_bytes(each.transport)]:
-        yield Finding(faults.NETWORK_MTU_TOO_LARGE(networks=some("network", cut), hosts=names))
     if least < most and any(each.mtu_bytes is None for each in fixed):
         yield Finding(faults.UNDERLAY_MTUS_DIFFER(hosts=names, least=least, most=most))
 

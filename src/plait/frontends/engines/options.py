@@ -10,8 +10,8 @@ from plait.frontends.engines.labels import is_ours, remedy_for_key
 from plait.intent.networks.qos import QosChange
 from plait.model import checks, spelling
 from plait.model.checks import Invalid
-from plait.model.entities import DEFAULT_PROJECT, TransportChoice
-from plait.model.host_uplink import listen_addresses
+from plait.model.entities import DEFAULT_PROJECT, TransportChoice, check_mtu
+from plait.model.host_uplink import DEVICE, listen_addresses
 from plait.model.typos import misspelt
 
 PROJECT = "plait.project"
@@ -22,6 +22,7 @@ _DOCKERS = "com.docker.network."
 _BRIDGES = f"{_DOCKERS}bridge."
 _DOCKERS_MTU = f"{_DOCKERS}driver.mtu"
 BRIDGE_NAME = f"{_BRIDGES}name"
+ENABLE_IPV4, ENABLE_IPV6 = f"{_DOCKERS}enable_ipv4", f"{_DOCKERS}enable_ipv6"
 GATEWAY = "plait.gateway"
 HOST_BINDING = f"{_BRIDGES}host_binding_ipv4"
 OF_ALL_HOSTS = (_DOCKERS_MTU, "plait.metadata")
@@ -71,10 +72,17 @@ def _number(text: str) -> int:
     return int(text)
 
 
+def _mtu(text: str) -> int | None:
+    """0 is the default of Docker and podman."""
+    mtu_bytes = _number(text) or None
+    check_mtu(mtu_bytes)
+    return mtu_bytes
+
+
 def _boolean(text: str) -> bool:
-    if text.lower() not in (*_TRUE, *_FALSE):
+    if text.lower() not in (*TRUE, *FALSE):
         raise Invalid("choose true or false")
-    return text.lower() in _TRUE
+    return text.lower() in TRUE
 
 
 def _is_docker(text: str) -> bool:
@@ -111,8 +119,8 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     NETWORK: ("network", _named("network")),
     PROJECT: ("project", _named("project")),
     "plait.vni": ("vni", _number),
-    MTU: ("mtu_bytes", _number),
-    _DOCKERS_MTU: ("mtu_bytes", _number),
+    MTU: ("mtu_bytes", _mtu),
+    _DOCKERS_MTU: ("mtu_bytes", _mtu),
     "plait.transport": ("transport", _transport),
     "plait.router": ("router", _named("router")),
     "plait.external": ("external", _external),
@@ -127,15 +135,15 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str], Any]]] = {
     GATEWAY: ("has_docker_gateway", _is_docker),
     HOST_BINDING: ("listen", _listen),
 }
-_TRUE, _FALSE = ("true", "t", "1"), ("false", "f", "0")
+TRUE, FALSE = ("true", "t", "1"), ("false", "f", "0")
 _WITH_NAT = "Plait translates to the address of the host's route: leave it out"
 _RESTRICTING: Mapping[str, tuple[tuple[str, ...], str]] = {
     f"{_BRIDGES}enable_icc": (
-        _TRUE,
+        TRUE,
         "use '-o plait.groups=GROUP' with a security group without ingress rules",
     ),
-    f"{_BRIDGES}enable_ip_masquerade": (_TRUE, "use --internal for a network without egress"),
-    f"{_BRIDGES}inhibit_ipv4": (_FALSE, "use --internal for a network without egress"),
+    f"{_BRIDGES}enable_ip_masquerade": (TRUE, "use --internal for a network without egress"),
+    f"{_BRIDGES}inhibit_ipv4": (FALSE, "use --internal for a network without egress"),
     f"{_BRIDGES}gateway_mode_ipv4": (("nat",), "use --internal, or '-o plait.external=NETWORK'"),
     f"{_BRIDGES}gateway_mode_ipv6": (("nat",), "use --internal, or '-o plait.external=NETWORK'"),
     f"{_DOCKERS}host_ipv4": ((), _WITH_NAT),
@@ -143,8 +151,14 @@ _RESTRICTING: Mapping[str, tuple[tuple[str, ...], str]] = {
     f"{_DOCKERS}container_iface_prefix": (("eth",), "interfaces are called eth0 and so on: leave it out"),
 }
 """Docker's options that change what containers may do: the values that Plait follows, and the remedy for
-others. Its other options describe a Linux bridge, and are passed over. Source: Docker's manual, "Bridge
-network driver"."""
+others. Source: Docker's manual, "Bridge network driver"."""
+WITHOUT_DIRECT_ROUTING = "let other machines connect to the published ports at this host's address"
+_WITHOUT_EFFECT = {
+    BRIDGE_NAME: f"Plait makes no Linux bridge, so name the device {DEVICE} or the subnet in firewall rules",
+    f"{_BRIDGES}trusted_host_interfaces": WITHOUT_DIRECT_ROUTING,
+}
+_OF_ENGINE = (ENABLE_IPV4, ENABLE_IPV6, f"{_DOCKERS}advertise_addr_nmsgs", f"{_DOCKERS}advertise_addr_ms")
+"""Docker itself follows these options, for every driver."""
 
 
 def is_for_driver(name: str) -> bool:
@@ -155,6 +169,20 @@ def is_for_driver(name: str) -> bool:
 def is_unsupported(name: str, value: str) -> bool:
     """Whether an option restricts the containers of a bridge in a way that Plait does not follow."""
     return name in _RESTRICTING and value.lower() not in _RESTRICTING[name][0]
+
+
+def instead_of(name: str, value: str) -> str:
+    """Return the remedy for an option of Docker's that Plait does not follow; "" for any other option."""
+    if name in _RESTRICTING:
+        return _RESTRICTING[name][1] if is_unsupported(name, value) else ""
+    if (
+        name in _OPTIONS
+        or name in _OF_ENGINE
+        or not name.startswith(_DOCKERS)
+        or value.lower() in ("", *FALSE)
+    ):
+        return ""
+    return _WITHOUT_EFFECT.get(name, "leave it out")
 
 
 def may_filter(label: str) -> bool:
@@ -187,6 +215,8 @@ def read(options: Mapping[str, Any]) -> NetworkOptions:
             parsed = parse(str(value))
         except Invalid as error:
             raise Invalid(f"option {name}={value}: {error}") from None
+        if parsed is None:
+            continue
         if field != "groups" and wanted.get(field, parsed) != parsed:
             raise Invalid(
                 f"option {name}={value} contradicts another one with {wanted[field]}", "give only one"

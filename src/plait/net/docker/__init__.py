@@ -8,6 +8,7 @@ logs        a container's log
 networks    a network
 swarm       a swarm's nodes, services and tasks; plugins
 objects     the other answers: the installation, images, events
+settings    dockerd's settings that the API does not show
 activation  Docker's socket, which is not used while a connection would start Docker
 selection   the rule for which Docker a command uses
 

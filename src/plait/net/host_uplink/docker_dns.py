@@ -27,9 +27,8 @@ from plait.model import formats
 from plait.model.container_dns import Upstream
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import host_dns
-from plait.net.dockerd import Dockerd
+from plait.net.dockerd import DAEMON_JSON, Dockerd
 
-DAEMON_JSON = Path("/etc/docker/daemon.json")
 QUERY = f"ip daddr {LINK_LOCAL_V4} meta l4proto {{ tcp, udp }} th dport 53"
 """The match of these queries in nftables."""
 RELAYS_TABLE = "plait-docker-dns"
@@ -136,7 +135,7 @@ def chosen_servers(file: Path = DAEMON_JSON) -> tuple[str, ...]:
 
 def upstream_of(daemon: Dockerd) -> Upstream:
     """Return the servers of a dockerd's containers. It has read its configuration only at its start."""
-    file = Path(f"{daemon.process}/root/{next(iter(daemon.values('--config-file')), DAEMON_JSON)}")
+    file = daemon.configuration
     if not (servers := daemon.values("--dns") or _listed(_text(file))):
         return Upstream.HOST
     with suppress(OSError):

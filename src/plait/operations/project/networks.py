@@ -5,6 +5,7 @@ from typing import TypedDict
 
 import click
 
+from plait.diagnose.mtus import capped_mtus
 from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.errors import some
@@ -22,7 +23,7 @@ LIST = ListOf(
     NetworkRow,
     Columns(
         ("name", "id", "vni", "transport", "mtu", "subnets"),
-        if_any=("external", "vlan", "other_segments"),
+        if_any=("capped_mtu", "external", "vlan", "other_segments"),
         wide=("internal", "reach", "enabled", "qos"),
         if_off=("enabled",),
         spare=("id", "transport", "vni"),
@@ -35,7 +36,8 @@ _PUBLIC_COLUMNS = Columns(("name", "subnets"))
 async def _rows(intent: Intent, networks: Sequence[Network], *, is_of_all: bool = False) -> list[NetworkRow]:
     """Return rows that name other projects' networks PROJECT/NAME, unless the list is of all projects."""
     prefixes = await listing.prefixes_of(intent.store, networks)
-    rows = [network_row(each, prefixes[each.id]) for each in networks]
+    capped = await capped_mtus(intent.store, networks)
+    rows = [network_row(each, prefixes[each.id], capped_mtu=capped.get(each.id)) for each in networks]
     for row in rows:
         if row["project"] != intent.project and not is_of_all:
             row["name"] = f"{row['project']}/{row['name']}"

@@ -47,6 +47,10 @@ def test_no_fixed_address_is_lost(is_running):
     assert "has the fixed address 172.18.0.2" in obstacle(planned(here, renumber=True))
 
 
+def test_the_end_of_direct_routing_is_a_warning():
+    assert verdict(planned(server(container(), direct_routing=("allow-direct-routing",)))) == "warned"
+
+
 def test_new_addresses_are_a_warning():
     plan = planned(server(container()), renumber=True)
     assert not plan.obstacles
