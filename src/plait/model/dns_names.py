@@ -4,7 +4,7 @@ The addresses resolve to the first name, which gethostbyaddr(3) returns.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from plait.model.entities import Port
 from plait.model.services import Service
@@ -12,18 +12,23 @@ from plait.model.services import Service
 _UNTIL_NAMED = re.compile(r"docker-[0-9a-f]{12}\Z")
 """The name of a container's port until the container's name is known, or if another port has that."""
 _OF_TASK = re.compile(r".+\.[0-9a-z]{25}\Z")
-"""The name of a swarm's task, which only one of its ports can have as its own."""
+"""The name of a swarm's task."""
 
 
 def names_of_port(port: Port) -> tuple[str, ...]:
-    """Return a port's name unless that is its id, then its hostname and its aliases; each once."""
+    """Return a port's name unless that is its id, its hostname and its aliases; each once."""
     names = [port.name] if port.name != port.id else []
     if port.hostname is None and not port.aliases:
         return tuple(map(str.lower, names))
     names += [port.hostname] if port.hostname is not None else []
-    # A guest's port is named by its id in the cloud.
-    first = port.name if port.tenant is None else port.hostname or port.name
-    return _ordered((*names, *port.aliases), first=first)
+    # A guest's port is named by its id in the cloud, and only one port of a project has a container's name.
+    first = port.container_name if port.tenant is None else port.hostname
+    return _ordered((*names, *port.aliases), first=first or port.name)
+
+
+def has_former_name(before: Port, aliases: Collection[str]) -> bool:
+    """Whether a port's name is one that its container loses with these aliases, and that must not resolve."""
+    return before.name in before.aliases and before.name not in aliases
 
 
 def is_of_task(port: Port) -> bool:
@@ -39,14 +44,5 @@ def names_of_service(service: Service) -> tuple[str, ...]:
 def _ordered(names: Iterable[str], *, first: str) -> tuple[str, ...]:
     """The others are sorted, so that the order follows from the names alone."""
     own = first.lower()
-    return tuple(
-        sorted(
-            {name.lower() for name in names},
-            key=lambda name: (
-                _UNTIL_NAMED.match(name) is not None,
-                name != own,
-                not _OF_TASK.match(name),
-                name,
-            ),
-        )
-    )
+    lower = {name.lower() for name in names}
+    return tuple(sorted(lower, key=lambda name: (_UNTIL_NAMED.match(name) is not None, name != own, name)))

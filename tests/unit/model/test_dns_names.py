@@ -22,3 +22,15 @@ def test_a_port_s_own_name_comes_first(
 ) -> None:
     port = Port(id="p1", name=name, network="n", mac="02:00:00:00:00:01", hostname=hostname, aliases=aliases)
     assert names_of_port(port) == names
+
+
+@pytest.mark.parametrize("name", ["docker-4f3a00112233", "web-0a1b2c3d", "p1"])
+@pytest.mark.parametrize(
+    ("workload", "container"), [("web", "web"), ("shop/api", "shop-api-1"), ("api", f"api.1.{'x' * 25}")]
+)
+def test_a_container_s_name_comes_first_if_another_port_has_it(
+    name: str, workload: str, container: str
+) -> None:
+    aliases = container, "alias", "0123456789ab"
+    port = Port(id="p1", name=name, network="n", mac="02:00:00:00:00:01", workload=workload, aliases=aliases)
+    assert names_of_port(port)[0] == container

@@ -30,7 +30,7 @@ from plait.intent.ports.deletion import delete_ports, plan_unused
 from plait.model import addresses
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.dns_names import is_of_task
+from plait.model.dns_names import has_former_name, is_of_task
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, Port
 from plait.model.external import FloatingAddress, Publication
@@ -178,7 +178,7 @@ class Writer:
             return replace(port, groups=tuple(sorted(groups)))
         if names.name_key(Port, port.project, port.name) not in found:
             return port
-        if before is not None and before.name != before.id:
+        if before is not None and before.name != before.id and not has_former_name(before, port.aliases):
             return replace(port, name=before.name)
         return replace(port, name=f"{port.name[:54]}-{names.new_id()}")
 

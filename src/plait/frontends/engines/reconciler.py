@@ -46,6 +46,7 @@ from plait.intent.ports.port_spec import PortSettings
 from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
+from plait.model.dns_names import has_former_name
 from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, PERSONAL, Group
@@ -418,6 +419,8 @@ class ContainerReconciler(Part):
             with suppress(Taken, Invalid):
                 await ports.set(port.id, **settings | {"name": aliases[0]})
                 return
+        if aliases is not None and has_former_name(port, aliases):
+            settings["name"] = port.id
         if any(getattr(port, name) != value for name, value in settings.items()):
             await ports.set(port.id, **settings)
 
