@@ -79,7 +79,7 @@ async def test_a_start_writes_its_port_and_then_its_names(host, docker):
     await run(docker, "first")
     async with counted(host) as counts:
         await run(docker, "web", {"plait.groups": "jail"})
-    check(counts, commits=2, changes=3, threads=1, lists=0, syncs=2, store_reads=2, store_commits=1)
+    check(counts, commits=2, changes=4, threads=1, lists=0, syncs=2, store_reads=2, store_commits=1)
 
 
 @on_host
@@ -87,7 +87,7 @@ async def test_a_restart_asks_docker_only_for_its_former_address(host, docker):
     web = await run(docker, "web", {"plait.groups": "jail"})
     async with counted(host) as counts:
         await restart(docker, web)
-    check(counts, commits=2, changes=7, threads=2, lists=1, syncs=4, store_reads=4, store_commits=2)
+    check(counts, commits=2, changes=8, threads=2, lists=1, syncs=4, store_reads=4, store_commits=2)
 
 
 @on_host
@@ -96,7 +96,7 @@ async def test_a_removal_commits_nothing_in_the_replica(host, docker):
     web = await run(docker, "web", {"plait.groups": "jail"})
     async with counted(host) as counts:
         await docker.stop(web, remove=True)
-    check(counts, commits=0, changes=2, threads=1, lists=0, syncs=2, store_reads=2, store_commits=2)
+    check(counts, commits=0, changes=3, threads=1, lists=0, syncs=2, store_reads=2, store_commits=2)
 
 
 @on_host
@@ -109,7 +109,7 @@ async def test_no_start_of_a_new_project_waits_under_docker_s_lock(host, docker)
             await asyncio.sleep(0.02)
         await asyncio.gather(*map(docker.start, containers))
     assert len(host.running()) == 20
-    check(counts, commits=40, changes=50, threads=20, lists=0, syncs=9, store_reads=22, store_commits=9)
+    check(counts, commits=40, changes=70, threads=20, lists=0, syncs=9, store_reads=22, store_commits=9)
 
 
 @on_host

@@ -72,7 +72,7 @@ class DnsServers:
     async def note(self, id: str, container: Container | None) -> None:
         """Note the inspection of any container. Raises as `DockerEngine`, and StoreError."""
         record = None
-        if container is not None and container.joined and self._has_agent:
+        if container is not None and container.joined:
             networks = await self._searched_networks(container)
             upstream = self._upstream(container, (joined.network for joined in networks))
             namespace = container.network_settings.sandbox_key
@@ -93,13 +93,13 @@ class DnsServers:
             self._site.engine.change([Change(ContainerDns, id, replace(record, has_net_admin=True))])
 
     async def _forwards_inside(self) -> bool:
-        if self._version is None:
+        if self._version is None and self._has_agent:
             self._daemon = dockerd.of_host()
             self._version = 0 if self._daemon is None else (await self._engine.info()).major_version
         if self._daemon is None or docker_dns.upstream_of(self._daemon) is not Upstream.HOST:
             return False
         of_host, _ = host_dns.of_host(self._daemon.path_of("/"))
-        return forwards_inside(self._version, of_host, self._site.config.dns_upstreams)
+        return forwards_inside(self._version or 0, of_host, self._site.config.dns_upstreams)
 
     async def _searched_networks(self, container: Container) -> tuple[JoinedNetwork, ...]:
         """Return a container's networks in the order that bridges would have: moby, `Endpoint.Less`."""

@@ -26,7 +26,7 @@ from plait.features.dns.resolver.entries import (
     Restriction,
     Sandbox,
 )
-from plait.model.container_dns import ContainerDns
+from plait.model.container_dns import ContainerDns, JoinedNetwork
 from plait.model.containers import Egress, egress_of
 from plait.model.dns_names import names_of_service
 from plait.model.docker import is_of_docker, is_sandbox
@@ -228,11 +228,19 @@ def _client(lens: Lens, ofport: str) -> Client | None:
         )
     # Only the engine knows which of several has the default route, so a restricted one counts.
     client = min(clients, key=lambda each: each.restriction is None)
-    if record is not None and record.namespace and client.restriction is None and not is_of_docker(record):
+    if record is not None and record.namespace:
         for container in lens.members("containers of namespace", record.namespace).values():
-            if isinstance(container, ContainerDns) and container.servers:
-                client = replace(client, servers=container.servers, forwards_single_labels=True)
+            if isinstance(container, ContainerDns):
+                client = _as_container(client, container)
     return client if record is None or record.tenant is None else _as_guest(lens, client)
+
+
+def _as_container(client: Client, container: ContainerDns) -> Client:
+    """Docker passes on no name of this host's containers, so a client's networks are without these."""
+    if container.servers and client.restriction is None:
+        return replace(client, servers=container.servers, forwards_single_labels=True)
+    ours = (JoinedNetwork("", at.name, at.network, links=at.links) for at in container.networks if at.network)
+    return replace(client, joined=tuple(ours))
 
 
 def _as_guest(lens: Lens, client: Client) -> Client:

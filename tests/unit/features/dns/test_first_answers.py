@@ -9,7 +9,7 @@ import dns.rrset
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.unit.features.dns.world import WEB, change, world
+from tests.unit.features.dns.world import WEB, Desk, change, world
 
 from plait.features.dns.resolver.entries import Client, NamedEndpoint, Restriction, Sandbox
 from plait.features.dns.resolver.forwarding import MAX_FLIGHTS
@@ -89,6 +89,8 @@ def test_the_first_network_with_a_name_wins(order: tuple[JoinedNetwork, ...], an
         ("app.h3.plait.internal A", "NXDOMAIN"),
         ("_http._tcp.shop SRV", "0 0 80 shop.plait.internal."),
         ("2.0.18.172.in-addr.arpa PTR", "wiki.proxy."),
+        ("9.0.0.10.in-addr.arpa PTR", "app.shop_front."),
+        ("2.0.1.10.in-addr.arpa PTR", "db.back.plait.internal."),
         ("id.example.com A", "10.0.0.8"),
         ("id.example.com TXT", "upstream"),
         ("example.com A", "upstream"),
@@ -136,6 +138,21 @@ def test_an_alias_on_this_host_wins_over_a_load_balancer_but_not_in_the_zone() -
     container.resolver.apply([change("container", "c", ContainerDns("c", "new", joined))])
     names = "shop", "shop.shop_front", "shop.plait.internal", "tasks.shop"
     assert list(map(container.ask, names)) == ["10.0.0.7", "10.0.0.7", balancer, backends]
+
+
+@pytest.mark.parametrize(("name", "reverse"), [("new", "new.shop_front."), ("shop", "www.shop_front.")])
+def test_a_neighbour_s_reverse_name_is_its_newest_unless_a_load_balancer_has_that(name, reverse) -> None:
+    container = Container(FRONT)
+    joined = (JoinedNetwork("d1", "shop_front", "web", (name,), ("10.0.0.3",)),)
+    container.resolver.apply([change("container", "c", ContainerDns("c", "new", joined))])
+    assert container.ask("3.0.0.10.in-addr.arpa", "PTR") == reverse
+
+
+def test_the_names_of_other_hosts_are_the_same_where_docker_answers_first() -> None:
+    desk = Desk([*world(), change("client", WEB, Client("web", joined=(FRONT,)))])
+    assert desk.lookup(WEB, "3.0.0.10.in-addr.arpa", "PTR") == ["www.shop_front."]
+    assert desk.lookup(WEB, "www.shop_front") == WWW.split()
+    assert desk.lookup(WEB, "linked") == ["10.0.0.2"]
 
 
 def test_a_query_waits_for_the_inspection_of_its_container() -> None:

@@ -355,3 +355,13 @@ def test_a_container_that_has_lost_its_port_keeps_only_its_names_on_bridges(fed:
     assert names() == [("db",), ("sql",)]
     fed.change(Port, "p", None)
     assert names() == [(), ("sql",)]
+
+
+def test_a_client_has_docker_s_names_of_its_networks(fed: Feed) -> None:
+    port = fed.engine.view.get(Port, "p")
+    fed.change(Port, "p", replace(port, namespace="/var/run/docker/netns/0123456789ab"))
+    ours = JoinedNetwork("d1", "shop_front", "n", ("web",), ("10.0.0.2",), (("sql", "db"),))
+    networks = JoinedNetwork("d2", "proxy"), ours
+    fed.change(ContainerDns, "c", ContainerDns("c", "/var/run/docker/netns/0123456789ab", networks))
+    joined = fed.entries[EntryKey("client", "7")].joined
+    assert joined == (JoinedNetwork("", "shop_front", "n", links=ours.links),)

@@ -60,6 +60,8 @@ class Client(msgspec.Struct, frozen=True, gc=False, tag="client"):
     """Further domains, only for the names of its own network, because a tenant chooses them."""
     servers: tuple[str, ...] = ()
     """Its own upstream servers; empty: the host's."""
+    joined: tuple[JoinedNetwork, ...] = ()
+    """The networks of a container of Docker's."""
 
 
 class NamedNetwork(msgspec.Struct, frozen=True, tag="network"):

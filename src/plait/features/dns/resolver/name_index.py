@@ -16,6 +16,7 @@ another tenant calls its network or its domain must not stand before `example.co
 Rule 3: below our zone nobody else knows anything, nor of the addresses of these networks: what is not found
 there does not exist. A subnet's domain may have other names elsewhere, and a physical network other machines;
 they are asked for there.
+Rule 4: for a container of Docker's, the names of `docker_search.py` come before all of these.
 
 A container's networks are known by its network namespace, because Docker's container ids come too late, and
 merging the networks would show their names to all endpoints in them.
@@ -27,6 +28,7 @@ from ipaddress import ip_address, ip_network
 
 import msgspec
 
+from plait.features.dns.resolver.docker_search import DockerSearch
 from plait.features.dns.resolver.entries import (
     CLIENT,
     NETWORK,
@@ -88,6 +90,7 @@ class Scope:
         self.other_names = client.other_names
         self.forwards_single_labels = client.forwards_single_labels
         self._zone = index.zone
+        self._search = DockerSearch(client.joined, index.table)
         self._is_guest = client.is_guest
         self._near = near
         self._all = [*near, *(seen for seen in others if seen.project != own.project)]
@@ -102,6 +105,11 @@ class Scope:
 
     def find(self, name: Labels) -> FoundName | ForeignName:
         """Look up a name, given as lower-case labels."""
+        if (match := self._search.find(name)) is not None:
+            return FoundName((), match[1], origin=self._zone)
+        return self._find_further(name)
+
+    def _find_further(self, name: Labels) -> FoundName | ForeignName:
         is_near = False
         for domain, networks in self._domains:
             if name[-len(domain) :] == domain:
@@ -131,7 +139,7 @@ class Scope:
         ends = (self._zone, *(domain for domain, _ in self._domains))
         relative = {name[: -len(end)] for end in ends if name[-len(end) :] == end}
         if name[-len(self._zone) :] != self._zone:
-            relative.add(name)
+            relative.update(own for own, _ in self._search.readings(name))
         elif len(name) > len(self._zone) + 1:
             relative.add(name[:1])  # The rest may be a host.
         relative |= {labels[1:] for labels in relative if labels[:1] == (TASKS,)}
@@ -157,6 +165,8 @@ class Scope:
         return FoundName(self._zone, node, origin=self._zone)
 
     def _find_address(self, name: Labels, address: bytes) -> FoundName | None:
+        if (of_docker := self._search.name_of(address)) is not None:
+            return FoundName(name[-2:], NOTHING, (of_docker,))
         if self._is_guest and ip_address(address).is_loopback:
             return FoundName(name[-2:])  # A stub resolver would answer with its host's name.
         for seen in self._all:

@@ -37,7 +37,7 @@ PORTION = 1000
 _LENGTH_BYTES = 4
 
 
-FORMAT = 10
+FORMAT = 11
 """Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
 
 

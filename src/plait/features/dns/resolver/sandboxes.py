@@ -1,27 +1,23 @@
 """The names that a container of Docker's sees when Plait answers first. A sandbox is its network namespace.
 
-Rule 1: the search is Docker's, as if all containers were on this host: NAME before NAME.NETWORK, links before
-names, and the networks in the container's order. Plait's further names come last.
+Rule 1: the search is Docker's (`docker_search.py`). Plait's further names come last.
 Rule 2: as with Docker, the alias `www.example.com` hides neither `example.com` nor its own TXT records.
 Rule 3: Docker answers for other drivers' networks, which may change while no agent runs. Behind a guard it
 can't, so the names from the last inspection count.
-Rule 4: an alias of this host's containers wins over a load balancer of that name, which may lack their ports.
-Source: moby 20.10 to 29, libnetwork/sandbox.go (`ResolveName`) and resolver.go (`serveDNS`).
+Source: moby 20.10 to 29, libnetwork/resolver.go (`serveDNS`).
 """
 
-from collections.abc import Iterator
 from functools import cached_property
 from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.features.dns.resolver.answer_addresses import addresses_in
 from plait.features.dns.resolver.entries import Client, Sandbox
-from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameIndex, Scope, address_of
-from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords
-from plait.model.container_dns import JoinedNetwork, Upstream
+from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameIndex, Scope
+from plait.features.dns.resolver.network_names import NOTHING
+from plait.model.container_dns import Upstream
 from plait.model.entities import OtherNames
-from plait.model.lookups import Question
-from plait.wire.dns import Labels, Query, Type, labels_of
+from plait.wire.dns import Labels, Query, Type
 
 _TYPES_OF_DOCKER = frozenset({Type.A, Type.AAAA, Type.MX})
 
@@ -44,24 +40,16 @@ class SandboxScope(Scope):
         self.knows_all = sandbox.is_inspected and not any(joined.is_of_swarm for joined in sandbox.joined)
         """Whether the entries have all names that Docker has."""
         self._index = index
-        self._joined = [(labels_of(joined.name) or (), joined) for joined in sandbox.joined]
         first, *others = [id for id in sandbox.networks if id in index.networks] or [""]
         routed = [id for other in others for id in index.networks[other].joined]
-        super().__init__(Client(first, (*others, *routed), OtherNames.REFUSE), index)
+        super().__init__(Client(first, (*others, *routed), OtherNames.REFUSE, joined=sandbox.joined), index)
 
     def find(self, name: Labels) -> FoundName | ForeignName:
-        if (match := self._search(name)) is not None:
+        if (match := self._search.find(name)) is not None:
             joined, records = match
             is_ours = joined.network or self.is_guarded
             return FoundName((), records, origin=self._zone) if is_ours else ForeignName()
-        if (address := address_of(name)) is not None:
-            for suffix, joined in self._joined:
-                names = self._index.table(joined.id).names_of(address)
-                if joined.is_of_swarm and not names:  # Its name is the same on all hosts.
-                    names = self._index.table(joined.network).names_of(address)
-                if names:
-                    return FoundName(name[-2:], NOTHING, ((*names[0], *suffix),))
-        found = super().find(name)
+        found = self._find_further(name)
         is_empty = isinstance(found, FoundName) and not found.zone and found.node in (None, NOTHING)
         return ForeignName(is_near=True) if is_empty else found
 
@@ -71,18 +59,14 @@ class SandboxScope(Scope):
             return found
         return found if found.zone or (found.node and found.node.targets) else ForeignName()
 
-    def questions(self, name: Labels) -> set[Question]:
-        return (
-            super().questions(name).union(*map(super().questions, (own for own, _ in self._readings(name))))
-        )
-
     def is_dockers(self, query: Query) -> bool:
         """Whether Docker has the answer to a query for which `find_for` has none."""
-        return query.type in _TYPES_OF_DOCKER and self._search(query.labels) is not None
+        return query.type in _TYPES_OF_DOCKER and self._search.find(query.labels) is not None
 
     def may_be_dockers(self, name: Labels) -> bool:
         """Whether a name may be that of a container which the agent has not inspected."""
-        return not self.knows_all or len(name) == 1 or any(own != name for own, _ in self._readings(name))
+        ends_with_network = any(own != name for own, _ in self._search.readings(name))
+        return not self.knows_all or len(name) == 1 or ends_with_network
 
     def passes_guard(self, query: Query) -> bool:
         """Whether Docker may get a query."""
@@ -100,26 +84,3 @@ class SandboxScope(Scope):
         """Whether one of Plait's networks has all addresses of these answers."""
         packed = [ip_address(text).packed for answer in answers for text in addresses_in(answer).addresses]
         return any(None not in map(seen.domain_of, packed) for seen in self._all)
-
-    def _search(self, name: Labels) -> tuple[JoinedNetwork, NameRecords] | None:
-        for own, networks in self._readings(name):
-            linked = [
-                (joined, labels_of(target) or ())
-                for joined in networks
-                for alias, target in joined.links
-                if labels_of(alias) == own
-            ]
-            for joined, wanted in (*linked, *((joined, own) for joined in networks)):
-                ours, local = self._index.table(joined.network), self._index.table(joined.id)
-                is_balanced = wanted[:1] != (TASKS,) and ours.is_of_service(wanted)
-                for table in (local, ours) if is_balanced else (ours, local):
-                    if (records := table.find(wanted)) is not None and records != NOTHING:
-                        return joined, records
-        return None
-
-    def _readings(self, name: Labels) -> Iterator[tuple[Labels, list[JoinedNetwork]]]:
-        """Yield a name with all networks, and then without the name of each network that it ends with."""
-        yield name, list(self.sandbox.joined)
-        for suffix, joined in self._joined:
-            if 0 < len(suffix) < len(name) and name[-len(suffix) :] == suffix:
-                yield name[: -len(suffix)], [joined]
