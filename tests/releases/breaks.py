@@ -66,4 +66,5 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Exempt unencrypted tunnels from source NAT": (),
     "Set [`unannounced_vteps`](configuration.md#unannounced_vteps) on each host": (),
     "Open or block each published service that passes your rules in `DOCKER-USER`": (),
+    "Add `NAME.NETWORK` to a rule by host name in a container": (),
 }
