@@ -1,6 +1,7 @@
 """The contract of every reach plane. A plane takes part by a `Cluster` of its own in `PLANES`."""
 
 from contextlib import aclosing
+from hashlib import sha256
 
 import pytest
 from msgspec.structs import replace
@@ -44,6 +45,15 @@ async def test_other_hosts_receive_a_change_of_addresses(cluster, listen) -> Non
     await owner.announce(endpoint("p", "a"))
     await owner.announce(endpoint("p", "a", ip="10.0.0.9"))
     await listener.until_known(endpoint("p", "a", ip="10.0.0.9"))
+
+
+async def test_other_hosts_receive_two_hundred_names(cluster, listen) -> None:
+    await cluster.begin("a")
+    listener = listen(cluster.plane("b"), "n")
+    sites = (f"www.{sha256(bytes([number])).hexdigest()[:12]}.example.com" for number in range(200))
+    proxy = replace(endpoint("p", "a"), names=("proxy", *sorted(sites)))
+    await cluster.plane("a").announce(proxy)
+    await listener.until_known(proxy)
 
 
 async def test_a_late_joiner_hears_everything_before_it_is_in_sync(cluster, listen) -> None:

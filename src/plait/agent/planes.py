@@ -62,6 +62,7 @@ class ReachPlanes(Part):
             segments=segments,
             on_gone=on_gone,
             refusals=engine.faults.refusals,
+            on_cut=lambda faults: engine.faults.set("cut announcements", *faults),
             is_unstored=driver.own.is_unstored,
             own_ports=lambda: [(port.network, port.id) for port in engine.view.all(Port)],
             gossip=GossipOptions(

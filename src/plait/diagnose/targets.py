@@ -28,8 +28,9 @@ from plait.intent.services.service_spec import TASKS
 from plait.model import domains as outside_names
 from plait.model.checks import Invalid
 from plait.model.containers import PORT
+from plait.model.dns_names import has_name
 from plait.model.docker import DockerNetwork, is_of_docker
-from plait.model.entities import Network, Port
+from plait.model.entities import MORE_ALIASES, Network, Port
 from plait.model.external import FloatingAddress, Publication
 from plait.model.flooding import is_switch_port
 from plait.model.host_uplink import version_of
@@ -187,17 +188,17 @@ def _candidate_names(
 
 async def _ports_named(store: Store, networks: Sequence[Network], name: str) -> list[Port]:
     """Those of the first network in which ports go by this name."""
-    prefixes = [keys.called.prefix(network.id, name) for network in networks]
+    prefixes = [keys.called.prefix(network.id, key) for network in networks for key in (name, MORE_ALIASES)]
     snapshots = await store.snapshots(prefixes)
     claim_keys = {network.id: keys.name(Port.kind, network.project, name) for network in networks}
     claims = await read_all(store, sorted(set(claim_keys.values())))
-    for network, snapshot in zip(networks, snapshots, strict=True):
-        ids = {key.rpartition("/")[2] for key in snapshot.items}
+    for network, named, others in zip(networks, snapshots[::2], snapshots[1::2], strict=True):
+        ids = {key.rpartition("/")[2] for key in (*named.items, *others.items)}
         claim = claims.get(claim_keys[network.id])
         if claim is not None and claim.value.decode().startswith(network.id):
             ids.add(claim.value.decode())
         records = [keys.port(network.id, id) for id in sorted(ids)]
-        ports = list(readable(Port, await read_all(store, records)))
+        ports = [port for port in readable(Port, await read_all(store, records)) if has_name(port, name)]
         if ports:
             return ports
     return []

@@ -25,7 +25,7 @@ from plait.agent.frontend import Site
 from plait.agent.part import Part
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
 from plait.frontends.attachments import REFUSALS, Attachments
-from plait.frontends.cni.request import is_domain, port_name
+from plait.frontends.cni.request import port_name
 from plait.frontends.endpoint_config import refuse_small_mtu, resolvers_in
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.attaching import attach, network_of, without_aliases
@@ -40,7 +40,7 @@ from plait.frontends.publishing import external_of, outside_of, publish, publish
 from plait.intent import IntentError, PortSpec
 from plait.intent.external.publishing import PortNumber
 from plait.model import checks
-from plait.model.checks import Invalid
+from plait.model.checks import Invalid, is_alias
 from plait.model.entities import Network, Subnet
 from plait.model.host_uplink import listen_addresses
 from plait.model.policy import Protocol
@@ -201,7 +201,7 @@ def spec_of(container: PodmanContainer, namespace: str) -> AttachmentSpec:
         addresses=tuple(dict.fromkeys(here.static_ips or ())) or None,
         mac=here.static_mac or None,
         groups=tuple(dict.fromkeys((*network.groups, *container.settings.groups))),
-        aliases=tuple(filter(is_domain, names)),
+        aliases=tuple(filter(is_alias, names)),
     )
     link = Veth(interface=here.interface_name, namespace=namespace)
     return AttachmentSpec(port=port, project=network.project, link=link)

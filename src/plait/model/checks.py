@@ -18,6 +18,7 @@ _RULE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]{0,98}\Z")
 _WORKLOAD = re.compile(r"[\w.-]{1,250}(/[\w.-]{1,250})?\Z", re.ASCII)
 _DEVICE = re.compile(r"[^\s/:\0]{1,15}\Z")
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?\Z")
+_ALIAS = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*\Z", re.ASCII)
 _MAC = r"[0-9a-f]{1,2}(?:[:-][0-9a-f]{1,2}){5}|(?:[0-9a-f]{4}[.:-]?){2}[0-9a-f]{4}"
 """As Linux, Windows, routers and hypervisors print it: 02:00:00:00:00:01, 02-00-…, 0200.0000.0001, 0:1c:…"""
 _NO_TEXT = "[\0-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufeff\ufffe\uffff]"
@@ -237,6 +238,11 @@ def domain(value: str) -> str:
     if len(value) > 253 or not all(_LABEL.match(label) for label in value.split(".")):
         raise Invalid(f"domain {value!r} is not a domain name", "write it like example.com")
     return value
+
+
+def is_alias(value: str) -> bool:
+    """Whether programs can look a name up. Unlike a domain's labels, a container's may end in '-' or '_'."""
+    return len(value) <= 253 and _ALIAS.match(value) is not None
 
 
 def multicast(value: str) -> IPAddress:

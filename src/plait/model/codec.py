@@ -2,6 +2,9 @@
 
 A field that this version does not know is kept and written back as it came; a `schema` newer than ours means
 that known fields changed their meaning, and is refused with a clear error. Nothing is dropped silently.
+
+A port's record has its further aliases in a field of their own, and `MORE_ALIASES` in their place. So
+version 0.5.0 derives the same keys from it as this one (`dns_names.indexed_names`).
 """
 
 from functools import cache
@@ -10,7 +13,7 @@ from typing import TypeVar
 import msgspec
 
 from plait.model.checks import Invalid
-from plait.model.entities import Entity
+from plait.model.entities import INDEXED_ALIASES, MORE_ALIASES, Entity, Port
 
 SCHEMA = 6
 """The newest schema that this version understands. A record names the oldest that is enough for it."""
@@ -18,6 +21,7 @@ SCHEMA = 6
 E = TypeVar("E", bound=Entity)
 
 _encoder = msgspec.json.Encoder()
+_FURTHER = "more_aliases"
 
 
 class SchemaTooNew(Invalid):
@@ -31,6 +35,8 @@ def _decoder(kind: type[E]) -> msgspec.json.Decoder[E]:
 
 def encode(entity: Entity) -> bytes:
     """Return one JSON object with `schema` first and unknown fields last; defaults are left out."""
+    if isinstance(entity, Port) and len(entity.aliases) > INDEXED_ALIASES:
+        entity = _split_aliases(entity)
     extra = entity.extra
     body = _encoder.encode(msgspec.structs.replace(entity, extra=()) if extra else entity)
     parts = [b'{"schema":%d' % entity.needs_schema]
@@ -68,10 +74,29 @@ def _decode_newer(kind: type[E], data: bytes, why: Exception) -> E:
         raise Invalid(f"{kind.kind}: {why}") from None
     try:
         known_part = {name: raw for name, raw in fields.items() if name in known}
+        if kind is Port and _FURTHER in fields:
+            known_part["aliases"] = _joined_aliases(fields)
+            unknown = tuple(field for field in unknown if field[0] != _FURTHER)
         entity: E = _decoder(kind).decode(_encoder.encode(known_part))
     except msgspec.DecodeError as error:
         raise Invalid(f"{kind.kind}: {error}") from None
     return msgspec.structs.replace(_plain(entity), extra=unknown)
+
+
+def _split_aliases(port: Port) -> Port:
+    further = _FURTHER, _encoder.encode(port.aliases[INDEXED_ALIASES:]).decode()
+    aliases = *port.aliases[:INDEXED_ALIASES], MORE_ALIASES
+    return msgspec.structs.replace(port, aliases=aliases, extra=(*port.extra, further))
+
+
+def _joined_aliases(fields: dict[str, msgspec.Raw]) -> msgspec.Raw:
+    """If version 0.5.0 has replaced the aliases, it has kept the further ones, which no longer count."""
+    aliases, further = (
+        msgspec.json.decode(fields.get(name, b"[]"), type=list[str]) for name in ("aliases", _FURTHER)
+    )
+    if aliases[INDEXED_ALIASES:] == [MORE_ALIASES]:
+        aliases[INDEXED_ALIASES:] = further
+    return msgspec.Raw(_encoder.encode(aliases))
 
 
 def _plain(entity: E) -> E:

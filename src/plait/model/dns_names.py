@@ -6,7 +6,9 @@ The addresses resolve to the first name, which gethostbyaddr(3) returns.
 import re
 from collections.abc import Collection, Iterable
 
-from plait.model.entities import Port
+from msgspec.structs import replace
+
+from plait.model.entities import INDEXED_ALIASES, MORE_ALIASES, Port
 from plait.model.services import Service
 
 _UNTIL_NAMED = re.compile(r"docker-[0-9a-f]{12}\Z")
@@ -29,6 +31,18 @@ def names_of_port(port: Port) -> tuple[str, ...]:
 def has_former_name(before: Port, aliases: Collection[str]) -> bool:
     """Whether a port's name is one that its container loses with these aliases, and that must not resolve."""
     return before.name in before.aliases and before.name not in aliases
+
+
+def indexed_names(port: Port) -> tuple[str, ...]:
+    """Return the names by which the store finds a port."""
+    if len(port.aliases) > INDEXED_ALIASES:
+        port = replace(port, aliases=(*port.aliases[:INDEXED_ALIASES], MORE_ALIASES))
+    return names_of_port(port)
+
+
+def has_name(port: Port, name: str) -> bool:
+    """Whether a port that the store lists for a name has it."""
+    return name == port.name or name in names_of_port(port)
 
 
 def is_of_task(port: Port) -> bool:

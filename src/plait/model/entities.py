@@ -32,6 +32,10 @@ MAX_UDP_PORT = 0xFFFF
 MIN_LEASE_S = 60
 MAX_LEASE_S = 0x7FFFFFFF
 
+INDEXED_ALIASES = 16
+MORE_ALIASES = "more-aliases.invalid"
+"""Stands for a port's further aliases in the store, whose commits have no room for a key each."""
+
 SAFE_DEFAULTS = "safe-defaults"
 """Among the abilities of a host with 0.6.0 or newer. Its new problems are reported once all hosts have it."""
 DISABLES = "disables"

@@ -177,6 +177,12 @@ REFUSED_ANNOUNCEMENT = FaultKind(
     "{refusal}",
     "upgrade the reporting host, or correct the host or router that announces it",
 )
+ANNOUNCEMENT_CUT = _notice(
+    "announcement-cut",
+    "the record of {endpoint!r} is too large for a BGP message, so hosts that learn it by EVPN lack {lacks}",
+    "give it fewer or shorter aliases, fewer addresses, or fewer multicast groups",
+    subject="{endpoint}",
+)
 _IF_UNGRANTED = "grant it by 'plait host confine {host}', or else check that host for an intruder"
 UNGRANTED_ANNOUNCEMENT = FaultKind(
     "announcement-not-granted",
@@ -324,6 +330,9 @@ ALIASES_LOST = FaultKind(
     "container {container!r} has lost its aliases in network {network!r} ({aliases})",
     "recreate it; if Ansible or Terraform manages the network, first give it the driver plait there",
     subject="{container}",
+)
+CONTAINER_LIMIT = _notice(
+    "container-limit", "container {container!r} lacks {lacks}", "{remedy}", subject="{container}"
 )
 ROUTE_WITHOUT_PORT = FaultKind(
     "traefik-port-unshown",

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from plait.model.entities import LiveHost
+from plait.model.faults import Fault
 from plait.reach.api import Place, Reach
 from plait.reach.evpn.segments import Segments
 from plait.reach.gossip.options import GossipOptions
@@ -44,7 +45,7 @@ class PlaneOptions:
     `on_state` gets a plane's state: "ok", or the problem. `gobgp` and `segments`: see reach/evpn. `on_gone`
     gets the value of `LiveHost.gone` for this host's record. `gossip`: this host's options for gossip.
     `chosen`: all planes to open. `refusals` returns a plane's decoder. `own_ports`, `is_unstored`: see
-    `StoreBehind`.
+    `StoreBehind`. `on_cut`: see `EvpnReach`.
     """
 
     store: Store
@@ -60,6 +61,7 @@ class PlaneOptions:
     own_ports: Callable[[], Iterable[Place]] = tuple
     is_unstored: Callable[[str], bool] = lambda port: False
     refusals: Callable[[Plane], Refusals] = lambda plane: Refusals()
+    on_cut: Callable[[Iterable[Fault]], None] = lambda faults: None
 
 
 Inspect = Callable[[], Awaitable[Any]]
@@ -164,6 +166,7 @@ def _open_evpn(options: PlaneOptions) -> Opened:
         is_alone=len(options.chosen) == 1,
         on_state=on_state,
         on_gone=options.on_gone,
+        on_cut=options.on_cut,
         refusals=options.refusals(Plane.EVPN),
     )
     return Opened(

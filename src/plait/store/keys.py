@@ -75,7 +75,10 @@ annex = KeyPattern[str, str]("{kind}/{port}/info")
 """An annex of a port (`PortAnnex`), whose folder only the port's host follows."""
 
 called = KeyPattern[str, str, str]("called/{network}/{name}/{port}")
-"""Ports by the DNS names (lower-case) that they have besides their own `name`, which is the value."""
+"""Ports by the DNS names (lower-case) that they have besides their own `name`, which is the value.
+
+Those below `MORE_ALIASES` have further names, which only their records list.
+"""
 
 address_pairs = KeyPattern[str, str]("pair/{network}/{port}")
 """Addresses that a port may send from, besides its own; written with the port, if it has any."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 
-from plait.model.dns_names import names_of_port, names_of_service
+from plait.model.dns_names import indexed_names, names_of_service
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Entity, FixedAddress, Network, Port
 from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
@@ -66,7 +66,7 @@ def of_port(port: Port) -> Derived:
     yield from _claims_in(port.network, port.mac, port.addresses, port.id)
     for group in port.groups:
         yield keys.member(group, port.id), port.name
-    for name in names_of_port(port):
+    for name in indexed_names(port):
         if name != port.name:
             yield keys.called(port.network, name, port.id), port.name
     if port.address_pairs:

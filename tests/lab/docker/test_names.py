@@ -47,6 +47,18 @@ def test_a_container_finds_other_hosts_names_and_those_of_its_own_server(
         assert answers(first) == {OWN_ANSWER}
 
 
+def test_a_proxy_s_two_hundred_aliases_resolve_on_another_host(
+    engines: Engines, network: MakeNetwork
+) -> None:
+    web, h1, h2 = network(hosts=("h1", "h2")), engines["h1"], engines["h2"]
+    names = [*(f"site{number}.example.com" for number in range(199)), "ends_"]
+    proxy = start(h2, web, "proxy", *(f"--network-alias={name}" for name in names))
+    start(h1, web, "client")
+    wait_until(lambda: found(h1, "client", names[-1]) == {proxy}, "the last alias is found")
+    lookups = says(h1, "exec", "client", "sh", "-c", "; ".join(f"nslookup -type=A {name}" for name in names))
+    assert lookups.count(f"Address: {proxy}\n") + lookups.endswith(proxy) == len(names)
+
+
 @pytest.mark.slow
 def test_a_container_that_asks_only_its_own_server_finds_other_hosts_names_too(
     engines: Engines, network: MakeNetwork

@@ -1,12 +1,14 @@
 """A container's record and its networks decide about its names, groups, backends and published ports."""
 
 import pytest
+from msgspec.structs import replace
 
 from plait.frontends.engines.containers import (
     Container,
     ContainerEndpoint,
     NetworkFacts,
     common_filter,
+    limits,
     plan,
     read_member,
 )
@@ -65,3 +67,25 @@ def test_candidates_have_common_groups_only_if_all_ask_for_the_same():
     assert common_filter([(jailed, free), (plain, free)], FACTS) is None
     assert common_filter([], FACTS) is None
     assert common_filter([(plain, free), (plain, api)], FACTS) is None
+
+
+@pytest.mark.parametrize(
+    ("count", "most", "notices"),
+    [
+        (500, 500, []),
+        (
+            502,
+            500,
+            ["2 names (site500, site501) on other hosts, because a port has at most 500: give it fewer"],
+        ),
+        (17, 16, ["1 name (site16) on other hosts, because a port has at most 16: upgrade all hosts"]),
+    ],
+)
+def test_a_container_has_all_its_aliases_or_a_notice_with_those_that_it_lacks(count, most, notices):
+    names = tuple(f"site{number}" for number in range(count))
+    endpoint = ContainerEndpoint(port="p", project="default", network="front", names=names)
+    container = Container(id="c", members=(read_member("proxy", {}, {}),), endpoints=(endpoint,))
+    result = plan(container, {"front": replace(FACTS, most_aliases=most)})
+    assert result.ports[0].aliases == names[:most]
+    for notice, text in zip(limits(container, result), notices, strict=True):
+        assert notice.text.startswith(f"container 'proxy' lacks {text}")

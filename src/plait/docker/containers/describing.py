@@ -49,28 +49,32 @@ def member_of(
     if labels.TRAEFIK in own:
         version = traefik.version_in(own[labels.TRAEFIK].partition(":")[2], container.config.image, own)
         member = replace(member, traefik_version=version)
+    swarm_service, unlisted_ports = _swarm_service(container)
     return replace(
         member,
         id=container.id,
         settings=replace(member.settings, exposed=container.exposed_tcp_ports),
         readiness=readiness if container.state.running else None,
-        swarm_service=_swarm_service(container),
+        swarm_service=swarm_service,
+        unlisted_ports=unlisted_ports,
         is_one_off=container.is_one_off,
     )
 
 
-def _swarm_service(task: Inspected) -> ContainerSettings | None:
-    """Return a task's service; None for another container.
+def _swarm_service(task: Inspected) -> tuple[ContainerSettings | None, int]:
+    """Return a task's service, or None for another container, and the number of ports that it can't list.
 
     The service has all ports, but lists the exposed ones, for SRV records and `plait publish`.
     """
     if labels.SWARM_SERVICE not in task.labels:
-        return None
+        return None, 0
     ports = []
-    for exposed in sorted(task.config.exposed_ports or ())[:MAX_PORTS]:
+    for exposed in sorted(task.config.exposed_ports or ()):
         with suppress(Invalid):
             ports.append(parse_port(exposed))
-    return ContainerSettings(service=task.labels[labels.SWARM_SERVICE], ports=tuple(ports))
+    highest = set(sorted(ports, key=lambda port: port.number)[MAX_PORTS:])
+    listed = tuple(port for port in ports if port not in highest)
+    return ContainerSettings(service=task.labels[labels.SWARM_SERVICE], ports=listed), len(highest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,9 +240,6 @@ def _name_problems(container: Inspected, joined: EndpointSettings) -> Iterator[s
 
 
 def _dns_names(container: Inspected, joined: EndpointSettings, of_service: Sequence[str]) -> Iterator[str]:
-    """Yield the container's names in a network, without those that are no DNS names."""
-    for name in dict.fromkeys(
-        (container.name, *(joined.aliases or ()), *(joined.dns_names or ()), *of_service)
-    ):
-        with suppress(Invalid):
-            yield checks.domain(name)
+    """Return the container's names in a network, without those that no program can look up."""
+    names = container.name, *(joined.aliases or ()), *(joined.dns_names or ()), *of_service
+    return filter(checks.is_alias, dict.fromkeys(names))

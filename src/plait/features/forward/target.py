@@ -26,7 +26,8 @@ from plait.intent.services.service_state import read_state
 from plait.model import checks, host_uplink
 from plait.model.checks import Invalid
 from plait.model.containers import container_key
-from plait.model.entities import LiveHost, Network, Port
+from plait.model.dns_names import has_name
+from plait.model.entities import MORE_ALIASES, LiveHost, Network, Port
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
 from plait.store import keys
@@ -110,15 +111,16 @@ async def _in_network(store: Store, network: Network, name: str) -> list[Port | 
     if not _DNS_NAME.fullmatch(name):
         return []
     of_services = keys.service_on_network.prefix(network.id)
-    services, ports = await store.snapshots([of_services, keys.called.prefix(network.id, name)])
+    called = (keys.called.prefix(network.id, indexed) for indexed in (name, MORE_ALIASES))
+    services, *ports = await store.snapshots([of_services, *called])
     for key, item in services.items.items():
         if name.encode() in item.value.split():
             return [*await read_objects(store, Service, [keys.service(key.removeprefix(of_services))])]
-    ids = {key.rpartition("/")[2] for key in ports.items}
+    ids = {key.rpartition("/")[2] for listed in ports for key in listed.items}
     own = await store.get([names.name_key(Port, network.project, name)])
     ids |= {item.value.decode() for item in own.items.values()}
     found = await read_objects(store, Port, [keys.port(network.id, id) for id in ids])
-    return [*sorted(found, key=lambda port: port.name)]
+    return [*sorted((port for port in found if has_name(port, name)), key=lambda port: port.name)]
 
 
 def _identity(thing: Port | Service) -> object:

@@ -20,7 +20,7 @@ import structlog
 from plait.agent.engine import Engine
 from plait.agent.part import Part
 from plait.intent.lookup import names
-from plait.model.entities import Network, Port, ReachMode, Subnet
+from plait.model.entities import MORE_ALIASES, Network, Port, ReachMode, Subnet
 from plait.model.lookups import LookupKind, Question
 from plait.model.services import Backend
 from plait.model.topology import span
@@ -109,7 +109,8 @@ def lookup_of(view: View, question: Question) -> Lookup:
         case LookupKind.NAME:
             owner = view.get(Network, network)
             claims = [] if owner is None else [names.name_key(Port, owner.project, subject)]
-            return Lookup(network, tuple(claims), (keys.called.prefix(network, subject),), is_shared=True)
+            called = keys.called.prefix(network, subject), keys.called.prefix(network, MORE_ALIASES)
+            return Lookup(network, tuple(claims), called, is_shared=True)
         case LookupKind.SERVICE:
             backends = (
                 each for each in view.members("backends", subject).values() if isinstance(each, Backend)

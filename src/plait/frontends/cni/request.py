@@ -213,7 +213,7 @@ def spec_of(request: CniRequest) -> AttachmentSpec:
         addresses=tuple(dict.fromkeys(address.partition("/")[0] for address in asked)) or None,
         mac=runtime.mac or args.get("MAC") or None,
         groups=tuple(dict.fromkeys((*config.groups, *config.group))),
-        aliases=tuple(dict.fromkeys(filter(is_domain, (pod, *runtime.aliases.get(config.name, ()))))),
+        aliases=tuple(dict.fromkeys(filter(checks.is_alias, (pod, *runtime.aliases.get(config.name, ()))))),
         qos=runtime.bandwidth.qos,
     )
     return AttachmentSpec(
@@ -345,11 +345,3 @@ def port_name(called: str, key: str) -> str:
     """Readable, and of one attachment alone: containers of different hosts may have one name."""
     digest = hashlib.blake2b(key.encode(), digest_size=3).hexdigest()
     return f"{called[: _LONGEST_NAME - len(digest) - 1]}-{digest}"
-
-
-def is_domain(name: str) -> bool:
-    """Whether a name is valid in the DNS."""
-    try:
-        return bool(checks.domain(name))
-    except Invalid:
-        return False

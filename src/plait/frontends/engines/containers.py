@@ -8,7 +8,7 @@ Rule 3: the labels of a guest, which runs in the container's network namespace, 
 until the guest is removed.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -19,11 +19,15 @@ from plait.frontends.engines.identity import Identity, refusal
 from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import IntentError
 from plait.intent.domain_groups import group_name
+from plait.intent.errors import some
 from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.names import not_found
 from plait.intent.ports.port_spec import MAX_ALIASES
+from plait.intent.services.service_spec import MAX_PORTS
 from plait.model.checks import Invalid
 from plait.model.entities import FormerNames, OtherNames
+from plait.model.fault_kinds import CONTAINER_LIMIT
+from plait.model.faults import Fault
 from plait.model.messages import Message, remedy_of
 from plait.model.policy import Group
 from plait.model.restrictions import Restrictions, Subject
@@ -38,6 +42,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     `readiness` None: it does not run. `unknown_filter`: why its security groups are not known.
     `swarm_service`: the name and the ports of the swarm's service that it is a task of.
+    `unlisted_ports`: how many more ports it exposes than that service can list.
     `other_labels`: those besides `traefik`, which constraints may test. `traefik_version`: its own.
     """
 
@@ -53,6 +58,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     other_labels: Labels | None = None
     traefik_version: Version | None = None
     is_one_off: bool = False
+    unlisted_ports: int = 0
 
     @property
     def backend_readiness(self) -> Readiness:
@@ -113,7 +119,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class NetworkFacts(msgspec.Struct, frozen=True):
     """The security groups of a network's project, and the DNS names of the network's services.
 
-    `name` is the network's, and `host` this host's.
+    `name` is the network's, and `host` this host's. `most_aliases`: how many a port can have.
     """
 
     project: str
@@ -121,6 +127,7 @@ class NetworkFacts(msgspec.Struct, frozen=True):
     services: Collection[str] = ()
     name: str = ""
     host: str = ""
+    most_aliases: int = MAX_ALIASES
 
     def group_id(self, ref: str) -> str:
         """Return the id of the group with this id, name or title. Raises NotFound."""
@@ -157,6 +164,7 @@ class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The desired state of one port. It is in `groups` (ids) besides those that an operator has added.
 
     `labelled`: the groups that its settings ask for. `of_guests`: those of them that guests ask for.
+    `lost_aliases`: the names for which the port has no room.
     """
 
     endpoint: ContainerEndpoint
@@ -168,6 +176,7 @@ class PortPlan(msgspec.Struct, frozen=True, kw_only=True):
     restrictions: Restrictions = Restrictions()
     published: tuple[PortNumber, ...] = ()
     routes: frozenset[str] = frozenset()
+    lost_aliases: tuple[str, ...] = ()
 
 
 class BackendPlan(msgspec.Struct, frozen=True):
@@ -277,16 +286,40 @@ def free_names(names: Iterable[str], network: NetworkFacts, *asked: ContainerSet
     return tuple(name for name in names if name.lower() not in taken)
 
 
-def _aliases(container: Container, names: Iterable[str], network: NetworkFacts) -> tuple[str, ...]:
-    """Return a port's free names, and then those by which other hosts find its members for Traefik."""
+def limits(container: Container, wanted: ContainerPlan) -> Iterator[Fault]:
+    """Yield a notice for all that a container lacks because of a limit."""
+    owner = container.members[0]
+    if lost := sorted({name for port in wanted.ports for name in port.lost_aliases}):
+        most = max(len(port.aliases or ()) for port in wanted.ports)
+        yield CONTAINER_LIMIT(
+            container=owner.name,
+            lacks=f"{some('name', lost)} on other hosts, because a port has at most {most}",
+            remedy="give it fewer aliases" if most == MAX_ALIASES else "upgrade all hosts",
+        )
+    if owner.unlisted_ports:
+        yield CONTAINER_LIMIT(
+            container=owner.name,
+            lacks=f"SRV records and 'plait publish' for its {owner.unlisted_ports} highest exposed ports",
+            remedy=f"expose at most {MAX_PORTS}, because the others are reachable anyway",
+        )
+
+
+def _aliases(
+    container: Container, names: Iterable[str], network: NetworkFacts
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return a port's aliases, and the names for which it has no room.
+
+    After its free names come those by which other hosts find its members for Traefik.
+    """
     ready = [member for member in container.members if member.readiness is Readiness.READY]
     of_routes = {member.traefik.alias for member in ready if member.traefik}
     free = free_names(names, network, *(member.settings for member in container.members))
     # Constraints find a member by its short id, which Docker gives only to a namespace's owner.
     ids = {member.id[:12] for member in ready if member.other_labels is not None}
-    ids.difference_update(free[: MAX_ALIASES - len(of_routes) - len(ids)])
-    for_traefik = [*sorted(of_routes), *sorted(ids)][: MAX_ALIASES - 1]
-    return tuple(dict.fromkeys((*free[: MAX_ALIASES - len(for_traefik)], *for_traefik)))
+    wanted = tuple(dict.fromkeys((*free, *sorted(of_routes), *sorted(ids))))
+    ranked = (*wanted[:1], *sorted(wanted[1:], key=lambda name: name not in of_routes and name not in ids))
+    lost = ranked[network.most_aliases :]
+    return tuple(name for name in wanted if name not in lost), lost
 
 
 def _plan_port(
@@ -313,9 +346,11 @@ def _plan_port(
         with suppress(IntentError):
             of_guests |= network.groups_asked(guest.settings)
     restrictions = network.restrictions(container.members[0].name, container.workload, former_names)
+    aliases, lost = (None, ()) if endpoint.names is None else _aliases(container, endpoint.names, network)
     return PortPlan(
         endpoint=endpoint,
-        aliases=None if endpoint.names is None else _aliases(container, endpoint.names, network),
+        aliases=aliases,
+        lost_aliases=lost,
         groups=restrictions.groups | labelled,
         labelled=frozenset(labelled),
         of_guests=frozenset(of_guests),

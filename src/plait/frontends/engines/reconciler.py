@@ -28,6 +28,7 @@ from plait.frontends.engines.containers import (
     NetworkFacts,
     PortPlan,
     is_filtered_as_asked,
+    limits,
     plan,
     problem_of,
     read_member,
@@ -42,12 +43,12 @@ from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
 from plait.intent import Intent, IntentError, Stale, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
 from plait.intent.domain_groups import groups_for
-from plait.intent.ports.port_spec import PortSettings
+from plait.intent.ports.port_spec import MAX_ALIASES, PortSettings
 from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
 from plait.model.dns_names import has_former_name
-from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
+from plait.model.entities import INDEXED_ALIASES, SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
 from plait.model.messages import Message
 from plait.model.policy import CLOSED, PERSONAL, Group
 from plait.model.services import Service
@@ -124,7 +125,9 @@ class ContainerReconciler(Part):
         services = b" ".join(self._records.values(keys.service_on_network.prefix(network)).values())
         record = self._records.find(Network, keys.network(network))
         name, host = record.name if record else "", self._records.host
-        return NetworkFacts(project, list(filter(None, groups)), services.decode().split(), name, host)
+        # A manager with version 0.5.0 would refuse the whole port for the field with its further aliases.
+        most = INDEXED_ALIASES if self._older_hosts and self.restrictions.is_confined else MAX_ALIASES
+        return NetworkFacts(project, list(filter(None, groups)), services.decode().split(), name, host, most)
 
     async def provide_groups(self, project: str, settings: ContainerSettings) -> None:
         """Make `facts` have the groups that settings ask for. Raises IntentError, Invalid, StoreError."""
@@ -299,7 +302,7 @@ class ContainerReconciler(Part):
         )
         of_image = [given for settings in asked for given in settings.of_image]
         notices = identity.notices(of_image, self._site.config.image_labels)
-        self._site.engine.faults.set(f"labels of {id}", *warnings, *notices)
+        self._site.engine.faults.set(f"labels of {id}", *warnings, *notices, *limits(container, wanted))
         if container.namespace:  # Docker reports all of this itself.
             self.queue.begin(id, self._follow_namespace)
             for endpoint in (at for at in container.endpoints if not self._records.port(at.port)):
@@ -515,7 +518,7 @@ class ContainerReconciler(Part):
             self.queue.add(container.id, self._apply)
 
     def _view_changed(self, dirty: set[Key]) -> None:
-        """Store the features' labels again after a host's upgrade, for which their new fields may wait."""
+        """Store aliases and features' labels again after a host's upgrade, for which new fields may wait."""
         for name in (key.id for key in dirty if key.kind == "host"):
             host = self._site.engine.view.get(LiveHost, name)
             if host is not None and SAFE_DEFAULTS not in host.abilities:
@@ -523,6 +526,8 @@ class ContainerReconciler(Part):
             elif name in self._older_hosts:
                 self._older_hosts.remove(name)
                 for id, tracked in self._tracked.items():
+                    if any(port.lost_aliases for port in tracked.plan.ports):
+                        self.queue.add(id, self._apply)
                     if any(backend.settings.of_features for backend in tracked.plan.backends):
                         self.queue.add(id, self._share)
 

@@ -31,7 +31,7 @@ from plait.intent.ports.subports import Parent, find_parent, refuse_own_place
 from plait.model import addresses, spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode, encode
-from plait.model.entities import LiveHost, Port, Subnet
+from plait.model.entities import INDEXED_ALIASES, LiveHost, Port, Subnet
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Compare, Put, Store, Write
 from plait.store.kinds import COPY, Records, has_trait, records_of
@@ -367,7 +367,9 @@ def _checks(spec: PortSpec) -> int:
 
 def _copies(spec: PortSpec) -> int:
     """Count the keys that are only written; address pairs also write the network's record."""
-    names = bool(spec.title) + _has_capitals(spec) + (spec.hostname is not None) + len(spec.aliases)
+    aliases = min(len(spec.aliases), INDEXED_ALIASES + 1)
+    aliases += 2 * sum(map(len, spec.aliases)) // _BYTES_OF_A_WRITE
+    names = bool(spec.title) + _has_capitals(spec) + (spec.hostname is not None) + aliases
     is_bound = spec.host is not None or spec.parent is not None
     annexes = sum(1 + len(encode(each)) // _BYTES_OF_A_WRITE for each in spec.annexes)
     options = 2 * sum(len(option.data) for option in spec.dhcp_options) // _BYTES_OF_A_WRITE

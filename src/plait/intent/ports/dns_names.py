@@ -18,11 +18,11 @@ from plait.intent.errors import Taken
 from plait.intent.lookup import names
 from plait.intent.lookup.network_view import NetworkView
 from plait.model.dns_names import names_of_port, names_of_service
-from plait.model.entities import Port
+from plait.model.entities import MORE_ALIASES, Port
 from plait.model.services import Service
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, PrefixUnchanged, Store
-from plait.store.reads import read_item
+from plait.store.reads import read_item, read_objects
 
 _CHOOSE = "choose another name"
 
@@ -33,7 +33,9 @@ async def check_service(
     """Return compares that hold while no port or other service of the network has one of the service's names.
     `kept` are the names that it has already. Raises Taken."""
     compares: list[Compare] = []
-    for name in sorted(set(names_of_service(service)) - set(kept)):
+    if new := sorted(set(names_of_service(service)) - set(kept)):
+        compares.extend(await _no_further_alias(store, service.network, new))
+    for name in new:
         other = view.services.get(name, service.id)
         if other != service.id:
             holder = await names.describe_port(store, other.encode())
@@ -111,6 +113,18 @@ def _respelled(port: Port, other: str) -> Taken:
     return Taken(
         f"port name {port.name!r} is taken by port {other!r}, since names are the same in any case", _CHOOSE
     )
+
+
+async def _no_further_alias(store: Store, network: str, wanted: Sequence[str]) -> list[Compare]:
+    """Return compares that hold while no port has one of these names without a key for it. Raises Taken."""
+    prefix = keys.called.prefix(network, MORE_ALIASES)
+    listed = await store.snapshot(prefix)
+    records = [keys.port(network, key.removeprefix(prefix)) for key in listed.items]
+    for port in await read_objects(store, Port, records):
+        if taken := set(wanted).intersection(names_of_port(port)):
+            holder = await names.describe_port(store, port.id.encode())
+            raise Taken(f"name {min(taken)!r} is taken by {holder}", _CHOOSE)
+    return [PrefixUnchanged(keys.port.prefix(network) if records else prefix, listed.revision)]
 
 
 async def _no_port(store: Store, service: Service, name: str) -> list[Compare]:

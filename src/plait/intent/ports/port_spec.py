@@ -26,7 +26,7 @@ MAX_ADDRESSES = 32
 MAX_GROUPS = 64
 MAX_POLICY_GROUPS = 16
 MAX_PAIRS = 16
-MAX_ALIASES = 16
+MAX_ALIASES = 500
 """Limit of one port: a change must fit into one commit with all claims before and after it."""
 
 
@@ -158,7 +158,7 @@ def check_aliases(aliases: tuple[str, ...]) -> tuple[str, ...]:
     """Each once, in their order. Raises Invalid for too many, or one that is no name in the DNS."""
     if len(aliases) > MAX_ALIASES:
         raise Invalid(f"{len(aliases)} aliases are too many for one port", f"{MAX_ALIASES} is the most")
-    return tuple(dict.fromkeys(spelling.domain(alias) for alias in aliases))
+    return tuple(dict.fromkeys(name if checks.is_alias(name) else spelling.domain(name) for name in aliases))
 
 
 def plain(settings: Mapping[str, Any]) -> dict[str, Any]:

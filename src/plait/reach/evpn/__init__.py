@@ -4,5 +4,5 @@
     gobgpd --> routes --table.py, endpoint_events.py--> endpoints, and the hosts that they are on (vteps.py)
                       --table.py, routing.py--> prefixes that routers learn (RFC 9135, 9136)
 
-`plane.py` joins the two.
+`plane.py` joins the two, and `records.py` fits an endpoint's record into a route.
 """

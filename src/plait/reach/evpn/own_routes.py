@@ -11,15 +11,16 @@ last comparison are compared.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
 
 import msgspec
 
-from plait.model import codec
+from plait.model import fault_kinds
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint
+from plait.model.faults import Fault
 from plait.model.routers import router_mac
 from plait.reach.api import Place
+from plait.reach.evpn.records import Attribute, decode_record, encode_record
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,
     Distinguishers,
@@ -33,21 +34,13 @@ from plait.reach.evpn.routes import (
 from plait.reach.evpn.table import Spot, Table
 from plait.reach.evpn.vteps import Vteps
 
-_MAX_RECORD_BYTES = 2000
-"""A BGP message has 4,096 bytes for everything (RFC 4271, 4)."""
-
-
-_DISPENSABLE: dict[str, Any] = {
-    "multicast": (), "names": (), "learned": (), "claimed": (), "macs": (), "backends": "",
-}  # fmt: skip
-"""The fields left out of a record that is too large. Addresses at the port's own MAC stay reachable."""
-
 
 class OwnRoutes:
-    """This host's side. `endpoints` are what it announces."""
+    """This host's side. `endpoints` are what it announces, and `cut` those whose records don't fit."""
 
     def __init__(self, vtep: str) -> None:
         self.endpoints: dict[Place, Endpoint] = {}
+        self.cut: dict[Place, Fault] = {}
         self.ledger = Ledger()
         self._vtep = vtep
         self._distinguishers = Distinguishers(vtep)
@@ -90,7 +83,7 @@ class OwnRoutes:
         for route in [*self.ledger.announced.values()]:
             if isinstance(route, MacRoute) and route.record:
                 try:
-                    record = codec.decode(Endpoint, route.record)
+                    record = decode_record(route.record)
                 except Invalid:
                     continue
                 if record.host == host and (record.network, record.port) not in self.endpoints:
@@ -133,6 +126,7 @@ class OwnRoutes:
             )
         for place in self._changed:
             endpoint, segment = self.endpoints.get(place), segments.get(place[0])
+            self.cut.pop(place, None)
             if endpoint is not None and segment is None:
                 self._placeless.add(place)
                 continue
@@ -156,8 +150,11 @@ class OwnRoutes:
         """Return an endpoint's routes. One that has lost its MAC keeps its part in the network's flooding."""
         routes: list[Route] = [self._flood_route(segment)]
         if place not in self._yielded:
+            record = encode_record(endpoint, len(segment.exports))
+            if record.lacks or record.lost_names:
+                self.cut[place] = _cut(endpoint, record)
             # Every route carries the record, because routes may arrive and be withdrawn one by one.
-            of_mac = msgspec.structs.replace(self._mac_route(endpoint, segment), record=_record(endpoint))
+            of_mac = msgspec.structs.replace(self._mac_route(endpoint, segment), record=record.value)
             routes.append(of_mac)
             routes += (msgspec.structs.replace(of_mac, ip=ip) for ip in endpoint.ips)
             routes += self._prefix_routes(endpoint, segment)
@@ -196,12 +193,10 @@ class OwnRoutes:
         )
 
 
-def _record(endpoint: Endpoint) -> bytes:
-    """Encode the whole record if it fits, else without the fields that other hosts can do without."""
-    record = codec.encode(endpoint)
-    if len(record) > _MAX_RECORD_BYTES:
-        record = codec.encode(msgspec.structs.replace(endpoint, **_DISPENSABLE))
-    return record if len(record) <= _MAX_RECORD_BYTES else b""
+def _cut(endpoint: Endpoint, record: Attribute) -> Fault:
+    names = [f"{len(lost)} of its names, such as {lost[0]!r}"] if (lost := record.lost_names) else []
+    lacks = ", and ".join((*names, *(f"its field {field!r}" for field in record.lacks)))
+    return fault_kinds.ANNOUNCEMENT_CUT(endpoint=(*endpoint.names, endpoint.port)[0], lacks=lacks)
 
 
 class Ledger:

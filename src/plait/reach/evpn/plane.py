@@ -13,7 +13,7 @@ Rule 4: routes to live hosts of this cluster stay, even if GoBGP lost them with 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from typing import Any
 
@@ -21,6 +21,7 @@ import msgspec
 import structlog
 
 from plait.model.entities import Endpoint, LiveHost
+from plait.model.faults import Fault
 from plait.model.route_targets import is_wildcard
 from plait.reach.api import Away, Interest, Place, ReachEvent, ReachUnavailable, require_own
 from plait.reach.evpn import report
@@ -51,7 +52,8 @@ _PORTION = 200
 class EvpnReach:
     """`address`: GoBGP's, for gRPC. `here`: this host; other hosts send to its `vtep`. `living`: the hosts
     whose names are used; `is_alone`: no other plane reports them. `on_state` gets "ok" or the problem,
-    `on_gone` the value of `LiveHost.gone` for this host's record (`departures.py`).
+    `on_gone` the value of `LiveHost.gone` for this host's record (`departures.py`), and `on_cut` the faults
+    of own endpoints whose records don't fit into a route.
     """
 
     def __init__(
@@ -64,6 +66,7 @@ class EvpnReach:
         is_alone: bool = True,
         on_state: Callable[[str], None] = lambda state: None,
         on_gone: Callable[[tuple[str, ...]], None] = lambda gone: None,
+        on_cut: Callable[[Iterable[Fault]], None] = lambda faults: None,
         retry: Callable[[], Retry] = Retry,
         refusals: Refusals | None = None,
     ) -> None:
@@ -78,6 +81,7 @@ class EvpnReach:
         self._living = living
         self._is_alone = is_alone
         self._on_state = on_state
+        self._on_cut = on_cut
         self._retry = retry
         self._own = OwnRoutes(here.vtep)
         self._stale_routes = StaleRoutes(self.table, self.vteps)
@@ -165,6 +169,7 @@ class EvpnReach:
                 return
             self.refusals.forget_all("own ")
             announce, withdraw = self._own.difference(self.segments)
+            self._on_cut(self._own.cut.values())
             wanted = self._targets()
             wrap, asn = gobgp.wrapping, gobgp.asn
             paths = [encode(route, wrap, withdraw=True) for route in withdraw]

@@ -15,6 +15,7 @@ from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Endpoint
 from plait.reach.api import FOREIGN_PORT
+from plait.reach.evpn.records import decode_record
 from plait.reach.evpn.routes import (
     ENCAPSULATIONS,
     Key,
@@ -215,7 +216,7 @@ class Table:
         for route in sorted(routes, key=lambda route: route.ip):
             if route.record:
                 try:
-                    record = codec.decode(Endpoint, route.record)
+                    record = decode_record(route.record)
                 except Invalid as error:
                     self.refusals.log(f"record in route {route.rd} {route.mac}", str(error))
                     self._report(f"the record in {route_name(route.key)}", route, str(error))

@@ -140,3 +140,9 @@ async def test_a_container_is_reached_by_any_of_its_ports_that_is_up(intent: Int
         await intent.ports.set(port, workload="shop/app", aliases=("unplugged",), namespace="two")
     for name in ("unplugged", "shop/app"):
         assert await chosen(intent, name) == {("app-b", 80)}
+
+
+async def test_a_port_is_a_target_by_the_last_of_many_aliases_and_by_no_other_name(intent: Intent) -> None:
+    await intent.ports.set("web-3", aliases=tuple(f"site{number}" for number in range(200)))
+    assert await chosen(intent, "site199") == {("web-3", 80)}
+    assert await chosen(intent, "replica") == {("web-2", 80)}

@@ -26,6 +26,7 @@ from plait.features.mirrors.model import MirrorEnd, Mirroring
 from plait.features.on_demand import inquiries, waiting
 from plait.features.on_demand.agent import OnDemandLookup
 from plait.features.on_demand.flows import HINT_HEADER, hint_actions
+from plait.features.on_demand.lookups import lookup_of
 from plait.intent import Intent, PortSpec
 from plait.intent.errors import IntentError
 from plait.model import codec
@@ -34,6 +35,7 @@ from plait.model.entities import ASKS, Endpoint, Host, LiveHost, Network, Port, 
 from plait.model.lookups import LookupKind, OnDemandNetwork, Question
 from plait.model.view.announced import endpoint_of
 from plait.model.view.records import Attachment, Change, Key, LearnedAddresses, Subscription
+from plait.model.view.view import View
 from plait.reach.api import Interest
 from plait.reach.opening import Plane
 from plait.reach.watch import WatchReach
@@ -393,3 +395,11 @@ async def test_ask_is_refused_on_physical_networks_and_beside_hosts_that_can_not
     await world.store.commit([], [Put(keys.host("h3"), codec.encode(LiveHost(name="h3", vtep="172.16.0.3")))])
     with pytest.raises(IntentError, match=r"\(h3\) can't answer on-demand lookups"):
         await world.intent.networks.create("other", reach=ReachMode.ASK)
+
+
+async def test_a_lookup_finds_a_port_by_the_last_of_many_aliases() -> None:
+    world = World()
+    await world.make(ReachMode.ASK)
+    proxy = await world.intent.ports.set("far0", aliases=tuple(f"site{number}" for number in range(200)))
+    found = await lookup_of(View("h1"), world.question("site199", LookupKind.NAME)).read(world.store)
+    assert found.places == {(proxy.network, proxy.id)}

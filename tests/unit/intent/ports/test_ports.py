@@ -351,8 +351,8 @@ async def test_a_port_has_aliases_each_once_and_no_more_than_a_few(intent: Inten
     assert (await intent.ports.set("db", aliases=())).aliases == ()
     request = intent.ports.set("db", aliases=("a b",))
     await refused(request, Invalid, "domain 'a b' is not a domain name")
-    request = intent.ports.set("db", aliases=tuple(f"a{number}" for number in range(17)))
-    await refused(request, Invalid, "17 aliases are too many for one port: 16 is the most")
+    request = intent.ports.set("db", aliases=tuple(f"a{number}" for number in range(501)))
+    await refused(request, Invalid, "501 aliases are too many for one port: 500 is the most")
 
 
 async def test_a_port_name_is_refused_that_another_has_in_another_case(intent: Intent, refused) -> None:
