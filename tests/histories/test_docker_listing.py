@@ -284,6 +284,20 @@ async def test_the_largest_records_fit_into_commits(host, docker):
 
 
 @on_host
+async def test_a_record_has_a_hundred_mounts_and_a_notice_names_the_list_that_is_full(host, docker):
+    containers = {count: docker.create(f"c{count}", of_compose(f"c{count}"), BRIDGE) for count in (100, 200)}
+    for count, container in containers.items():
+        container.mounts = [{"Source": f"/srv/{at}", "Destination": f"/mnt/{at}"} for at in range(count)]
+    await asyncio.sleep(WITHIN_S)
+    assert len((await listed(host))["c100"].volumes) == 200
+    (notice,) = host.agent.engine.faults.health().notices
+    assert "'c200' lacks its entries after the first 256 in the lists 'volumes'" in notice.text
+    await docker.stop(containers[200], remove=True)
+    await asyncio.sleep(WITHIN_S)
+    assert not host.agent.engine.faults.health().notices
+
+
+@on_host
 async def test_only_a_short_digest_of_the_configuration_is_stored(host, docker):
     environments = ["A=1", "KEY=hunter2"], ["KEY=hunter2", "A=1"], ["A=1", "KEY=hunter3"]
     for number, environment in enumerate(environments):

@@ -27,6 +27,7 @@ from lightkube.resources import core_v1
 from msgspec.structs import replace
 
 from plait.model.checks import Invalid
+from plait.model.messages import abridged
 from plait.retry import Retry
 from plait_kubernetes.objects import KINDS, MAX_TEXT, Cluster, Node, Object, Pod, Refusal
 
@@ -158,7 +159,7 @@ class Api:
             ),
             type="Warning",
             reason="PartlyInForce" if refusal.is_warning else "Refused",
-            message=refusal.text[:MAX_TEXT],
+            message=abridged(refusal.text, MAX_TEXT),
             source=EventSource(component=NAME),
             firstTimestamp=now,
             lastTimestamp=now,

@@ -13,6 +13,8 @@ import structlog
 from plait.intent import Intent, IntentError, Stale
 from plait.model.codec import encode
 from plait.model.entities import Network, Problem, ProblemReport
+from plait.model.faults import first_problems
+from plait.model.messages import abridged
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreError
@@ -108,17 +110,18 @@ class _Reports:
         if refusals == self._reported:
             return
         project = self._intent.project
-        gravest = sorted(refusals, key=lambda each: (each.is_warning, each))[:MAX_PROBLEMS]
+        gravest = sorted(refusals, key=lambda each: (each.is_warning, each))
         problems = tuple(
             Problem(
                 kind="kubernetes",
                 name=str(about),
                 project=project,
-                text=text[:MAX_TEXT],
+                text=abridged(text, MAX_TEXT),
                 is_warning=is_warning,
             )
             for about, text, is_warning in gravest
         )
+        problems = first_problems(problems, MAX_PROBLEMS)
         key, report = (
             keys.problems(f"{reporter(project)}/refusals"),
             ProblemReport(reporter="kubernetes", problems=problems),

@@ -4,14 +4,14 @@ A fault belongs to a component, without which the host is not ready, or to any o
 the host's record are derived from the faults.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
 from plait.model import components, fault_kinds
 from plait.model.entities import NO_CONTAINERS, ContainerReport, Health, Problem, RunState
 from plait.model.faults import Fault
-from plait.model.messages import Message, remedy_of
+from plait.model.messages import Message, abridged, remedy_of
 from plait.reach.refusals import Refusals
 
 STARTING = "starting"
@@ -22,6 +22,20 @@ MAX_TEXT = 600
 
 OnFailure = Callable[[object, Exception], None]
 """Gets a part or a callback, and its exception. It raises that again if the caller must not go on."""
+
+
+def first_faults(faults: Iterable[Fault], most: int) -> list[Fault]:
+    """Return the first `most` faults, and then one that counts the others."""
+    found = list(dict.fromkeys(faults))
+    left_out = [fault.kind.is_notice for fault in found[most:]]
+    return [*found[:most], _more(left_out)] if left_out else found
+
+
+def _more(are_notices: Sequence[bool]) -> Fault:
+    """Without it, accepted problems could hide the others, and the verdict would be well."""
+    if problems := are_notices.count(False):
+        return fault_kinds.MORE_FAULTS(count=problems)
+    return fault_kinds.MORE_NOTICES(count=len(are_notices))
 
 
 def raise_again(source: object, error: Exception) -> None:
@@ -99,7 +113,9 @@ class Faults:
     def problem(self, fault: Fault, *, peer: str = "") -> Problem:
         """Return a problem of this host, or of its path to `peer`."""
         problem = fault.of("path" if peer else "host", self._host, peer=peer)
-        return replace(problem, text=problem.text[:MAX_TEXT], remedy=problem.remedy[:MAX_TEXT])
+        return replace(
+            problem, text=abridged(problem.text, MAX_TEXT), remedy=abridged(problem.remedy, MAX_TEXT)
+        )
 
     def set(self, source: str, *faults: Fault) -> None:
         """Replace the faults of a source. `model/fault_kinds.py` declares their kinds."""
@@ -128,13 +144,9 @@ class Faults:
         if not problems:
             del self._by_source[source]
         present = dict.fromkeys(problem for of_source in self._by_source.values() for problem in of_source)
-        notices = [problem for problem in present if problem.is_notice]
-        reported = sorted(
-            (fault for fault in present if not fault.is_notice), key=lambda fault: fault.is_warning
-        )
+        reported = sorted(present, key=lambda fault: (fault.is_notice, fault.is_notice or fault.is_warning))
         if len(reported) > MAX_REPORTED:
-            # Otherwise accepted problems could hide the others, and the verdict would be well.
-            kept = MAX_REPORTED - 1
-            reported[kept:] = [self.problem(fault_kinds.MORE_FAULTS(count=len(reported) - kept))]
-        self.reported = (*reported, *notices)[:MAX_REPORTED]
+            left_out = [problem.is_notice for problem in reported[MAX_REPORTED - 1 :]]
+            reported[MAX_REPORTED - 1 :] = [self.problem(_more(left_out))]
+        self.reported = tuple(reported)
         self.on_change(self.reported)

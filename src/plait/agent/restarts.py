@@ -16,6 +16,7 @@ from plait.agent.faults import MAX_TEXT, Faults
 from plait.agent.options.config import Config
 from plait.agent.supervision import error_text
 from plait.model import fault_kinds, formats
+from plait.model.messages import abridged
 from plait.net.files import read_secret, write_secret
 
 REPEATED = 3
@@ -54,7 +55,7 @@ class Restarts:
         try:
             yield
         except Exception as error:
-            self._write(error_text(error)[:MAX_TEXT])
+            self._write(abridged(error_text(error), MAX_TEXT))
             raise
         with suppress(OSError):
             self._file.unlink()

@@ -39,6 +39,7 @@ from plait.flows.connection import ANSWER, FIRST, State
 from plait.flows.packet import Packet
 from plait.intent.lookup.stored_view import Stored
 from plait.model.entities import Network, Port, Subnet
+from plait.model.messages import first_of
 from plait.model.topology import span
 from plait.model.view.packet_path import FirstHop, PacketPath
 from plait.model.view.records import Neighbour
@@ -231,7 +232,7 @@ class _FromInside(Tracing):
             return self._not_ready(self._target) or str(self._last.path.losses[0])
         if arrivals := self._last.path.arrivals:
             flooded = ", ".join(
-                repr(self._stored.name_of("station", arrival.port)) for arrival in arrivals[:3]
+                first_of([repr(self._stored.name_of("station", arrival.port)) for arrival in arrivals], 4)
             )
             self.note(f"the request is flooded to ports with unknown addresses, which may answer: {flooded}")
         return self._explain_no_holder(hop.machine)

@@ -18,7 +18,7 @@ DOCKER, PODMAN, CNI = "docker", "podman", "cni"
 CREATED, RUNNING, PAUSED, RESTARTING, EXITED = "created", "running", "paused", "restarting", "exited"
 STATES = (CREATED, RESTARTING, RUNNING, "removing", PAUSED, EXITED, "dead")
 HEALTHS = ("starting", "healthy", "unhealthy")
-MAX_TEXT, MAX_ENTRIES = 300, 32
+MAX_TEXT, MAX_ENTRIES = 300, 256
 """The limits of each text and each list in a record."""
 Time = Annotated[int, msgspec.Meta(ge=0, le=253_402_300_799)]
 """Until the year 9999. A host may write any number, and readers turn it into a date."""
@@ -86,6 +86,12 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
         if self.state == PAUSED:
             return self.paused_at or self.started_at
         return (self.started_at if self.state == RUNNING else self.finished_at) or self.created_at
+
+    @property
+    def full_lists(self) -> list[str]:
+        """The names of its lists that may lack entries."""
+        lists = "published", "exposed", "ports", "networks", "volumes"
+        return [name for name in lists if len(getattr(self, name)) >= MAX_ENTRIES]
 
     @property
     def has_process(self) -> bool:

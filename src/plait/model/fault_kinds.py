@@ -166,6 +166,9 @@ AGENT_SILENT = FaultKind(
 MORE_FAULTS = _warning(
     "more-faults", "it has {count} more problems than its report can hold", "fix the others to see them"
 )
+MORE_NOTICES = _notice(
+    "more-notices", "it has {count} more notices than its report can hold", "end the others to see them"
+)
 REFUSED_RECORD = FaultKind(
     "record-refused",
     "the record of {name} is refused ({reason})",

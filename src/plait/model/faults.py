@@ -4,11 +4,22 @@ A `FaultKind` is declared once: in `fault_kinds.py`, or in its feature. Calling 
 `Fault.of` the `Problem` of one object. Status, doctor, API, metrics and the reference page follow from these.
 """
 
+from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, replace
+
+import msgspec
 
 from plait.model.causes import Cause
 from plait.model.entities import Problem
 from plait.model.messages import Message, remedy_of
+
+
+def first_problems(problems: Sequence[Problem], most: int) -> tuple[Problem, ...]:
+    """Return at most `most` of a program's problems, the gravest first. The last one counts the others."""
+    if len(problems) <= most:
+        return tuple(problems)
+    text = f"{len(problems) - most + 1} more objects have problems: fix the others to see them"
+    return (*problems[: most - 1], msgspec.structs.replace(problems[most - 1], name="others", text=text))
 
 
 @dataclass(frozen=True, slots=True)

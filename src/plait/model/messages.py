@@ -4,7 +4,7 @@ People read one line, "problem: remedy". The API and the doctor show the halves 
 border in the text, because both halves may have colons.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Self
 
 
@@ -42,6 +42,16 @@ class Message(str):
     @property
     def problem(self) -> str:
         return self.removesuffix(f": {self.remedy}") if self.remedy else str(self)
+
+
+def abridged(text: str, most: int) -> str:
+    """Return a text of at most `most` characters, which shows it if its end is missing."""
+    return text if len(text) <= most else f"{text[: most - 3]}..."
+
+
+def first_of(texts: Sequence[str], most: int) -> list[str]:
+    """Return at most `most` texts. If some are left out, the last one counts them."""
+    return list(texts) if len(texts) <= most else [*texts[: most - 1], f"and {len(texts) - most + 1} more"]
 
 
 class PlaitError(Exception):

@@ -6,6 +6,7 @@ share one more, which announces no router.
 
 from collections.abc import Collection, Iterable, Iterator
 from ipaddress import IPv6Network
+from itertools import zip_longest
 
 import msgspec
 
@@ -23,7 +24,7 @@ FIRST_PAUSE_S, FIRST_COUNT = 16.0, 3
 ROUTER_LIFETIME_S = 1800
 """Three times the longest pause, so that two lost ones don't matter; DNS servers and routes count as long."""
 PREFIXES_AT_ONCE = 16
-MAX_ROUTES = 8
+ROUTES_AT_ONCE = 8
 
 
 def advertisements_of(
@@ -117,8 +118,13 @@ def _filled(router: Advertisement, subnets: list[Subnet], own: Collection[str]) 
         Prefix(IPv6Network(subnet.prefix), subnet.ipv6_mode.is_autonomous and subnet.id in own)
         for subnet in subnets
     )
-    for at in range(0, len(prefixes), PREFIXES_AT_ONCE):
-        yield msgspec.structs.replace(whole, prefixes=prefixes[at : at + PREFIXES_AT_ONCE])
+    parts = zip_longest(
+        (prefixes[at : at + PREFIXES_AT_ONCE] for at in range(0, len(prefixes), PREFIXES_AT_ONCE)),
+        (router.routes[at : at + ROUTES_AT_ONCE] for at in range(0, len(router.routes), ROUTES_AT_ONCE)),
+        fillvalue=(),
+    )
+    for some_prefixes, some_routes in parts:
+        yield msgspec.structs.replace(whole, prefixes=some_prefixes, routes=some_routes)
 
 
 def _routes(subnets: Iterable[Subnet], addresses: Collection[str]) -> tuple[IPv6Network, ...]:
@@ -129,7 +135,7 @@ def _routes(subnets: Iterable[Subnet], addresses: Collection[str]) -> tuple[IPv6
         for route in subnet.routes
         if route.next_hop in addresses and route.destination != "::/0"
     )
-    return tuple(routes)[:MAX_ROUTES]
+    return tuple(routes)
 
 
 class Schedule:

@@ -8,6 +8,7 @@ import structlog
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity
+from plait.model.messages import abridged
 
 log = structlog.get_logger(__name__)
 
@@ -78,4 +79,4 @@ class Refusals:
 
 def _escaped(text: str) -> str:
     """Return text from outside in a form that may reach a log or a terminal."""
-    return ascii(text)[1:-1][:_LONGEST_TEXT]
+    return abridged(ascii(text)[1:-1], _LONGEST_TEXT)

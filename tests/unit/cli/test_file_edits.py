@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from plait.manifest.plan import rule_sources
 from plait.model.codec import decode, encode
 from plait.model.policy import Rule
 from plait.store.api import Put
@@ -102,6 +103,23 @@ def test_a_deny_rule_of_two_files_stays_until_both_lack_it(plait, tmp_path: Path
     assert rules(plait) == ["block"]
     plait.ok("apply", write(db(), names[1]))
     assert rules(plait) == []
+
+
+@pytest.mark.parametrize("first", ["", "x-plait-name: first\n"])
+def test_a_deny_rule_outlasts_its_latest_files_if_it_has_more_than_it_records(
+    plait, monkeypatch, first
+) -> None:
+    monkeypatch.setattr(rule_sources, "MAX_PATHS", 2)
+    plait.ok("apply", write(first + db(BLOCK), "first.yaml"))
+    for text in (db(BLOCK), "groups: {db: {isolated: true}}"):
+        for name in ("a.yaml", "b.yaml"):
+            plait.ok("apply", write(text, name))
+    assert rules(plait) == ["block"]
+    if first:
+        plait.ok("apply", write(first + db(), "first.yaml"))
+        assert rules(plait) == []
+    else:
+        assert "plait rule remove db block" in plait("apply", write(db(), "first.yaml")).err
 
 
 @pytest.mark.parametrize("is_additive", [False, True])

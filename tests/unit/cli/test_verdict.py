@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 from tests.support import scenery
 
-from plait.agent.faults import MAX_REPORTED, Faults
+from plait.agent.faults import MAX_REPORTED, MAX_TEXT, Faults, first_faults
 from plait.api.live import SharedVerdict
 from plait.diagnose import status
 from plait.features.metrics.cluster import cluster_samples
@@ -242,3 +242,18 @@ def test_an_agent_reports_a_bounded_number_of_faults_with_errors_first() -> None
         (MAX_REPORTED, "broken"),
         (1, "broken"),
     ]
+
+
+def test_a_report_counts_the_notices_that_it_leaves_out_and_marks_a_shortened_text() -> None:
+    faults = Faults("h1")
+    faults.set("many", *(fault_kinds.CONTAINERS_TOO_MANY(most=n) for n in range(MAX_REPORTED + 1)))
+    faults.set("long", fault_kinds.STALE_NAT(error="x" * MAX_TEXT))
+    assert faults.reported[0].text.endswith("x...")
+    assert (len(faults.reported), faults.reported[-1].is_notice) == (MAX_REPORTED, True)
+    assert faults.reported[-1].text.startswith("it has 3 more notices")
+
+
+def test_a_source_that_reports_only_its_first_faults_counts_the_others() -> None:
+    found = [fault_kinds.STALE_NAT(error=n) for n in range(5)]
+    assert first_faults(found, 5) == found
+    assert first_faults(found, 2) == [*found[:2], fault_kinds.MORE_FAULTS(count=3)]

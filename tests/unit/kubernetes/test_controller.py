@@ -157,6 +157,18 @@ async def test_a_refusal_that_quotes_a_huge_value_fits_into_the_store(world):
     assert len(events) == 1
 
 
+async def test_the_last_problem_counts_the_refusals_that_the_report_leaves_out(world):
+    async def work(term):
+        refusals = {Refusal(parsed(policy(f"shop/p{number}", {})).ref, "odd") for number in range(102)}
+        await _Reports(SimpleNamespace(report=lambda _: asyncio.sleep(0)), world.intent, term).replace(
+            refusals
+        )
+        texts = {each.name: each.text for each in await reported_problems(world.store)}
+        assert (len(texts), texts["others"].split(":")[0]) == (100, "3 more objects have problems")
+
+    await Election(world.store, network.reporter("default")).lead(work)
+
+
 async def test_nodes_create_one_network_at_once_and_removing_it_leaves_nothing():
     intent = Intent(MemoryStore())
     await asyncio.gather(*(network.create(intent, (), ["10.96.0.0/12"]) for _ in range(3)))

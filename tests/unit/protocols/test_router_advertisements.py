@@ -115,6 +115,11 @@ def test_advertisement_has_routes_servers_and_names() -> None:
     assert router.search == ("example.com",)
 
 
+def test_many_routes_are_advertised_in_several_packets() -> None:
+    one = subnet(1, routes=tuple(HostRoute(f"fd00:{number}::/48", "fd00:1::1") for number in range(10, 30)))
+    assert [len(each.routes) for each in advertised(one, on=(interface(1, one),))] == [8, 8, 4]
+
+
 def test_many_prefixes_are_advertised_in_several_packets() -> None:
     subnets = tuple(subnet(number) for number in range(10, 50))
     assert [len(each.prefixes) for each in advertised(*subnets)] == [16, 16, 8]

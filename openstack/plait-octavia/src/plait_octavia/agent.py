@@ -22,6 +22,7 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Problem, ProblemReport
 from plait.model.external import FloatingAddress, Publication
+from plait.model.faults import first_problems
 from plait.model.services import Service
 from plait.retry import Retry
 from plait.store import keys
@@ -267,7 +268,7 @@ class Leader:
         while True:
             self._problems_changed.clear()
             worst = sorted(self._problems.values(), key=lambda each: (each.is_warning, each.name))
-            report = encode(ProblemReport(reporter="octavia", problems=tuple(worst[:_MOST_PROBLEMS])))
+            report = encode(ProblemReport(reporter="octavia", problems=first_problems(worst, _MOST_PROBLEMS)))
             writes = [Put(key, expected), Put(f"{key}/balancers", report, self._term.lease)]
             await self._plait.store.commit([self._term.fence], writes)
             await self._problems_changed.wait()

@@ -23,7 +23,6 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.qos import QosTarget
 from plait.intent.ports.address_pairs import canonical_pairs
 from plait.intent.ports.port_spec import (
-    MAX_ALIASES,
     MAX_POLICY_GROUPS,
     PortSettings,
     check_counts,
@@ -129,6 +128,8 @@ class PortKind(LimitedKind[PluggedPort]):
             yield f"its DHCP option ia-addr is left out, because {address} is not its address: remove it"
         for value, owner in row.get("taken", {}).items() if self.wanted(row) is not None else ():
             yield f"the address pair with {value} is left out, because that belongs to {owner}: remove it"
+        if row.get("log_group") and len(row["security_groups"]) >= MAX_POLICY_GROUPS:
+            yield f"its log is left out, because it has {MAX_POLICY_GROUPS} security groups: remove one"
 
     def needs(self, row: Row) -> Iterable[Ref]:
         if "parent" in row:
@@ -279,7 +280,7 @@ def port_of(row: Row) -> PluggedPort:
         has_unknown_addresses=not served_by
         and (not is_secured or any(each.address is None for each in asked)),
         hostname=names[0] if names else None,
-        aliases=names[1 : 1 + MAX_ALIASES],
+        aliases=names[1:],
         dhcp_options=known_options(row.get("extra_dhcp_opts") or ()),
         qos=row.get("limits"),
         enabled=row["admin_state_up"],

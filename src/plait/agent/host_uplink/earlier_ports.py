@@ -12,6 +12,7 @@ from plait.agent.host_uplink.desired import HostPort
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.host_uplink import version_of
+from plait.model.messages import abridged
 from plait.net.firewall import moves
 from plait.net.firewall.listing import Table
 from plait.net.firewall.matches import ACCEPT, STRANGER, Condition, Packet
@@ -34,7 +35,7 @@ def closed_ports(
         )
         if rule := next(filter(None, _closing_rules(tables, packet)), None):
             closed[port] = fault_kinds.PORT_KEPT_CLOSED(
-                port=f"{number}/{protocol}", version=version, rule=rule[:300]
+                port=f"{number}/{protocol}", version=version, rule=abridged(rule, 300)
             )
     return closed
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Sequence
 
+from plait.agent.faults import first_faults
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.missed_rules import ContainerSubnet, missed_rule
 from plait.model.faults import Fault
@@ -66,4 +67,4 @@ class HostFirewall:
             if port.is_translated and not port.listener.address.startswith("127.")
         ]
         found = *closures.unreadable(tables), *self._of_egress, *closures.of_ports(tables, published)
-        self.faults = [*filter(None, self._missed.values()), *list(dict.fromkeys(found))[:_MOST_FAULTS]]
+        self.faults = [*filter(None, self._missed.values()), *first_faults(found, _MOST_FAULTS)]

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from plait.agent.faults import first_faults
 from plait.agent.host_uplink.desired import HostPort
 from plait.agent.host_uplink.ports import EXEMPT_FILE, PID_FILE
 from plait.model import fault_kinds
@@ -62,7 +63,7 @@ class HiddenTargets:
         }
         evading = (port for port, evasion in self._evasions.items() if evasion)
         self.closed = frozenset(port for port in evading if port.publication not in exempt)
-        self.faults = list(dict.fromkeys(self._faults()))[:_MOST_FAULTS]
+        self.faults = first_faults(self._faults(), _MOST_FAULTS)
 
     def forget(self) -> None:
         """Note that the host uplink is removed, with its files."""

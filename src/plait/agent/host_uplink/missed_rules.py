@@ -8,6 +8,7 @@ from plait.model.docker import GATEWAY_BRIDGE, is_of_docker
 from plait.model.entities import Network, Port
 from plait.model.external import Publication
 from plait.model.faults import Fault
+from plait.model.messages import abridged
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.routed_subnets import on_uplink
 from plait.model.view.view import View
@@ -57,7 +58,9 @@ def missed_rule(
     if not missed:
         return None
     more = f" (and {count} more)" if (count := len(set(missed)) - 1) else ""
-    return kind(rule=f"'{missed[0][:_LONGEST_RULE]}'{more}", network=subnet.network, prefix=subnet.prefix)
+    return kind(
+        rule=f"'{abridged(missed[0], _LONGEST_RULE)}'{more}", network=subnet.network, prefix=subnet.prefix
+    )
 
 
 def _leaves_by_plait(port: object) -> bool:

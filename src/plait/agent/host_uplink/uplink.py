@@ -359,7 +359,7 @@ class HostUplink(DevicePart):
 
 def _is_new(fault: Fault) -> bool:
     """Whether a fault waits until all hosts are upgraded, so that it stops no upgrade."""
-    return fault.kind.code == fault_kinds.PORT_EVADES_RULE.code
+    return fault.kind.code in (fault_kinds.PORT_EVADES_RULE.code, fault_kinds.MORE_FAULTS.code)
 
 
 def _keys_of(claim: RouteClaim) -> tuple[str, str]:

@@ -13,6 +13,7 @@ otherwise fill the store, and take a confined host over its quota.
 import asyncio
 import time
 from collections.abc import Collection
+from itertools import starmap
 from typing import NamedTuple
 
 import structlog
@@ -23,10 +24,11 @@ from plait.agent.part import Part
 from plait.agent.replica.replica import Replica
 from plait.model import fault_kinds
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.container_records import LISTS_CONTAINERS, MAX_ENTRIES, ContainerRecord
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied, StoreError, Write
+from plait.store.moving.records import commits
 from plait.store.reads import portions, reported
 from plait.tasks import wait_at_most
 
@@ -36,7 +38,6 @@ WAIT_S = 2.5
 MAX_RECORDS = 2000
 UNSEEN_S = 7 * 24 * 3600
 _TOGETHER = 32
-"""So many of the largest records fit into a commit."""
 _DENIED_PAUSE_S = 10.0
 _SOURCE = "list of containers"
 
@@ -76,13 +77,28 @@ class ContainerRecords(Part):
         if id not in self._wanted or self._wanted[id] != record:
             self._wanted[id] = record
             self._mark([id])
+            self._report_full_lists(id, record)
+
+    def _report_full_lists(self, id: str, record: ContainerRecord | None) -> None:
+        faults = (
+            [
+                fault_kinds.CONTAINER_LIMIT(
+                    container=record.name,
+                    lacks=f"its entries after the first {MAX_ENTRIES} in the lists {lists} of 'plait ps'",
+                    remedy="see them by 'docker inspect' on its host",
+                )
+            ]
+            if record and (lists := ", ".join(map(repr, record.full_lists)))
+            else []
+        )
+        self._faults.set(f"lists of {id}", *faults)
 
     def note_list(self, engine: str, ids: Collection[str]) -> None:
         """Take all containers of an engine that has begun to answer. Their records have to follow."""
         self._engines[engine] = _Engine(listed=frozenset(ids))
         for id, record in list(self._wanted.items()):
             if record is not None and record.engine == engine and id not in ids:
-                self._wanted[id] = None
+                self.put(id, None)
         self._mark({*self._stored, *self._wanted})
 
     def note_silence(self, engine: str) -> None:
@@ -138,7 +154,8 @@ class ContainerRecords(Part):
         dirty, self._dirty = self._dirty, set()
         changes = [(id, self._desired(id)) for id in sorted(dirty) if self._differs(id)]
         for portion in portions(changes, _TOGETHER):
-            await self._replica.commit([], [self._write(id, record) for id, record in portion])
+            for writes in commits(starmap(self._write, portion)):
+                await self._replica.commit([], writes)
             for id, record in portion:
                 if record is None:
                     del self._stored[id]

@@ -20,6 +20,7 @@ from plait.api.access.tokens import Caller, Token
 from plait.api.problems import Unavailable, problem_of
 from plait.model.codec import decode
 from plait.model.entities import Entity
+from plait.model.messages import abridged, first_of
 from plait.store import keys
 from plait.store.api import ABSENT, Compare, KeyAt, Put, Reader, Revision, Write
 from plait.store.kinds import object_at
@@ -137,8 +138,8 @@ def _line(entry: AuditEntry, failure: str | None) -> str:
             "role": entry.caller.role,
             "from": entry.address,
             "project": entry.project,
-            "command": [word[:_LONGEST_WORD] for word in entry.command[:_MOST_WORDS]],
-            "error": failure and failure[:_LONGEST_WORD],
+            "command": [abridged(word, _LONGEST_WORD) for word in first_of(entry.command, _MOST_WORDS)],
+            "error": failure and abridged(failure, _LONGEST_WORD),
             "changes": [_change(edit, revision) for revision, edits in entry.commits for edit in edits],
             **msgspec.to_builtins(entry.details),
         }

@@ -26,6 +26,7 @@ from plait.api.running.job import (
     failed,
 )
 from plait.api.running.stores import Precondition
+from plait.model.messages import abridged, first_of
 from plait.model.typos import misspelt
 from plait.operations.operation import WARNING, Page
 from plait.operations.parameters import File
@@ -99,9 +100,9 @@ async def resource(runner: OperationRunner, operation: RestOperation, admitted: 
 
 
 def _with_warnings(response: Response, operation: RestOperation, warnings: Warnings) -> Response:
-    for each in warnings[:_MOST_WARNINGS]:
+    for each in first_of(warnings, _MOST_WARNINGS):
         text = operation.in_fields(each).encode("unicode_escape").decode()
-        response.headers.append("Plait-Warning", text[:_LONGEST_WARNING].strip())
+        response.headers.append("Plait-Warning", abridged(text, _LONGEST_WARNING).strip())
     return response
 
 

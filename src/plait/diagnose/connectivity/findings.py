@@ -8,6 +8,7 @@ from plait.diagnose.connectivity.conduct import ConnectivityRun
 from plait.intent.errors import some
 from plait.model.connectivity import Check, Outcome, Result
 from plait.model.entities import TransportChoice
+from plait.model.messages import first_of
 
 _PAIRS_SHOWN = 6
 _SUBJECTS = {
@@ -125,7 +126,7 @@ def _locate_failures(run: ConnectivityRun, failures: Sequence[_Failure]) -> tupl
 
 def _underlay_advice(run: ConnectivityRun, check: Check, hosts: Sequence[str]) -> str:
     records, tunnel = [run.hosts[host] for host in hosts], run.transport.tunnel
-    where = ", ".join(f"{host.name} ({host.vtep})" for host in records[:_PAIRS_SHOWN])
+    where = ", ".join(first_of([f"{host.name} ({host.vtep})" for host in records], _PAIRS_SHOWN + 1))
     if check is Check.LARGE:
         mtu_bytes = min(host.underlay_mtu_bytes for host in run.hosts.values())
         return (

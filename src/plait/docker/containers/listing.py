@@ -30,11 +30,11 @@ from plait.model.container_records import (
     joined_ranges,
 )
 from plait.model.docker import DockerNetwork
+from plait.model.messages import abridged
 from plait.net.docker.containers import Binding, Container
 from plait.store import keys
 
 _DIGEST_BYTES = 2
-_LIST_BYTES = 2048
 _EVERYWHERE = ("0.0.0.0", "::")
 
 
@@ -124,10 +124,10 @@ def record_of(container: Container, host: str, now: float) -> ContainerRecord:
     return ContainerRecord(
         host=host,
         id=container.id,
-        name=container.name[:MAX_TEXT],
+        name=abridged(container.name, MAX_TEXT),
         state=state.status,
-        application=application[:MAX_TEXT],
-        service=(service if application else labels.get(SWARM_SERVICE, ""))[:MAX_TEXT],
+        application=abridged(application, MAX_TEXT),
+        service=abridged(service if application else labels.get(SWARM_SERVICE, ""), MAX_TEXT),
         is_one_off=bool(application) and container.is_one_off,
         created_at=_seconds(container.created),
         started_at=_seconds(state.started_at),
@@ -137,7 +137,7 @@ def record_of(container: Container, host: str, now: float) -> ContainerRecord:
         exit_code=state.exit_code,
         restarts=container.restart_count,
         restart_policy=container.host_config.restart_policy.name if container.restarts else "",
-        image=container.config.image[:MAX_TEXT],
+        image=abridged(container.config.image, MAX_TEXT),
         image_id=container.image.removeprefix("sha256:")[:12],
         configuration=_digest(container),
         published=joined_ranges(_published(container)),
@@ -154,10 +154,7 @@ def _seconds(moment: str) -> int:
 
 
 def _bounded(texts: Iterable[str]) -> tuple[str, ...]:
-    kept = sorted({text[:MAX_TEXT] for text in texts if text})[:MAX_ENTRIES]
-    while len(msgspec.json.encode(kept)) > _LIST_BYTES:
-        kept.pop()
-    return tuple(kept)
+    return tuple(sorted({abridged(text, MAX_TEXT) for text in texts if text})[:MAX_ENTRIES])
 
 
 def _digest(container: Container) -> str:

@@ -32,7 +32,7 @@ from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import Publication
 from plait.model.faults import Fault
 from plait.model.host_uplink import SUBNETS, tunnel_ports, version_of
-from plait.model.messages import Message
+from plait.model.messages import Message, abridged
 from plait.model.view.records import Change, EarlierPublications, RoutedSubnet
 from plait.net.docker.containers import Container, ListedContainer
 from plait.store import keys
@@ -351,7 +351,11 @@ class FormerGateway:
                 f"its host's firewall can't be read ({error})", "upgrade Plait there, or see 'plait doctor'"
             )
         remedy = "give the device plait-host the same rule in a forward chain, and start the container again"
-        return Message(f"firewall rule '{rules[0][:300]}' misses the host uplink", remedy) if rules else None
+        return (
+            Message(f"firewall rule '{abridged(rules[0], 300)}' misses the host uplink", remedy)
+            if rules
+            else None
+        )
 
     async def _is_published(self, port: Port, own: Mapping[str, str]) -> bool:
         """Whether all hosts publish a port, or the service in its container's `own` labels."""

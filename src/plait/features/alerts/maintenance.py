@@ -14,6 +14,7 @@ from plait.intent.errors import NotFound
 from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProblems
 from plait.model.applications import Application
 from plait.model.causes import APPLICATION, application_scope, host_scope
+from plait.model.messages import first_of
 from plait.model.spelling import time_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
@@ -59,7 +60,7 @@ async def start(context: Context, name: str, *, for_s: float | None, reason: str
     if (scope := _find(name, context.project, known)) is None:
         kind, _, application = name.partition(":")
         if kind != APPLICATION or not application.rpartition("/")[2]:
-            names = ", ".join(sorted(known, reverse=True)[:_NAMES_SHOWN]) or "none"
+            names = ", ".join(first_of(sorted(known, reverse=True), _NAMES_SHOWN)) or "none"
             raise NotFound(
                 f"{name!r} is neither a host nor an application (known: {names})",
                 "correct it, or write application:NAME for a project that has no containers now",

@@ -117,6 +117,15 @@ TOO_MANY_ROUTES = FaultKind(
     "BGP neighbors send more than {limit} routes for shared networks and routers, and the rest is not used",
     "raise option bgp_max_routes, or announce fewer routes",
 )
+REPORT_FULL = FaultKind(
+    "bgp-report-full",
+    "it reports only {most} of the BGP neighbors' {what} in one network or router, so 'plait why' doesn't "
+    "know the others, and new ports may get their addresses",
+    "give Plait's subnets there a pool that the neighbors don't use",
+    is_warning=True,
+    is_notice=True,
+    subject="{what}",
+)
 TOO_MANY_TARGETS = FaultKind(
     "bgp-too-many-targets",
     "a network or router exports more route targets than fit into a BGP message",

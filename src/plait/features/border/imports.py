@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from plait.features.border.model import is_routable
 from plait.model.border import Foreign, ForeignMac, ForeignPrefix, ForeignVtep
 from plait.model.entities import Transport
+from plait.model.messages import first_of
 from plait.model.route_targets import public_targets
 from plait.model.routers import MAX_NEXT_HOPS
 from plait.model.view.records import Change
@@ -257,7 +258,7 @@ def _count(counter: Counter[T], item: T, step: int) -> None:
 
 
 def _mistargeted(segment: str, route: Route, wanted: frozenset[str]) -> Refusal:
-    theirs, ours = (", ".join(public_targets(targets)[:4]) for targets in (route.targets, wanted))
+    theirs, ours = (", ".join(first_of(public_targets(targets), 5)) for targets in (route.targets, wanted))
     wildcard = f"*:{route.vni}"
     helps = wildcard in with_wildcards(route.targets) and not is_of_plait(route)
     reason = f"its route target is {theirs or 'missing'}, not {ours}"

@@ -1,13 +1,14 @@
 """The store's copy of what this host has learned by BGP, for the choice of addresses, `who` and `why`."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from msgspec.structs import replace
 
 from plait.agent.engine import Engine
 from plait.agent.part import Part
+from plait.features.border.faults import REPORT_FULL
 from plait.features.border.model import Border
 from plait.features.border.moves import foreign_owner
 from plait.features.border.view import (
@@ -23,6 +24,7 @@ from plait.features.border.view import (
 )
 from plait.model.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import encode
+from plait.model.faults import Fault
 from plait.model.view.lens import Lens
 from plait.model.view.view import View
 from plait.retry import Retry
@@ -72,6 +74,13 @@ def _owners(lens: Lens, network: str, machines: Iterable[ForeignMac]) -> tuple[t
     return tuple((ip, owner.mac) for ip in duplicates if (owner := foreign_owner(lens, network, ip)))
 
 
+def full_reports(view: View) -> Iterator[Fault]:
+    """Yield a notice for each kind of route that a report has no room for."""
+    for kind, what in ((MACS, "machines"), (PREFIXES, "prefixes")):
+        if any(len(view.members(kind, segment)) > MAX_REPORTED for segment in view.sets(VTEPS)):
+            yield REPORT_FULL(most=MAX_REPORTED, what=what)
+
+
 class BorderReports(Part):
     """Writes the reports under a lease. A host without any takes no lease."""
 
@@ -87,6 +96,7 @@ class BorderReports(Part):
         retry = Retry()
         while True:
             self._changed.clear()
+            self._engine.faults.set("border reports", *full_reports(self._engine.view))
             try:
                 await self._write(reports(self._engine.view))
             except LeaseLost:

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
-from itertools import islice
 from time import CLOCK_BOOTTIME, clock_gettime, monotonic, process_time
 from typing import Any
 
@@ -17,6 +16,7 @@ import structlog
 from plait.agent.api.calls import NotNow
 from plait.agent.driver import Driver
 from plait.agent.evpn_segments import network_segments, open_by_derived_target
+from plait.agent.faults import first_faults
 from plait.features.border import faults
 from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.daemon import AddressMissing, Daemon, DaemonUnusable
@@ -163,7 +163,7 @@ class Speaker:
         """Report the neighbours that have no session with their present settings, such as a new one."""
         if self._session is not None:  # Otherwise the host has a fault until GoBGP answers.
             down = (neighbour for neighbour in self._neighbours() if _peering(neighbour) not in self._up)
-            self._engine.faults.set(_SESSIONS, *map(self._fault_of, islice(down, _MAX_FAULTS)))
+            self._engine.faults.set(_SESSIONS, *first_faults(map(self._fault_of, down), _MAX_FAULTS))
 
     def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
         ending, is_alone = (
@@ -237,7 +237,7 @@ class Speaker:
         underlay = Underlay(self._vtep, members, None if config.encryption is Encryption.OFF else config.mesh)
         self._names = {**known, **{router.id: router for router in view.all(Router)}}
         excess = (message for owner in self._names.values() for message in excess_targets(owner))
-        unsent = map(faults.TOO_MANY_TARGETS.quoting, islice(excess, 1))
+        unsent = first_faults(map(faults.TOO_MANY_TARGETS.quoting, excess), _MAX_FAULTS)
         self._engine.faults.set(_TARGETS, *open_by_derived_target(overlays, segments), *unsent)
         return Scope(networks, routers, underlay)
 
@@ -274,7 +274,9 @@ class Speaker:
             faults.small_mtus(view),
             iter(self._overlaps),
         )
-        self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in islice(kind, _MAX_FAULTS)))
+        self._engine.faults.set(
+            _ROUTES, *(fault for kind in kinds for fault in first_faults(kind, _MAX_FAULTS))
+        )
 
     def _unused_routes(self) -> Iterator[Fault]:
         if self._imports.waiting:

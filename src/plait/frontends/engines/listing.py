@@ -25,6 +25,7 @@ from plait.model.container_records import (
     joined_ranges,
 )
 from plait.model.entities import Network
+from plait.model.messages import abridged
 from plait.store import keys
 
 _NOTES = "listed container"
@@ -96,12 +97,12 @@ class AttachedListing:
         return ContainerRecord(
             host=self._records.host,
             id=settings.podman_id or hashlib.sha256(namespace.encode()).hexdigest(),
-            name=name[:MAX_TEXT],
+            name=abridged(name, MAX_TEXT),
             state=RUNNING,
             engine=PODMAN if settings.podman_id else CNI,
             project=project,
             application=application if is_composed else "",
             service=service,
-            image=settings.image[:MAX_TEXT],
+            image=abridged(settings.image, MAX_TEXT),
             image_id=settings.image_id[:12],
         )

@@ -40,7 +40,9 @@ def parse_option(text: str, *, version: int = 4) -> DhcpOption:
         raise Invalid(f"DHCP option {text!r} is of version {before!r}", "choose 4 or 6")
     if not number.isdecimal() or not number.isascii():
         raise Invalid(f"DHCP option {text!r} has no number", _WAY_OUT)
-    option = DhcpOption(int(before) if slash else version, int(number[:9]), _data(text, kind, data), for_ipxe)
+    option = DhcpOption(
+        int(before) if slash else version, int(number.lstrip("0")[:9] or 0), _data(text, kind, data), for_ipxe
+    )
     return check_options((option,))[0]
 
 

@@ -25,8 +25,8 @@ from plait.store import keys
 NAMELESS = "-"
 """The source of a file without a name or a path."""
 _NAMED = f"{NAME}: "
-_MAX_SOURCES = 8
-"""Temporary files have a new path each time, so a rule records only the latest."""
+MAX_PATHS = 64
+"""Temporary files have a new path each time, so a rule records the earlier ones as `NAMELESS`."""
 
 
 def source_of(file: SourceFile) -> str:
@@ -116,7 +116,9 @@ class RuleSources:
             return others
         file = self._file(self._stated[rule.key])
         staying = (source for source in others if not _has_moved(file, source))
-        sources = list(dict.fromkeys((*staying, source_of(file))))[-_MAX_SOURCES:]
+        sources = list(dict.fromkeys((*staying, source_of(file))))
+        earlier = [source for source in files_among(sources) if not source.startswith(_NAMED)][:-MAX_PATHS]
+        sources = list(dict.fromkeys(NAMELESS if source in earlier else source for source in sources))
         return sources if rule.action is Action.DENY else files_among(sources) or sources
 
     def left_to_others(self, objects: Objects) -> Objects:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.host_uplink import DEVICE, Listener, version_of
+from plait.model.messages import abridged
 from plait.net.firewall.forward_rules import behind_docker, later_refusal, operators_part, without_kept
 from plait.net.firewall.listing import NFT, Chain, Table
 from plait.net.firewall.matches import ACCEPT, DROP, STRANGER, UNKNOWN, Packet, Unnamed
@@ -71,14 +72,14 @@ def evasion(tables: Iterable[Table], port: Published, prefix: str, number: int) 
             rules = (
                 _rule_ahead(table, refusal, _of_ports(port, port), verdict) for verdict in (ACCEPT, DROP)
             )
-            found = Evasion(refusal.rule[:_LONGEST_RULE], *rules)
+            found = Evasion(abridged(refusal.rule, _LONGEST_RULE), *rules)
     return found
 
 
 def unreadable(tables: Iterable[Table]) -> Iterator[Fault]:
     """Yield a fault for each tool that can't list its rules."""
     for table in (each for each in tables if each.error):
-        reason = " ".join(table.error.split())[:_LONGEST_RULE]
+        reason = abridged(" ".join(table.error.split()), _LONGEST_RULE)
         yield fault_kinds.FIREWALL_UNREADABLE(tool=table.tool, error=reason)
 
 
@@ -155,7 +156,7 @@ def _range(first: int, last: int, separator: str) -> str:
 
 
 def _named(table: Table, refusal: Decision) -> dict[str, str]:
-    return {"rule": refusal.rule[:_LONGEST_RULE], "tool": table.tool, "table": table.name}
+    return {"rule": abridged(refusal.rule, _LONGEST_RULE), "tool": table.tool, "table": table.name}
 
 
 def _admit_egress(table: Table, base: Chain, refusal: Decision) -> str:
@@ -206,5 +207,5 @@ def _run(commands: str) -> str:
 
 
 def _exempt(traffic: str, later: str) -> str:
-    reason = f"a rule ahead of it would also override '{later[:_LONGEST_RULE]}'"
+    reason = f"a rule ahead of it would also override '{abridged(later, _LONGEST_RULE)}'"
     return f"exempt {traffic} in that rule, because {reason}"

@@ -16,7 +16,7 @@ from plait.features.border.announcements import BorderAnnouncements
 from plait.features.border.exports import own_routes
 from plait.features.border.model import HOLD_S
 from plait.features.border.moves import BOOT_S, MOVE_S, LastingDuplicates, given_up, returned_macs
-from plait.features.border.reports import reports
+from plait.features.border.reports import full_reports, reports
 from plait.model.border import BorderReport, ForeignMac, ForeignVtep
 from plait.model.codec import decode
 from plait.model.entities import AddressPair, Network, Port
@@ -184,3 +184,11 @@ def test_the_report_names_the_owner_of_a_duplicate_address(marks: tuple[str, ...
     )
     owners = [owner for value in reports(view).values() for owner in decode(BorderReport, value).owners]
     assert owners == [(MOVER.ip, rival.mac if is_used else THEIRS.mac)]
+
+
+def test_a_host_has_a_notice_if_its_report_lacks_machines(monkeypatch: pytest.MonkeyPatch) -> None:
+    other = replace(THEIRS, mac="02:bb:00:00:00:02", ips=())
+    view = view_with(*OPEN, *SHARED, *put(ForeignVtep("web", OTHER), other, THEIRS))
+    for most, lacking in ((2, []), (1, ["machines"])):
+        monkeypatch.setattr("plait.features.border.reports.MAX_REPORTED", most)
+        assert [fault.subject for fault in full_reports(view)] == lacking

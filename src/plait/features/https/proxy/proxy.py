@@ -42,7 +42,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import Endpoint, Port
 from plait.model.faults import Fault
 from plait.model.grants import Confinement
-from plait.model.messages import Message
+from plait.model.messages import Message, first_of
 from plait.model.services import Service
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
@@ -240,7 +240,7 @@ class Proxy:
         self._plan = plan
         self._checks.want(plan.probes)
         self._sites_changed.set()
-        return Message.joined([*problems, *plan.problems][:3])
+        return Message.joined(first_of([*problems, *plan.problems], 4))
 
     def _peers(self, own: Port) -> tuple[str, ...]:
         """Return the addresses of the other proxies."""
