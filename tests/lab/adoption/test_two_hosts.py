@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.lab.adoption.server import Server
+from tests.lab.docker.containers import says
 from tests.lab.reference.folders import Folder
 
 from plait.lab.waiting import wait_until
@@ -54,7 +55,7 @@ def test_networks_with_equal_names_become_one_only_by_consent(h1: Server, h2: Se
     for server in (h1, h2):
         server.network("backend", "--subnet=172.18.0.0/16")
     h1.run("app", "backend")
-    h1.run("db", "backend")
+    h1.run("db", "backend", *(f"--network-alias=site{number}.test" for number in range(200)))
     h2.run("other", "backend", "--network-alias=db")
     h1.adopt("--all")
     assert "separate from 'backend' of h1" in h2.adopt("--all")
@@ -63,6 +64,8 @@ def test_networks_with_equal_names_become_one_only_by_consent(h1: Server, h2: Se
     assert "will both answer to 'db'" in h2.adopt("--from=h1", "--all")
     assert h1.in_plait().keys() == {"backend"}
     assert_reaches(h2, "other", h1.address("db", "backend"))
+    lookup = "exec", "other", "nslookup", "-type=A", "site199.test"
+    wait_until(lambda: h1.address("db", "backend") in says(h2.engine, *lookup), "db's last alias resolves")
     assert "will no longer reach those of other hosts" in h1.adopt("--undo", "--all")
     assert h1.in_plait().keys() == {"backend"}
 

@@ -56,7 +56,9 @@ def listed(lab: Lab) -> set[tuple[str, str]]:
 
 def test_containers_of_two_hosts_meet_by_name_and_leave_nothing(lab: Lab, engines: Engines) -> None:
     before = ports(lab)
-    start(engines["h1"], "web", "near")
+    start(engines["h1"], "web", "near", *(f"--network-alias=site{number}.test" for number in range(200)))
+    ping = "exec", "far", "ping", "-c", "1", "-W", "1", "site199.test"
+    wait_until(lambda: says(engines["h2"], *ping), "far reaches near by its last alias")
     for target in ("far", address(engines["h2"], "far", "web", "GlobalIPv6Address")):
         wait_until(lambda target=target: pings(engines, "near", target), f"near reaches {target}")
     (device,) = ports(lab) - before
