@@ -164,6 +164,7 @@ REMEDIES = {
     "conntrack-full": _RAISE_CONNTRACK,
     "conntrack-nearly-full": _RAISE_CONNTRACK,
     "conntrack-zones-shared": "separate the zones of OVN and Plait, as the message describes",
+    "container-limit": "stay below the limit, as the message describes",
     "container-no-egress": _RECREATE,
     "container-ports-closed": _RECREATE,
     "container-will-lose-egress": "give the device plait-host the firewall rule that the message names",
