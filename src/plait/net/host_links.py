@@ -45,6 +45,9 @@ class HostLinks:
     async def set_mtu(self, interface: str, mtu_bytes: int) -> None:
         links.set_mtu(interface, mtu_bytes)
 
+    async def peer_name(self, device: str) -> str | None:
+        return await asyncio.to_thread(links.peer_name, device)
+
     async def remove(self, device: str) -> bool:
         return links.exists(device) and await to_its_end(partial(links.remove, device))
 

@@ -293,6 +293,14 @@ def peer(device: str) -> tuple[int, str, LinkState]:
     return namespace, *_state(body)
 
 
+def peer_name(device: str) -> str | None:
+    """Return the name of a veth's end in another namespace; None if it has none there."""
+    try:
+        return peer(device)[1]
+    except OSError:
+        return None
+
+
 def states() -> dict[str, LinkState]:
     """Return all devices here. Raises OSError."""
     found = ask(socket.NETLINK_ROUTE, _RTM_GETLINK, DUMP, _LINK.pack(0, 0, 0, 0, 0))

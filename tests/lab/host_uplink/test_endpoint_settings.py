@@ -3,6 +3,7 @@
 import pytest
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, page, problems
+from tests.lab.specification.rows import version
 
 from plait.lab.engine import Engine
 from plait.lab.image import IMAGE
@@ -40,6 +41,7 @@ def test_an_interface_has_the_name_that_was_asked_for_or_the_status_names_it(
     lab: Lab, engines: Engines, name: str, works: bool
 ) -> None:
     engine = engines["h1"]
+    works = works or version(engine.ask("GET", "/version")["Version"]) >= (29, 8)
     create_network("outer", engine)
     network = f"--network=name=outer,driver-opt={INTERFACE_NAME}={name}"
     engine.docker("run", "--detach", "--stop-signal=KILL", "--name=router", network, IMAGE, "sleep", "600")

@@ -259,6 +259,7 @@ def test_an_interface_name_that_docker_may_change_is_named(interface, count) -> 
     config = Config("shop", {"a": service}, {"lan": Network("shop_lan")})
     warnings = check_labels(config, ["shop_lan"], images={}, missing_groups={})
     assert [interface in warning for warning in warnings] == [True] * count
+    assert check_labels(config, ["shop_lan"], images={}, missing_groups={}, docker_version=(29, 8)) == []
 
 
 def test_a_host_without_compose_is_told_the_version(monkeypatch) -> None:

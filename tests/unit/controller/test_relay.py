@@ -71,6 +71,7 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
         for call in (
             ("remove", "no-such0"),
             ("set_mtu", "no-such0", 1300),
+            ("peer_name", "no-such0"),
             ("set_alias", "no-such0", "a"),
             ("guard_gateway", "no-such0", (4789,)),
             ("exempt_gateway", "no-such0"),

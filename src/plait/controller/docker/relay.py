@@ -207,7 +207,7 @@ class HostSide:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
         of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
-        of_host = self.reached, self.rules_for_gateway
+        of_host = self.reached, self.peer_name, self.rules_for_gateway
         return {each.__name__: each for each in (*of_links, *of_host, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
@@ -232,6 +232,9 @@ class HostSide:
 
     async def set_mtu(self, interface: str, mtu_bytes: int) -> None:
         await self._links.set_mtu(_ours(interface), mtu_bytes)
+
+    async def peer_name(self, device: str) -> str:
+        return await self._links.peer_name(_ours(device)) or ""
 
     async def remove(self, device: str) -> bool:
         """Remove a link. A container that still has it loses its gateway, which only this link can find."""

@@ -58,6 +58,9 @@ class _RelayedLinks(HostLinks):
     async def set_mtu(self, interface: str, mtu_bytes: int) -> None:
         await self._line.need_relay().call("set_mtu", interface, mtu_bytes)
 
+    async def peer_name(self, device: str) -> str | None:
+        return await self._line.need_relay().call("peer_name", device, returns=str) or None
+
     async def remove(self, device: str) -> bool:
         return await self._line.need_relay().call("remove", device, returns=bool)
 

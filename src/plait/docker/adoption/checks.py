@@ -11,7 +11,7 @@ from plait.docker.adoption.facts import Cluster, ClusterNetwork, Server
 from plait.docker.adoption.members import member_of
 from plait.docker.adoption.plan import Finding, Risk
 from plait.docker.adoption.records import Adoption
-from plait.docker.driver.protocol import interface_prefix
+from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels, options
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, GATEWAY_BRIDGE, INTERFACE_NAME, NetworkDefinition
@@ -128,7 +128,7 @@ def of_driver(server: Server, cluster: Cluster, adoption: Adoption) -> Iterator[
         except Invalid as error:
             yield Invalid(Message.quoting(error, after=f"container {container.name!r}: "))
         yield from _of_images(server, container)
-        yield from _of_endpoint(container, wanted.name)
+        yield from _of_endpoint(server, container, wanted.name)
         for gateway in sorted(
             _bridges_gateways(server, wanted.name).intersection(container.host_config.dns or ())
         ):
@@ -169,11 +169,11 @@ def _bridges_gateways(server: Server, name: str) -> set[str]:
     return gateways(present.definition) if present and present.definition.driver == BRIDGE else set()
 
 
-def _of_endpoint(container: Container, network: str) -> Iterator[Finding]:
+def _of_endpoint(server: Server, container: Container, network: str) -> Iterator[Finding]:
     subject, settings = f"container {container.name!r}", member_of(container, network).settings
     for option, value in settings.get("DriverOpts", {}).items():
-        if option == INTERFACE_NAME and value != f"{interface_prefix(value)}0":
-            yield Message(f"{subject} may lose the interface name {value!r}", "choose one that ends in 0")
+        if option == INTERFACE_NAME and may_lose_name(value, (server.version, server.minor_version)):
+            yield Message(f"{subject} may lose the interface name {value!r}", NAME_REMEDY)
         elif not option.startswith("com.docker.") and option not in labels.GROUPS:
             yield Invalid(f"{subject} has the unknown option {option!r} in network {network!r}", "remove it")
     for address in settings.get("IPAMConfig", {}).get("LinkLocalIPs") or ():

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from plait.docker.adoption.checks import gateways
 from plait.docker.adoption.facts import Kernel, Server
 from plait.docker.adoption.plan import Finding, Plan, Risk
+from plait.docker.driver.protocol import HONOURS_NAMES
 from plait.frontends.engines.labels import ROUTES
 from plait.model.checks import Invalid
 from plait.model.docker import DRIVER, NetworkDefinition
@@ -176,7 +177,9 @@ class _ContainerCheck:
         names = {re.split("[@:]", line.split()[1])[0] for line in inside.links}
         stem = device.rstrip("0123456789")
         is_lowest = all(f"{stem}{number}" in names for number in range(int(device.removeprefix(stem) or 0)))
-        keeps_name = self._server.version >= _REUSES_NAMES and is_lowest
+        version = self._server.version, self._server.minor_version
+        is_given = device == self._endpoint.interface_name and version >= HONOURS_NAMES
+        keeps_name = is_given or (self._server.version >= _REUSES_NAMES and is_lowest)
         rules = [rule for listed in inside.routing_rules.values() for rule in listed]
         for table in inside.tables:
             rules += table.declarations

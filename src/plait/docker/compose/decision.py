@@ -104,7 +104,11 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         placement, volumes=declarations.measured(project, placement(stored), placement.volumes)
     )
     of_labels = obstacles.check_labels(
-        config, placement.networks, images=project.images, missing_groups=cluster.missing_groups
+        config,
+        placement.networks,
+        images=project.images,
+        missing_groups=cluster.missing_groups,
+        docker_version=project.docker_version,
     )
     placed = placement(stored)
     project, former = project.as_recorded_in(placed, host), stored.services_of(host)

@@ -62,6 +62,7 @@ class Project:
     """By source, the records of all that this host holds."""
     no_data: Collection[str] = ()
     """The names of the volumes that are declared as no data. `data_mounts` and `mounts_in` skip them."""
+    docker_version: tuple[int, ...] = ()
     compose_version: tuple[int, ...] = ()
     """Empty if it is unknown."""
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from plait.agent.options.services import ImageLabels
 from plait.docker.compose.client import Config, Service
 from plait.docker.compose.facts import Project
-from plait.docker.driver.protocol import interface_prefix
+from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels
 from plait.model.checks import Invalid
 from plait.model.messages import Message
@@ -93,6 +93,7 @@ def check_labels(
     *,
     images: Mapping[str, Image],
     missing_groups: Mapping[str, str],
+    docker_version: tuple[int, ...] = (),
 ) -> list[str]:
     """Refuse labels that the agent would refuse in these networks of Docker's, and return its warnings."""
     warnings: list[str] = []
@@ -111,9 +112,9 @@ def check_labels(
             raise Invalid(f"service {name!r}: {error}") from None
         findings = [*labels.without_effect(given), *labels.warnings(settings)]
         findings += (
-            f"Docker may number interface {interface!r} anew: choose a name that ends in 0"
+            f"Docker may number interface {interface!r} anew: {NAME_REMEDY}"
             for interface in filter(None, (end.get("interface_name") for end in ends))
-            if interface != f"{interface_prefix(interface)}0"
+            if may_lose_name(interface, docker_version)
         )
         warnings += (f"service {name!r}: {finding}" for finding in findings)
     return warnings

@@ -112,6 +112,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     if before.project:
         with suppress(Invalid):  # The override file may name a service that is gone.
             hashes = compose.with_options(f"--file={folder.override}").hashes()
+    docker = clients.docker(DockerEngine.info)
     project = Project(
         config=config,
         files=replace(folder, is_shared=bool(neighbours - {config.name})).state(),
@@ -121,6 +122,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         images=clients.docker(partial(_images, config)),
         hashes=hashes,
         agent=agent,
+        docker_version=(docker.major_version, docker.minor_version),
         compose_version=compose.version,
         volatile=_volatile(config),
     )

@@ -10,7 +10,7 @@ from plait.agent.frontend import Site
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.former_gateway import FormerGateway
 from plait.docker.driver.networks import DockerNetworks
-from plait.docker.driver.protocol import interface_prefix
+from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.docker.swarm.catalog import Catalogs
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import Container, ContainerEndpoint, Member, identified_member
@@ -111,7 +111,7 @@ class Describer:
             elif docker.has_docker_gateway and not with_gateway:
                 foreign[GATEWAY_BRIDGE] = True  # An inspection does not show it.
             if docker is not None and port is not None:
-                problems += _name_problems(container, joined)
+                problems += await self._name_problems(joined.interface_name, port)
                 for address in (joined.ipam.link_local or ()) if joined.ipam else ():
                     if not any(span(pair.prefix).covers(span(address)) for pair in port.address_pairs):
                         remedy = "leave out --link-local-ip, and use its address in the subnet"
@@ -155,6 +155,20 @@ class Describer:
             gateways=tuple(joined.endpoint_id for joined in with_gateway),
         )
         return record, problems
+
+    async def _name_problems(self, wanted: str, port: Port) -> list[str]:
+        """Return a problem if a port's interface in its container lacks the `wanted` name."""
+        if not wanted or port.device is None:
+            return []
+        try:
+            name = await self.site.links.peer_name(port.device)
+        except OSError:  # A relay of version 0.5 does not know the request.
+            problem = Message(f"may lack the interface name {wanted!r}", "upgrade its host's relay")
+            return [problem] if may_lose_name(wanted, ()) else []
+        if name in (None, wanted):
+            return []
+        remedy = f"{NAME_REMEDY}, and start it again"
+        return [Message(f"has the interface name {name!r} in place of {wanted!r}", remedy)]
 
     async def _with_gateway(self, container: Inspected) -> list[EndpointSettings]:
         """Return the endpoints with a gateway. That of an internal bridge (Docker 20.10) does not count."""
@@ -226,17 +240,6 @@ def _route_problems(container: Inspected, *, has_egress: bool) -> Iterator[Fault
     # network. That matters once this network has egress.
     if has_egress and lacks_default_route(container):
         yield NO_DEFAULT_ROUTE(container=container.name)
-
-
-def _name_problems(container: Inspected, joined: EndpointSettings) -> Iterator[str]:
-    """Yield a problem unless an interface is sure to have the name that its container wants."""
-    if not (name := joined.interface_name):
-        return
-    prefix = interface_prefix(name)
-    rivals = [other for other in container.joined if interface_prefix(other.interface_name) == prefix]
-    if name != f"{prefix}0" or rivals != [joined]:
-        remedy = "choose a name like wan0, which ends in 0 and has a prefix of its own"
-        yield Message(f"can't rely on the interface name {name!r}, because Docker numbers it", remedy)
 
 
 def _dns_names(container: Inspected, joined: EndpointSettings, of_service: Sequence[str]) -> Iterator[str]:

@@ -33,7 +33,7 @@ from plait.agent.frontend import Site
 from plait.docker.containers.roster import Roster, returning_addresses
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.promises import Promise, Promises
-from plait.docker.driver.protocol import Interface, interface_prefix
+from plait.docker.driver.protocol import Interface
 from plait.docker.driver.routes import Sibling, plan_routes
 from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachment_spec import Attached, AttachmentSpec, Veth
@@ -430,10 +430,10 @@ class DockerEndpoints:
         known = self._by_id.get(_short_id(endpoint))
         return () if known is None else known.groups
 
-    def prefix_of(self, endpoint: str) -> str:
-        """Return the prefix of the name that Docker is to give an endpoint's interface."""
+    def interface_name_of(self, endpoint: str) -> str:
+        """Return the name that an endpoint's options give its interface; "" for any."""
         known = self._by_id.get(_short_id(endpoint))
-        return interface_prefix("" if known is None else known.interface_name)
+        return "" if known is None else known.interface_name
 
     def note_revocation(self, endpoint: str) -> None:
         if (known := self._by_id.get(_short_id(endpoint))) is not None:

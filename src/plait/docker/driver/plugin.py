@@ -48,6 +48,7 @@ from plait.docker.driver.protocol import (
     Reply,
     decode,
     encoded,
+    interface_prefix,
     refusal,
 )
 from plait.docker.driver.published import PublishedPorts, refuse_taken, unpublish
@@ -398,11 +399,9 @@ class DockerPlugin(Part):
         await self._site.before_start(request.sandbox_key, has_gateway=bool(gateways))
         routes = await self.endpoints.routes(attached, others, is_gateway=is_gateway)
         interface = await self.endpoints.hand_over(attached)
+        name = self.endpoints.interface_name_of(request.endpoint_id)
         return {
-            "InterfaceName": {
-                "SrcName": interface,
-                "DstPrefix": self.endpoints.prefix_of(request.endpoint_id),
-            },
+            "InterfaceName": {"SrcName": interface, "DstPrefix": interface_prefix(name), "DstName": name},
             "Gateway": next((gateway for gateway in gateways if ":" not in gateway), ""),
             "GatewayIPv6": next((gateway for gateway in gateways if ":" in gateway), ""),
             "StaticRoutes": [

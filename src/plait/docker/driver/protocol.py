@@ -30,6 +30,9 @@ DOCKERS_OWN = "LocalDefault"
 """The address space of Docker's own IPAM driver."""
 SWARM_SPACE = "plait-swarm"
 """The address space that managers ask for pools of."""
+HONOURS_NAMES = (29, 8)
+"""The first Docker that reads `DstName` in the answer to `Join`."""
+NAME_REMEDY = "use Docker 29.8 or newer, or a name like wan0, which ends in 0 and has a prefix of its own"
 _ANY_PREFIX = re.compile(r"(?:0\.0\.0\.0|::)/([0-9]{1,3})")
 _FIRST_OF_ITS_PREFIX = re.compile(r"[A-Za-z0-9_.-]{1,14}0")
 _ALONE = {"id": "ID", "ip": "IP", "v6": "V6"}
@@ -233,11 +236,16 @@ FIXED: Mapping[str, Reply] = {
 
 
 def interface_prefix(name: str) -> str:
-    """Return the prefix for an interface that is to have `name`, if it can.
+    """Return the prefix for an interface that is to have `name`, for a Docker that ignores `DstName`.
 
     Docker appends the lowest number that is free. Source: moby, libnetwork/osl, `generateIfaceName`.
     """
     return name[:-1] if _FIRST_OF_ITS_PREFIX.fullmatch(name) else "eth"
+
+
+def may_lose_name(interface: str, docker_version: tuple[int, ...]) -> bool:
+    """Return whether that Docker can't be made to give an interface its name. Source: moby, 406bdd8c82."""
+    return docker_version < HONOURS_NAMES and not _FIRST_OF_ITS_PREFIX.fullmatch(interface)
 
 
 def encoded(reply: Reply) -> HttpResponse:

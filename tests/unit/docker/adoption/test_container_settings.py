@@ -8,6 +8,7 @@ from plait.docker.adoption.adopting import check_kernel
 from plait.docker.adoption.facts import Kernel, Selection
 from plait.docker.adoption.plan import Risk
 from plait.docker.adoption.planner import undoing
+from plait.model.docker import INTERFACE_NAME
 from plait.net.inventory import Inventory
 
 DEFAULT = "default via 172.18.0.1 dev eth0"
@@ -120,3 +121,14 @@ def test_bound_sockets_and_groups_are_named_with_all_containers_to_restart():
         "container 'app' will receive nothing at its udp socket 0.0.0.0%eth0:67, "
         "its multicast group 239.1.1.1: afterwards restart 'app' and 'sidecar'"
     ]
+
+
+@pytest.mark.parametrize(("minor", "expected"), [(7, "refused"), (8, "silent")])
+def test_an_interface_keeps_its_given_name_and_its_rules_since_docker_29_8(minor, expected):
+    named = {
+        kind: [line.replace("eth0", "eth7") for line in USUAL[kind]]
+        for kind in ("links", "addresses", "routes")
+    }
+    namespace = Inventory(**named, tables=[iptables("filter", "OUTPUT -o eth7 -j DROP")])
+    here = server(container(end={"DriverOpts": {INTERFACE_NAME: "eth7"}}), version=29, minor_version=minor)
+    assert verdict(checked(here, inside=namespace)) == expected

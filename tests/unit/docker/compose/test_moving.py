@@ -51,6 +51,8 @@ async def read(tmp_path, monkeypatch):
     async def dockerd(target, _):
         if target == "/version":
             return HttpResponse(200, b'{"ApiVersion": "1.41"}')
+        if target == "/v1.41/info":
+            return HttpResponse(200, b'{"ServerVersion": "29.10.2"}')
         listed = [{"Id": "ours", "Name": "bridge"}] if target == "/v1.41/networks" else []
         return HttpResponse(200, json.dumps(listed).encode(), "application/json")
 
@@ -181,6 +183,6 @@ async def test_a_handover_takes_the_path_by_which_a_confined_host_may_write(read
     assert (await through_manager.applications.get("shop")).hosts_with_data == {"h1"}
 
 
-async def test_the_facts_have_the_version_of_compose(read):
+async def test_the_facts_have_the_versions_of_compose_and_docker(read):
     project, _ = await read()
-    assert project.compose_version == (2, 40, 0)
+    assert (project.compose_version, project.docker_version) == ((2, 40, 0), (29, 10))
