@@ -1,6 +1,7 @@
 """The two sides on which a scenario runs: Docker's bridge on one host, and Plait on two."""
 
 import json
+import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -8,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from tests.lab.docker.containers import problems
 from tests.lab.specification.rows import Row, Version, version
 
 from plait.lab.engine import _CLIENT, Engine, _Connection
@@ -17,6 +19,7 @@ from plait.lab.lab import Lab
 from plait.lab.waiting import WaitedInVain, wait_until
 
 WAIT = ("sleep", "600")
+REFUSED = "refused by the daemon"
 
 
 @dataclass(frozen=True)
@@ -30,9 +33,18 @@ class Answer:
     def message(self) -> str:
         return str(self.body.get("message", "") if isinstance(self.body, dict) else self.body)
 
+    @property
+    def outcome(self) -> str:
+        """ "accepted", "refused" for a call, or `REFUSED` for a command that prints the daemon's error."""
+        if self.status == 0 or 200 <= self.status < 400:
+            return "accepted"
+        if self.status >= 400:
+            return "refused"
+        return REFUSED if "Error response from daemon" in self.message else self.message
+
     def ok(self) -> Any:
         """Return the body of a call that has to succeed."""
-        assert self.status == 0 or 200 <= self.status < 400, f"{self.status}: {self.message}"
+        assert self.outcome == "accepted", f"{self.status}: {self.message}"
         return self.body
 
 
@@ -146,6 +158,11 @@ class Side:
         """Return whether `plait status` comes to show `text`; for the bridge False."""
         return self.is_plait and soon(lambda: text in " ".join(self.plait("status", host=host).body.split()))
 
+    def reports_match(self, pattern: str, *, host: int = 0) -> bool:
+        """As `reports`, for a container's problem. It asks the agent, which is quicker."""
+        agent = self.engines[host].host
+        return self.is_plait and soon(lambda: re.search(pattern, problems(self.lab, agent.name)))
+
     def clear(self) -> None:
         """Remove all containers and networks."""
         with ThreadPoolExecutor() as pool:
@@ -201,6 +218,17 @@ class Container:
 
     def address(self, network: str, key: str = "IPAddress") -> str:
         return self.networks[network][key]
+
+    @property
+    def interfaces(self) -> list[str]:
+        """The names of the veths and of the loopback device; some kernels add tunnels to each namespace."""
+        return sorted(
+            link["ifname"] for link in self.ip("link") if link["link_type"] in ("ether", "loopback")
+        )
+
+    def reaches(self, address: str) -> bool:
+        """Return whether an address comes to answer a ping."""
+        return soon(lambda: self.exec("ping", "-c1", "-W1", address).status == 0)
 
     @property
     def root(self) -> Path:
