@@ -121,6 +121,8 @@ class Dockerd:
         """Ids of endpoints: those of rule 2, and those that the plugin was asked to publish ports at."""
         self.images = {PLAIN_IMAGE: {}}
         """The labels of each image, by its id."""
+        self.tags, self.layers = {}, {}
+        """The id of the image that each name means, and the one layer of each id."""
         self.has_files = True
         """The plugin can read each container's files. Otherwise only those that hooks and images need."""
         self.network_locks = defaultdict(asyncio.Lock)
@@ -185,9 +187,18 @@ class Dockerd:
         self.images[id := f"sha256:{self.new_id()}"] = labels
         return id
 
+    def build_as(self, tag, labels, layer="app"):
+        """Build as containerd's store does: the id is always new, and the name's former image is deleted."""
+        self.images.pop(self.tags.get(tag), None)
+        self.tags[tag] = id = self.build(labels)
+        self.layers[id] = layer
+        return tag
+
     def create(self, name, labels, networks, published=0, image=PLAIN_IMAGE):
+        config, image = {"Image": image} if image in self.tags else {}, self.tags.get(image, image)
         labels = self.images[image] | labels
         container = Container(self.new_id(), name, labels, networks, networks[0], published, image=image)
+        container.config = config
         self.containers[container.id] = container
         if self.root is not None and self.has_files:
             self._save(container)
@@ -434,9 +445,15 @@ class Dockerd:
                 return {"Containers": {f"ep-{id}": {"EndpointID": id, "Name": name} for id, name in named}}
             case ["info"]:
                 return {"DockerRootDir": self.root or ""}
-            case ["images", id, "json"] if unquote(id) in self.images:
+            case ["images", name, "json"] if (
+                id := self.tags.get(unquote(name), unquote(name))
+            ) in self.images:
                 self.asked["image"] += 1
-                return {"Id": unquote(id), "Config": {"Labels": self.images[unquote(id)]}}
+                layer = self.layers.get(id, id)
+                users = [each.id for each in self.containers.values() if self.layers.get(each.image) == layer]
+                return {"Id": id, "Config": {"Labels": self.images[id]}, "RootFS": {"Layers": [layer]}} | {
+                    "Manifests": [{"ImageData": {"Containers": users}}, {}]
+                }
             case ["networks"]:
                 return [{"Id": id, "Name": name} for name, id in self.networks.items()]
             case ["containers", "json"]:

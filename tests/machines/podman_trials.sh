@@ -8,7 +8,7 @@ all_trials() {
     the_quadlet_restarts_while_the_agent_is_stopped
     a_network_is_edited
     a_pod_has_its_own_dns_server
-    a_built_image_is_noticed_and_then_refused
+    a_built_image_is_refused_and_then_noticed
 }
 
 the_host_has_plait() {
@@ -75,21 +75,23 @@ podman kube down pod.yaml
 END
 }
 
-a_built_image_is_noticed_and_then_refused() {
+a_built_image_is_refused_and_then_noticed() {
     say "an image has a label of Plait's"
     on h1 <<'END'
 mkdir image
 printf '%s\n' 'FROM docker.io/library/nginx' 'RUN wget -qO /dev/null http://site/large' 'LABEL plait.routes=0.0.0.0/0' >image/Containerfile
 podman build --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --network web --tag vpn image
+{ podman run --rm --network web vpn echo 2>&1 || true; } | grep 'the option image_labels refuses'
+sed -i '1i image_labels = "notice"' /etc/plait/plait.toml
+systemctl restart plait-agent
 systemd-run --quiet podman run --name vpn --network web vpn
 END
     eventually h1 "plait status | grep \"image 'localhost/vpn:latest' gives its containers the label 'plait.routes'\""
     on h1 <<'END'
 plait status
 podman rm --force vpn
-sed -i '1i image_labels = "refuse"' /etc/plait/plait.toml
+sed -i '/^image_labels/d' /etc/plait/plait.toml
 systemctl restart plait-agent
-{ podman run --rm --network web vpn echo 2>&1 || true; } | grep 'the option image_labels refuses'
 END
     the_site_answers
 }

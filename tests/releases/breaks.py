@@ -20,6 +20,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Add `plait.no-data` or `:ro` to the writable logs and configuration of services that move or": (
         "surface: python plait.intent.DataContents.is_data",
     ),
+    "Move the `plait.*` and `traefik.*` labels of your images to their Compose files": (),
     "Declare or accept the separate copies that `plait status` reports": (),
     "Add `--accept-data SERVICE:PATH` to a deployment that gives a path another volume or folder": (),
     "Name the services in a first move that joins a project which runs on this host already": (),

@@ -29,4 +29,4 @@ class ControllerOptions:
     grace_s: float = GRACE_S
     dns_zone: str = "plait.internal"
     dns_upstreams: tuple[str, ...] = ()
-    image_labels: ImageLabels = ImageLabels.NOTICE
+    image_labels: ImageLabels = ImageLabels.REFUSE

@@ -1,7 +1,7 @@
 """The row of a container in `plait ps`, and the differences between the replicas of a service."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypedDict
 
 from msgspec.structs import replace
@@ -21,11 +21,6 @@ from plait.model.external import Publication
 from plait.store import keys
 from plait.store.api import Reader
 from plait.store.reads import read_all, readable
-
-_COMPARED: Mapping[str, Callable[[ContainerRecord], object]] = {
-    "image": lambda record: record.image_id or record.image,
-    "configuration": lambda record: record.configuration,
-}
 
 
 class ContainerRow(TypedDict):
@@ -99,12 +94,19 @@ def variants(records: Iterable[ContainerRecord]) -> dict[tuple[str, str], dict[s
     differs = defaultdict[tuple[str, str], dict[str, int]](dict)
     for replicas in (group for namesakes in services.values() for group in _connected(namesakes)):
         replicas.sort(key=lambda record: (record.created_at, record.host, record.name))
-        for what, value_of in _COMPARED.items():
-            values = dict.fromkeys(filter(None, map(value_of, replicas)))
-            numbers = {value: number for number, value in enumerate(values, 1)}
-            for record in filter(value_of, replicas if len(numbers) > 1 else ()):
-                differs[record.host, record.id][what] = numbers[value_of(record)]
+        compared = {"image": _images(replicas), "configuration": [one.configuration for one in replicas]}
+        for what, values in compared.items():
+            numbers = {value: number for number, value in enumerate(dict.fromkeys(filter(None, values)), 1)}
+            for record, value in zip(replicas, values, strict=True):
+                if value and len(numbers) > 1:
+                    differs[record.host, record.id][what] = numbers[value]
     return dict(differs)
+
+
+def _images(replicas: Sequence[ContainerRecord]) -> list[str]:
+    """Return values that are equal for replicas with the same image id, or with the same content."""
+    contents = {one.image_id: one.image_content for one in replicas if one.image_content}
+    return [contents.get(one.image_id) or one.image_id or one.image for one in replicas]
 
 
 def _connected(records: Sequence[ContainerRecord]) -> list[list[ContainerRecord]]:

@@ -44,6 +44,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     `is_shared`: it is also in a network of another project, like a proxy for all of them.
     `application`, `service`: Compose's project and service. A swarm's task has only a `service`.
     `health`: one of `HEALTHS`; "" unless it runs with a health check. `restart_policy`: "" for none.
+    `image_content`: a digest that is equal for equal images in both of Docker's stores; "" if unknown.
     `configuration`: a digest that is equal for replicas with the same environment, command and mount points.
     `published`: also while it does not run. `ports`: the ids of its ports in Plait's networks.
     `volumes`: the names or sources of its mounts, and their paths in the container.
@@ -72,6 +73,7 @@ class ContainerRecord(Entity, frozen=True, kw_only=True, gc=False):
     restart_policy: str = ""
     image: str = ""
     image_id: str = ""
+    image_content: str = ""
     configuration: str = ""
     published: tuple[PortRange, ...] = ()
     exposed: tuple[PortRange, ...] = ()

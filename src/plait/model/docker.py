@@ -126,7 +126,7 @@ class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
     `services`: those that need that version's override file, without which they return to a bridge.
-    `labels`: by service, the labels for Plait that its files set. An image may have the same ones.
+    `labels`: by service, the labels for Plait and Traefik that its files set. An image may have them too.
     """
 
     project: str

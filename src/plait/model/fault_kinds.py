@@ -385,6 +385,10 @@ POD_LABEL_IGNORED = FaultKind(
     "create that pod or container again with these labels",
     subject="{container}",
 )
+_FOR_IMAGE_LABELS = (
+    "set the label in the Compose file too and run 'plait docker move', give the container another value, "
+    "build the image without it, or set the option image_labels to trust"
+)
 IMAGE_LABEL = _notice(
     "image-label",
     "image {image!r} gives its containers the label {label!r}",
@@ -394,8 +398,21 @@ IMAGE_LABEL = _notice(
 IMAGE_UNREAD = _notice(
     "image-unread",
     "image {image!r} can't be read, so the label {label!r} of its containers may be the image's own",
-    "create them again; on a host without an agent, upgrade its relay first",
+    "create them again",
     subject="{image} {label}",
+)
+IMAGE_ROUTES = FaultKind(
+    "image-routes-refused",
+    "container {container!r} gets no routes from Plait, because its image {image!r} sets the label {label!r}",
+    _FOR_IMAGE_LABELS,
+    subject="{container}",
+)
+IMAGE_LABEL_SPARED = FaultKind(
+    "image-label-spared",
+    "container {container!r} gets no {loss} from its next start on, because its image {image!r} sets the "
+    "label {label!r}",
+    _FOR_IMAGE_LABELS,
+    subject="{container} {label}",
 )
 DOCKER_OPTION_IGNORED = _notice(
     "docker-option-ignored",

@@ -6,9 +6,10 @@ from pathlib import Path
 from signal import SIGTERM
 
 import pytest
-from tests.lab.docker.containers import SERVE, problems, says, start, status
+from tests.lab.docker.containers import SERVE, WAIT, problems, says, start, status
 from tests.lab.docker.outage import needs_store
 
+from plait.frontends.engines import labels
 from plait.lab.errors import CommandError
 from plait.lab.image import IMAGE, PAGE
 from plait.lab.switch import run
@@ -18,6 +19,8 @@ from plait.model.policy import Action, Direction
 NEWEST = Path(os.environ.get("PLAIT_COMPOSE", Path(sys.prefix, "machines/compose/bin/docker-compose")))
 FETCH = "wget -qO- http://db/"
 BUILT = {"project": "pad", "service": "api", "version": "5.5.1"}
+ROUTES = "traefik.enable=true traefik.http.routers.shop.rule=Host(`shop.example.com`)"
+EVERY_LABEL = " ".join((*(f"{label}=app" for label in labels.ALL), ROUTES))
 
 
 @pytest.fixture
@@ -47,8 +50,26 @@ def build(engine, folder: Path, tag: str, *lines: str, network: str = "none") ->
     return run(command, env=engine.env | {"DOCKER_BUILDKIT": "0"})
 
 
+def rebuild(engine, folder: Path, tag: str, *lines: str) -> None:
+    """Build by the default builder. In containerd's store, that deletes the name's former image."""
+    (folder / "Dockerfile").write_text("\n".join((f"FROM {IMAGE}", *lines)))
+    engine.docker("build", f"--tag={tag}", str(folder))
+
+
 def of_compose(**labels: str) -> list[str]:
     return [f"com.docker.compose.{name.replace('_', '-')}={value}" for name, value in labels.items()]
+
+
+@needs_store("the groups")
+def test_an_image_gains_nothing_by_its_labels(lab, engines, web, tmp_path):
+    h2 = engines["h2"]
+    build(h2, tmp_path, "evil", f"LABEL {EVERY_LABEL}")
+    with pytest.raises(CommandError, match="image 'evil' sets the label"):
+        h2.docker("run", "--rm", f"--network={web}", "evil", *FETCH.split())
+    build(h2, tmp_path, "routed", f"LABEL {ROUTES}")
+    h2.docker("run", "--detach", "--name=routed", f"--network={web}", "-lplait.groups=app", "routed", *WAIT)
+    wait_until(lambda: "container 'routed' gets no routes" in status(lab), "the status has the problem")
+    wait_until(lambda: says(h2, "exec", "routed", *FETCH.split()), "its operator's label is in force")
 
 
 @pytest.mark.slow
@@ -56,24 +77,46 @@ def of_compose(**labels: str) -> list[str]:
 def test_an_image_s_label_is_a_notice_and_then_refused(lab, engines, web, tmp_path):
     h2, host = engines["h2"], lab.host("h2")
     build(h2, tmp_path, "evil", "LABEL plait.groups=app")
-    h2.docker(
-        "run", "--detach", "--stop-signal=KILL", "--name=evil", f"--network={web}", "evil", "sleep", "600"
-    )
-    wait_until(lambda: says(h2, "exec", "evil", *FETCH.split()), "the label is in force")
-    notice = "image 'evil' gives its containers the label 'plait.groups'"
-    wait_until(lambda: notice in status(lab), "the status has the notice")
     host.kill_agent(SIGTERM)
-    host.start_agent(docker=True, image_labels="refuse")
+    host.start_agent(docker=True, image_labels="notice")
     try:
-        wait_until(lambda: "image_labels refuses" in status(lab), "the running container is closed")
-        with pytest.raises(CommandError, match="image 'evil' sets the label"):
-            h2.docker("run", "--rm", f"--network={web}", "evil", *FETCH.split())
-        own = h2.docker("run", "--rm", f"--network={web}", "--label=plait.groups=app", IMAGE, *FETCH.split())
-        assert own == PAGE.decode()
+        lab.wait_ready("h2")
+        h2.docker("run", "--detach", "--name=evil", f"--network={web}", "evil", *WAIT)
+        wait_until(lambda: says(h2, "exec", "evil", *FETCH.split()), "the label is in force")
+        notice = "image 'evil' gives its containers the label 'plait.groups'"
+        wait_until(lambda: notice in status(lab), "the status has the notice")
     finally:
-        h2.docker("rm", "--force", "evil")
         host.kill_agent(SIGTERM)
+        host.start_agent(docker=True)
+    wait_until(lambda: "image_labels refuses" in status(lab), "the running container is closed")
+
+
+@pytest.mark.slow
+@needs_store("the groups")
+def test_images_that_were_deleted_without_an_agent_are_judged_as_before(lab, engines, web, tmp_path):
+    h2, host = engines["h2"], lab.host("h2")
+    host.kill_agent(SIGTERM)
+    lines = dict.fromkeys(("same", "changed", "removed"), "LABEL build=1") | {
+        "evil": "LABEL plait.routes=0.0.0.0/0"
+    }
+    try:
+        for name, line in lines.items():
+            rebuild(h2, tmp_path, name, line, f"ENV NAME={name}")
+            h2.docker("create", f"--name={name}", f"--network={web}", "-lplait.groups=app", name, *WAIT)
+            rebuild(
+                h2, tmp_path, name, line.replace("1", "2") if name == "changed" else line, f"ENV NAME={name}"
+            )
+        h2.docker("rmi", "--force", h2.docker("images", "--quiet", "removed"))
+        h2.docker("image", "prune", "--force")
+    finally:
         lab.start_agents(docker=True)
+    for name in ("same", "changed", "removed"):
+        h2.docker("start", name)
+        wait_until(lambda name=name: says(h2, "exec", name, *FETCH.split()), f"{name} has its group")
+    with pytest.raises(CommandError, match=r"sets the label 'plait\.routes'"):
+        h2.docker("start", "evil")
+    wait_until(lambda: "image 'removed' can't be read" in status(lab), "the status has the notice")
+    assert "image 'same'" not in status(lab)
 
 
 @needs_store("the groups")

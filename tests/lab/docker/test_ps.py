@@ -9,7 +9,7 @@ from tests.lab.docker.containers import WAIT, says
 from tests.lab.docker.outage import needs_store
 
 from plait.lab.host import plait_command
-from plait.lab.image import IMAGE
+from plait.lab.image import IMAGE, write_image
 from plait.lab.waiting import WaitedInVain, wait_until
 from plait.store import keys
 
@@ -19,7 +19,7 @@ CHECK = '{test: "true", interval: 1s}'
 COMPOSE = f"""\
 services:
   app: {{{SERVER}, environment: {{KEY: $KEY}}, networks: [plait], healthcheck: {CHECK}}}
-  web: {{{SERVER}, networks: [plait], ports: ["18080:80"], volumes: [/cache]}}
+  web: {{{SERVER.replace("lab", "web")}, networks: [plait], ports: ["18080:80"], volumes: [/cache]}}
   job: {{image: lab, command: [sh, -c, exit 3], restart: "on-failure:2", network_mode: none}}
   side: {{{SERVER}, networks: [default], expose: [53/udp]}}
 networks: {{plait: {{name: $NETWORK, external: true}}}}
@@ -74,6 +74,7 @@ def test_the_list_follows_a_history_of_commands_on_two_hosts(lab, engines, netwo
     for host in HOSTS:
         compose = (f"--file={file}", "--project-name=pad")
         env = {"KEY": f"secret-of-{host}", "NETWORK": name}
+        engines[host].docker("import", f"--change=LABEL built={host}", str(write_image(tmp_path)), "web")
         engines[host].compose(*compose, "up", "--detach", env=env)
         engines[host].docker("run", "--detach", "--name=plain", "--network=none", IMAGE, *WAIT)
         engines[host].docker("create", "--name=alone", f"--network={name}", IMAGE, *WAIT)
@@ -84,10 +85,10 @@ def test_the_list_follows_a_history_of_commands_on_two_hosts(lab, engines, netwo
     for text in FILTERS:
         assert by_plait(lab, f"--filter={text}") == by_docker(engines, f"--filter={text}") != set(), text
     rows = {(row["service"], row["host"]): row for row in plait_ps(lab) if not row["is_one_off"]}
-    # Each host has imported the image by itself.
+    # Each host has imported the image by itself, so it has another id, and the same content.
     assert len({engines[host].docker("images", "--quiet", IMAGE) for host in HOSTS}) == 2
     for number, host in enumerate(HOSTS, 1):
-        assert rows["app", host]["differs"] == {"image": number, "configuration": number}
+        assert rows["app", host]["differs"] == {"configuration": number}
         assert rows["web", host]["differs"] == {"image": number}
         assert rows["web", host]["ports"] == ["18080->80/tcp"]
     assert (rows["job", "h1"]["restarts"], rows["job", "h1"]["project"]) == (2, "")

@@ -5,7 +5,7 @@ import os
 import signal
 from pathlib import Path
 
-from tests.lab.docker.containers import page, status
+from tests.lab.docker.containers import page
 from tests.lab.docker.dns_server import OWN_ANSWER, OWN_NAMES, dns_server
 from tests.lab.docker.test_identity import BUILT, of_compose
 from tests.lab.frontends.test_plugging import nothing_is_left
@@ -225,9 +225,9 @@ def test_a_build_its_image_and_a_hook_have_their_groups(lab: Lab, podmans: Podma
     h1.ok("build", "--no-cache", "--network", "web", "--tag", "evil", str(tmp_path))
     assert "timed out" in h1.refused("build", "--no-cache", "--network", "quiet", str(tmp_path))
     assert lab.host("h1").ask("status")["components"].get("podman", "ok") == "ok"
-    h1.ok("run", "--detach", "--name", "evil", "--network", "web", "evil", "sleep", "600")
-    notice = "image 'localhost/evil:latest' gives its containers the label 'plait.groups'"
-    wait_until(lambda: notice in status(lab), "the status has the notice")
+    assert "image 'localhost/evil:latest' sets the label 'plait.groups'" in h1.refused(
+        "run", "--rm", "--network", "web", "evil", "true"
+    )
     hook = ("--rm", "--network=web", *(f"--label={label}" for label in of_compose(**BUILT)))
     own = (f"--label={label}" for label in ("plait.groups=quiet", *of_compose(**BUILT, config_hash="1")))
     service = h1.ok("create", "--network=web", *own, "base", "sleep", "600")

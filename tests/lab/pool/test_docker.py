@@ -7,7 +7,7 @@ import pytest
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, WAIT, address, logs, page, says, start, status
-from tests.lab.docker.test_identity import BUILT, build, of_compose
+from tests.lab.docker.test_identity import BUILT, EVERY_LABEL, build, of_compose, rebuild
 from tests.lab.outside.ways import exit_of, external
 from tests.lab.pool.conftest import DRIVEN
 
@@ -124,13 +124,34 @@ def test_the_relay_shows_an_image_s_labels_and_the_service_of_a_hook(
     h1 = engines["h1"]
     lab.frontend.run(lambda intent: intent.groups.create("quiet", egress=Action.DENY))
     build(h1, tmp_path, "pad-api", f"LABEL plait.groups=quiet {' '.join(of_compose(**BUILT))}")
-    service = h1.docker(
-        "run", "--detach", "--network=web", "-l", *of_compose(config_hash="1"), "pad-api", *WAIT
-    )
-    notice = "image 'pad-api' gives its containers the label 'plait.groups'"
-    wait_until(lambda: notice in status(lab), "the status has the notice")
+    with pytest.raises(CommandError, match=r"image 'pad-api' sets the label 'plait\.groups'"):
+        h1.docker("run", "--rm", "--network=web", "pad-api", "true")
+    own = (f"--label={label}" for label in ("plait.groups=quiet,quiet", *of_compose(config_hash="1")))
+    service = h1.docker("run", "--detach", "--network=web", *own, "pad-api", *WAIT)
     ping = (IMAGE, "ping", "-c", "1", "-W", "2", address(engines["h2"], "far", "web"))
     run = ("run", "--rm", "--network=web", *(f"--label={label}" for label in of_compose(**BUILT)))
     assert says(h1, *run, *ping)
     assert not says(h1, *run, f"--volumes-from={service}", *ping)
     h1.docker("rm", "--force", service)
+
+
+def test_a_new_controller_knows_the_images_that_a_rebuild_has_deleted(
+    lab: Lab, engines: Engines, tmp_path
+) -> None:
+    h1, far = engines["h1"], address(engines["h2"], "far", "web")
+    lab.frontend.run(lambda intent: intent.groups.create("own"))
+    images = {"plain": "LABEL plain=1", "evil": f"LABEL {EVERY_LABEL}"}
+    for name, line in images.items():
+        rebuild(h1, tmp_path, name, line)
+        h1.docker("create", f"--name={name}", "--network=web", "-lplait.groups=own", name, *WAIT)
+        rebuild(h1, tmp_path, name, line)
+    controller = lab.pool.records().claims["h1"]
+    lab.pool.kill(controller)
+    lab.pool.start_controller(controller)
+    wait_until(lambda: says(h1, "start", "plain"), "a controller serves the host", timeout_s=60)
+    wait_until(lambda: pings(engines, "plain", far), "the ordinary image has its network")
+    wait_until(lambda: ("h1", "evil") in listed(lab), "the controller has inspected the other container")
+    with pytest.raises(CommandError, match="image 'evil' sets the label"):
+        h1.docker("start", "evil")
+    assert "can't be read" not in status(lab)
+    h1.docker("rm", "--force", *images)

@@ -5,7 +5,6 @@ import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from signal import SIGTERM
 from tempfile import TemporaryDirectory
 
 import pytest
@@ -13,7 +12,7 @@ from tests.lab.host_uplink.edge import rules
 from tests.lab.reference.folders import NOTES, SERVER, Folder, paste
 from tests.lab.reference.images import EXAMPLE
 from tests.lab.reference.judge import observe, observe_the_bridge
-from tests.lab.reference.shop import AGENT_OPTIONS, PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
+from tests.lab.reference.shop import PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
 from tests.support.guide_blocks import blocks_below
 
 from plait.lab.host import plait_command
@@ -602,22 +601,16 @@ def test_a_peered_network_keeps_its_egress_and_its_peer_over_down_and_up(servers
 
 
 def test_a_label_of_both_the_image_and_the_file_moves_although_images_labels_are_refused(servers, folders):
-    h1, host = folders[0], servers.lab.host("h1")
+    h1 = folders[0]
     app = "app: {build: ., command: [httpd, -f], stop_signal: SIGKILL, labels: {plait.service: 'front:80', "
     app += "plait.health: 'http:/?$$a'}}"
     image = "FROM lab\nLABEL plait.service=front:80 plait.health='http:/?$a' plait.no-data=/logs"
     h1.write({"compose.yaml": f"services: {{{app}}}", "Dockerfile": image})
     h1.compose("up", "-d", DOCKER_BUILDKIT="0")
     before = h1.running()
-    host.kill_agent(SIGTERM)
-    servers.lab.start_agents(timeout_s=120, image_labels="refuse", **AGENT_OPTIONS)
-    try:
-        assert "note the labels of project notes" in h1.move()
-        assert (h1.drivers(), h1.running()) == ({"plait"}, before)
-        assert "guard" not in h1.move()
-        h1.compose("up", "-d", "--force-recreate")
-        wait_until(lambda: "front" in servers.plait("service", "list"), "the label is in force")
-        servers.wait_until_well()
-    finally:
-        host.kill_agent(SIGTERM)
-        servers.lab.start_agents(timeout_s=120, **AGENT_OPTIONS)
+    assert "note the labels of project notes" in h1.move()
+    assert (h1.drivers(), h1.running()) == ({"plait"}, before)
+    assert "guard" not in h1.move()
+    h1.compose("up", "-d", "--force-recreate")
+    wait_until(lambda: "front" in servers.plait("service", "list"), "the label is in force")
+    servers.wait_until_well()

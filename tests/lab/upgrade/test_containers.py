@@ -8,12 +8,15 @@ import pytest
 from tests.earlier import unpack
 from tests.lab.conftest import lab_name
 from tests.lab.docker.conftest import create_network
-from tests.lab.docker.containers import SERVE, address, page, says, start, taking
+from tests.lab.docker.containers import SERVE, address, page, says, start, status, taking
+from tests.lab.docker.test_identity import ROUTES, rebuild
 from tests.lab.upgrade.test_rolling import PATIENCE_S, THIS, WITH_DOCKER, WITH_REPLICA
+from tests.releases.replay import LAST_RELEASE
 
 from plait.agent.api.calls import CallFailed
 from plait.intent import audit
 from plait.lab.engine import start_engines
+from plait.lab.errors import CommandError
 from plait.lab.host import plait_command
 from plait.lab.lab import Lab
 from plait.lab.pinger import Pinger
@@ -94,6 +97,50 @@ def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path, 
         assert not says(engines["h2"], "exec", "old-h2", "ping", "-c", "1", "-W", "1", jailed)
         lab.wait_ready(*lab.hosts)
         assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+def test_containers_keep_their_images_labels_until_their_next_start(lab, tmp_path):
+    released = unpack(LAST_RELEASE, tmp_path)
+    for name in lab.hosts:
+        start_agent(lab, name, released)
+    engines = start_engines(lab.hosts.values())
+    for engine in engines.values():
+        create_network("web", engine)
+    h1, images = engines["h1"], {"shop": "plait.service=front:80", "routed": ROUTES}
+    (folder := tmp_path / "image").mkdir()
+    for name, label in images.items():
+        rebuild(h1, folder, name, f"LABEL {label}")
+        h1.docker("run", "--detach", f"--name={name}", "--network=web", name, *SERVE, "80")
+    wait_until(lambda: "shop" in taking(lab, "front"), "the label is in force")
+    for name, label in images.items():
+        rebuild(h1, folder, name, f"LABEL {label}")
+    start(engines["h2"], "web", "client")
+    client = str(engines["h2"].namespaces()["client"])
+
+    def has_routes():
+        return any(
+            "traefik-" in alias
+            for port in lab.frontend.run(lambda i: i.ports.list())
+            for alias in port.aliases
+        )
+
+    wait_until(has_routes, "the other hosts find the container for Traefik")
+    pinger = Pinger(client, [address(h1, "shop", "web")], interval_s=0.02).start()
+    for name, expected in (("h1", "gives its containers the label"), ("h2", "from its next start on")):
+        lab.host(name).kill_agent(signal.SIGTERM)
+        start_agent(lab, name, THIS)
+        wait_until(lambda expected=expected: status(lab).count(expected) == 2, f"the status says {expected}")
+        assert "shop" in taking(lab, "front")
+        assert has_routes()
+    assert pinger.wait_answered(20)
+    assert pinger.stop(wait_s=10).lost == 0
+    with pytest.raises(CommandError, match="image 'shop' sets the label"):
+        h1.docker("restart", "-t0", "shop")
+    h1.docker("restart", "-t0", "routed")
+    wait_until(
+        lambda: "'routed' gets no routes" in status(lab) and not has_routes(), "the routes are refused"
+    )
+    assert "next start" not in status(lab)
 
 
 @pytest.mark.parametrize("commit", WITH_REPLICA)

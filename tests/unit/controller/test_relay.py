@@ -57,6 +57,7 @@ async def test_docker_s_answers_and_errors_arrive_at_the_controller(tmp_path: Pa
             await channel.call("begin_request", "GET", "/containers/gone/json", returns=int)
         assert raised.value.status == 404
         await channel.call("begin_request", "GET", f"{IMAGE}/json", returns=int)
+        await channel.call("begin_request", "GET", "/images/a.org%2Fapp%3A1/json?manifests=1", returns=int)
 
 
 async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_devices(tmp_path: Path) -> None:
@@ -65,6 +66,7 @@ async def test_the_relay_passes_on_no_other_requests_and_changes_no_other_device
             ("POST", "/containers/create"),
             ("GET", "/containers/a/export"),
             ("GET", f"{IMAGE}/get"),
+            ("GET", "/images/../volumes/json?manifests=1"),
         ):
             with pytest.raises(HttpError, match="does not pass on"):
                 await channel.call("begin_request", method, target, returns=int)

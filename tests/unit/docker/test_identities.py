@@ -9,8 +9,10 @@ from tests.unit.docker.test_placement import note_move, place
 from tests.unit.frontends.test_identity import API, BUILT, NOTICE, REFUSE, TRUST, compose
 
 from plait.frontends.engines.labels import ContainerSettings, ImageLabel
+from plait.model.docker import IMAGE_NOTES
 from plait.model.entities import Port
 from plait.model.policy import CLOSED
+from plait.model.view.records import Change, SparedPorts
 
 EVIL = {"plait.groups": "app", "plait.routes": "0.0.0.0/0"}
 
@@ -22,7 +24,7 @@ class Host:
         self.server, self.docker, self.first = server, server.docker, {}
         self.docker.on_running = lambda container: self.first.update({container.name: self.groups(container)})
 
-    async def set_up(self, policy, root=None) -> "Host":
+    async def set_up(self, policy=None, root=None) -> "Host":
         self.docker.root = root and str(root)
         await self.server.intent.groups.create("app")
         await self.server.intent.groups.create("of-api", containers=["shop/api"])
@@ -31,11 +33,26 @@ class Host:
         await self.restart(policy)
         return self
 
-    async def restart(self, policy) -> None:
-        self.server.options = {"image_labels": policy}
+    async def restart(self, policy=None, *, is_upgrade: bool = False) -> None:
+        """Without a policy, the agent has the default. Before an upgrade, its files are as 0.5.0's."""
+        self.server.options = {"image_labels": policy} if policy else {}
         await self.server.settle()
+        records, spared = self.server.agent.own.records, self.server.agent.engine.view.get(SparedPorts, "")
+        for id, noted in records.notes(IMAGE_NOTES, dict[str, str]).items() if is_upgrade else ():
+            records.note(
+                IMAGE_NOTES, id, {name: noted[name] for name in noted if name.startswith(("plait", "com"))}
+            )
+        await self.server.agent.own._disk.sync()
         self.server.restart_agent()
+        self.server.agent.engine.change([Change(SparedPorts, "", None if is_upgrade else spared)])
         await self.server.settle()
+
+    def problems(self) -> list[str]:
+        return [problem.code for problem in self.server.agent.engine.faults.health().problems]
+
+    def has_routes(self, container) -> bool:
+        members = (m for one in self.server.agent.plugin._reconciler.containers.values() for m in one.members)
+        return any(member.traefik for member in members if member.id == container.id)
 
     async def run(self, name: str, image: str, own=None, *, hook_of=None):
         container = self.docker.create(name, own or {}, ("back",), image=image)
@@ -228,10 +245,8 @@ async def test_a_removed_image_gives_no_service_of_compose_unnoticed(server, tmp
     del host.docker.images[image]
     await host.docker.start(evil)
     await server.settle()
-    if policy is REFUSE:
-        assert host.first["evil"] == host.groups(evil) == {CLOSED}
-    else:
-        assert host.notices() == [f"{image[7:19]} com.docker.compose.service"]
+    assert host.first["evil"] == ({CLOSED} if policy is REFUSE else {"of-api"})
+    assert host.notices() == [f"{image[7:19]} com.docker.compose.service"]
 
 
 @on_server

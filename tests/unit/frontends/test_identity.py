@@ -13,6 +13,7 @@ from plait.frontends.engines.containers import ContainerEndpoint, identified_mem
 from plait.frontends.engines.identity import Shown, identify, notices
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels, image_labels
+from plait.model import traefik
 from plait.model.checks import Invalid
 from plait.store.memory import MemoryStore
 
@@ -72,14 +73,38 @@ def test_a_label_that_the_compose_file_also_sets_is_the_operator_s() -> None:
     assert identify(shown({}, API | groups), REFUSE, in_files=files.get).is_refused
 
 
-def test_an_unread_image_is_reported_or_refused() -> None:
-    unread = Shown(name="one", labels=API | {"plait.groups": "app"}, image="gone")
-    identity = identify(unread, NOTICE)
-    assert (identity.workload, identity.labels) == ("shop/api", unread.labels)
-    assert [notice.kind.code for notice in notices(identity.of_image, NOTICE)] == ["image-unread"] * 2
-    assert identify(unread, REFUSE).is_refused
-    for given, is_refused in ((API, True), ({labels.SWARM_SERVICE: "db"}, True), (BUILT, False)):
-        assert identify(Shown(name="one", labels=given), REFUSE).is_refused == is_refused
+@pytest.mark.parametrize("policy", [NOTICE, REFUSE])
+def test_an_unread_image_is_reported_with_a_command_and_never_refused(policy: ImageLabels) -> None:
+    unread = Shown(name="one", labels=API | {"plait.groups": "app"}, image="gone", is_image_gone=True)
+    identity = identify(unread, policy)
+    assert (identity.workload, identity.labels, identity.is_refused) == ("shop/api", unread.labels, False)
+    remedy = "in the folder of project 'shop', run 'docker compose up -d --no-deps --force-recreate api'"
+    reported = [(notice.kind.code, notice.remedy) for notice in notices(identity.of_image, policy)]
+    assert reported == [("image-unread", remedy)] * 2
+    for given, is_reported in ((API, True), ({labels.SWARM_SERVICE: "db"}, True), (BUILT, False)):
+        identity = identify(Shown(name="one", labels=given, is_image_gone=True), policy)
+        assert (bool(identity.of_image), identity.is_refused) == (is_reported, False)
+
+
+@pytest.mark.parametrize(
+    ("own", "of_image", "is_routed", "is_reported"),
+    [
+        ({"traefik.enable": "true"}, {"Traefik.http.routers.a.middlewares": "auth"}, False, True),
+        ({}, {"traefik.enable": "true"}, False, True),
+        ({"traefik.enable": "true"}, {"traefik.enable": "false"}, True, False),
+        ({}, {"traefik.port": "80"}, False, False),
+    ],
+)
+def test_an_image_s_label_for_traefik_costs_a_container_all_routes(own, of_image, is_routed, is_reported):
+    identity = identify(shown(own, of_image), REFUSE)
+    assert (traefik.is_enabled(identity.labels), bool(identity.of_routes)) == (is_routed, is_reported)
+    assert (identity.is_refused, not identity.labels) == (False, is_reported)
+    for kept in (
+        identify(shown(own, of_image), NOTICE),
+        identify(shown(own, of_image), TRUST),
+        identify(shown(API | own, of_image), REFUSE, in_files=lambda workload: of_image),
+    ):
+        assert (kept.labels.items() >= (of_image | own).items(), kept.of_routes) == (True, None)
 
 
 @pytest.mark.parametrize("policy", ImageLabels)
@@ -166,6 +191,27 @@ async def test_podman_s_container_is_refused_for_its_image_s_label(tmp_path) -> 
     with pytest.raises(Invalid, match=r"image 'evil:1' sets the label 'plait\.groups'"):
         await reader.read("evil", "/n")
     assert (await reader.read("api", "/n")).settings.groups == ("own",)
+
+
+@pytest.mark.parametrize("label", [*filter(labels.is_for_agent, labels.ALL)])
+async def test_by_default_podman_s_container_is_refused_for_each_label_of_its_image(tmp_path, label) -> None:
+    write_image(tmp_path, "e" * 64, {label: "80"})
+    write_database(tmp_path, {"evil": {"rootfsImageID": "e" * 64, "labels": {label: "80"}}})
+    reader = PodmanLabels(site_of(Config(host="h1", podman_storage=tmp_path), MemoryStore()))
+    with pytest.raises(Invalid, match=f"sets the label '{label}'"):
+        await reader.read("evil", "/n")
+
+
+async def test_podman_s_container_starts_if_its_image_is_in_an_unknown_folder(tmp_path) -> None:
+    write_database(tmp_path, {"api": {"rootfsImageID": "e" * 64, "labels": API | {"plait.groups": "own"}}})
+    reader = PodmanLabels(site_of(Config(host="h1", podman_storage=tmp_path), MemoryStore()))
+    settings = (await reader.read("api", "/n")).settings
+    endpoint = ContainerEndpoint(port="p", project="p", network="n", options=settings)
+    assert (settings.groups, bool(settings.of_image), without_image_labels(endpoint)) == (
+        ("own",),
+        True,
+        endpoint,
+    )
 
 
 @pytest.mark.parametrize(

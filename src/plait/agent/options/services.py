@@ -167,11 +167,11 @@ class ServiceOptions:
         ImageLabels,
         Option(
             "What happens if a container of Docker or podman has a `plait.*` label "
-            "[from its image](docker-options.md#labels-of-images). With `notice` the label is in force, and "
-            "`plait status` lists it. With `trust` it is in force silently. With `refuse` the container gets "
-            "no network.",
+            "[from its image](docker-options.md#labels-of-images). With `refuse` the container does not "
+            "start, and an image's `traefik.*` label costs it all routes. With `notice` the label is in "
+            "force, and `plait status` lists it. With `trust` it is in force silently.",
         ),
-    ] = ImageLabels.NOTICE
+    ] = ImageLabels.REFUSE
 
     def check_services(self) -> None:
         """Raises ConfigError."""

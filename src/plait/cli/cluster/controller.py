@@ -108,7 +108,7 @@ class AddedHost(TypedDict):
 @click.option(
     "--image-labels",
     type=click.Choice(tuple(map(str, ImageLabels))),
-    default=str(ImageLabels.NOTICE),
+    default=str(ImageLabels.REFUSE),
     show_default=True,
     help="What happens if a container has a label for Plait from its image, as for agents.",
 )

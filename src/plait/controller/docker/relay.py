@@ -58,6 +58,7 @@ _PREFIX = re.compile(r"p[0-9a-f]{4}-")
 _REQUEST = re.compile(
     r"GET /(containers/(\w+/)?json|networks(/\w+)?|swarm|services|events)(\?[\w=%.]+)?"
     r"|GET /images/sha256%3A[0-9a-f]{64}/json"
+    r"|GET /images/\w[\w.%-]*/json\?manifests=1"
     r"|POST /containers/\w+/start"
 )
 """The requests of `net/docker/engine.py` that a controller needs."""

@@ -141,7 +141,8 @@ def _of_images(server: Server, owner: Container) -> Iterator[Finding]:
     for container in () if server.images is None else server.in_namespace_of(owner):
         lenders = (container.host_config.volumes_from or [])[-1:]
         service = next((_identify(server, other) for other in server.containers if other.id in lenders), None)
-        if of_image := _identify(server, container, service).of_image:
+        who = _identify(server, container, service)
+        if of_image := [*who.of_image, *filter(None, [who.of_routes])]:
             yield Invalid(
                 Message.quoting(identity.refusal(of_image), after=f"container {container.name!r}: ")
             )

@@ -12,6 +12,7 @@ import msgspec
 from plait.agent.api.calls import CallFailed, call
 from plait.agent.options.services import ImageLabels
 from plait.docker.adoption.records import RESERVATION, Adoption, HostState
+from plait.docker.containers.images import read_image
 from plait.frontends.engines.identity import Labels, relevant
 from plait.frontends.engines.labels import workload_of
 from plait.intent.lookup import listing
@@ -238,9 +239,9 @@ async def _read_images(
     if state.image_labels != ImageLabels.REFUSE:
         return None
     images: dict[str, Labels] = dict(state.images)
-    for id in {container.image for container in containers if relevant(container.labels)} - images.keys():
-        if image := await engine.image(id):
-            images[id] = image.labels
+    for container in containers:
+        if container.image not in images and relevant(container.labels):
+            images[container.image] = (await read_image(engine, container)).labels or {}
     return images
 
 

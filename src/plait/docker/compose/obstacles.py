@@ -9,6 +9,7 @@ from plait.docker.compose.client import Config, Service
 from plait.docker.compose.facts import Project
 from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels
+from plait.model import traefik
 from plait.model.checks import Invalid
 from plait.model.messages import Message
 from plait.net.docker.containers import Container
@@ -121,7 +122,7 @@ def check_labels(
 
 
 def check_images(project: Project, networks: Collection[str], started: Collection[str]) -> None:
-    """Refuse an image's labels before Compose replaces a working container by one that can't start."""
+    """Refuse an image's labels before Compose replaces a working container by one that Plait refuses."""
     if project.agent is None or project.agent.image_labels != ImageLabels.REFUSE:
         return
     config = project.config
@@ -131,9 +132,10 @@ def check_images(project: Project, networks: Collection[str], started: Collectio
             owner = config.services.get(service.network_mode.removeprefix("service:"), service)
         if not any(config.networks[key].name in networks for key in owner.networks):
             continue
-        unset = sorted(
-            filter(labels.is_for_agent, project.images[name].labels.keys() - service.labels.keys())
-        )
+        of_its_image = project.images[name].labels
+        has_routes = traefik.is_enabled({**of_its_image, **service.labels})
+        is_refused = labels.gives_rights if has_routes else labels.is_for_agent
+        unset = sorted(filter(is_refused, of_its_image.keys() - service.labels.keys()))
         if of_image := [labels.ImageLabel(config.image_of(name), label) for label in unset]:
             raise Invalid(Message.quoting(identity.refusal(of_image), after=f"service {name!r}: "))
 

@@ -20,7 +20,7 @@ from plait.docker.compose.override import images_file
 from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
 from plait.docker.compose.switches import Switch
-from plait.frontends.engines.labels import is_for_agent
+from plait.frontends.engines.labels import gives_rights
 from plait.model.applications import Application
 from plait.model.checks import Invalid
 from plait.model.docker import (
@@ -286,7 +286,7 @@ def labels_to_note(project: Project, only: Collection[str] | None) -> dict[str, 
     by_service = dict(noted.labels) if noted and only is not None else {}
     for name in services if only is None else services.keys() & only:
         given = services[name].labels
-        by_service[name] = {key: given[key].replace("$$", "$") for key in filter(is_for_agent, given)}
+        by_service[name] = {key: given[key].replace("$$", "$") for key in filter(gives_rights, given)}
     return {name: given for name, given in by_service.items() if given}
 
 

@@ -2,6 +2,7 @@
 
 follower        follows the events, and inspects containers
 identities      who a container is: its image's labels, and the service of a hook
+images          the labels and the content of their images, also of deleted ones
 describing      an inspected container as the record that all engines share
 guests          containers in the network namespace of another one
 expected_starts containers that are created: the host claims addresses for them

@@ -225,7 +225,11 @@ class Describer:
 def is_labelled(identity: Identity) -> bool:
     """Whether a container has labels that the agent reads, or refuses."""
     names = (*identity.labels, *(given.label for given in identity.of_image))
-    return any(map(labels.is_for_agent, names)) or traefik.is_enabled(identity.labels)
+    return (
+        any(map(labels.is_for_agent, names))
+        or traefik.is_enabled(identity.labels)
+        or bool(identity.of_routes)
+    )
 
 
 def lacks_default_route(container: Inspected) -> bool:

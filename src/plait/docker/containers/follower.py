@@ -426,9 +426,11 @@ class ContainerFollower:
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
                 shown = await self._engine.container(id)
-                inspected = None if shown is None else await self._identities.inspected(shown)
+                inspected = (
+                    None if shown is None else await self._identities.inspected(shown, self._is_spared)
+                )
             has_answered, container = True, None if inspected is None else inspected.container
-            self._listing.note(id, container)
+            self._list(id, inspected)
             self._health.note(id, container, await self._project_of(container))
             self._networks.inspections.put(id, shown)
             await self._leftovers.note(id, container, search)
@@ -465,11 +467,26 @@ class ContainerFollower:
         """List a container that has not started. Its names and labels have no effect yet."""
         if id in self._created and self._starting.has_started:
             shown = await self._engine.container(id)
-            inspected = None if shown is None else await self._identities.inspected(shown)
+            inspected = None if shown is None else await self._identities.inspected(shown, self._is_spared)
             if id in self._created:  # Otherwise a later inspection may be finished.
-                self._listing.note(id, None if inspected is None else inspected.container)
+                self._list(id, inspected)
         self._created.discard(id)
         return True
+
+    def _list(self, id: str, inspected: Inspected | None) -> None:
+        if inspected is None:
+            self._listing.note(id, None)
+        else:
+            self._listing.note(id, inspected.container, inspected.image_content)
+
+    async def _is_spared(self, container: Container) -> bool:
+        """Raises StoreError, and as `DockerEngine`."""
+        if (owner := await self._guests.owner_of(container)) is None or not owner.joined:
+            return False
+        self._reconciler.spared.settle()
+        ports = [await self._endpoints.port(joined.endpoint_id) for joined in owner.joined]
+        since = max(container.created_at_s, container.state.started_at_s) if container.owner else 0
+        return self._reconciler.spared.has((port.id for port in ports if port), guest_since=since)
 
     async def _project_of(self, container: Container | None) -> str:
         """Return the project of a Compose container's first network of Plait's; "" if it has none."""
@@ -553,7 +570,7 @@ class ContainerFollower:
         ]
 
     async def _roster_entry(self, inspected: Inspected) -> RosterEntry | None:
-        container, identity, _ = inspected
+        container, identity = inspected.container, inspected.identity
         guest, before = self._guests.by_id.get(container.id), self._roster.entries.get(container.id)
         owner = self._roster.entries.get(guest.owner) if guest else None
         addresses: dict[str, tuple[FixedAddress, ...]] = dict.fromkeys(owner.addresses if owner else (), ())
@@ -586,6 +603,7 @@ def _changed_container(event: DockerEvent) -> str | None:
         return event.actor.attributes.get("container")
     if event.kind != "container":
         return None
-    # The attributes include its labels. Those of a guest have to filter its owner before it starts.
-    is_labelled = event.action == "create" and any(map(is_ours, event.actor.attributes))
+    # The attributes include its labels. Those of a guest have to filter its owner before it starts, and its
+    # image has to be read before a rebuild deletes it.
+    is_labelled = event.action == "create" and any(map(labels.gives_rights, event.actor.attributes))
     return event.actor.id if is_labelled or event.action.partition(":")[0] in _CHANGES else None

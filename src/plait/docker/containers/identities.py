@@ -2,33 +2,28 @@
 
 All other code gets the container with only the labels that are in force.
 
-Rule 1: an image's labels never change for its id, so each image is read once. They are on the host's disk,
-because a dockerd that boots answers nothing, and an image may be removed before its containers.
+Rule 1: a start does not wait for an image that Docker can't show yet. Its identity is provisional then.
 Rule 2: Docker's list shows neither `VolumesFrom` nor aliases, and a starting container can't be inspected. So
 these come from Docker's files, and only for a container that may be a hook.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import replace as changed
+from functools import partial
 from typing import NamedTuple
 
-import structlog
 from msgspec.structs import replace
 
 from plait.agent.frontend import Site
-from plait.frontends.engines.identity import Identity, Labels, Shown, identify, relevant
-from plait.frontends.engines.labels import is_ours
-from plait.model.docker import IMAGE_NOTES, MOVED_NOTES, MovedProject
-from plait.model.recent import Recent
+from plait.agent.options.services import ImageLabels
+from plait.docker.containers.images import ImageFacts, Images
+from plait.frontends.engines.identity import Identity, Labels, Shown, identify
+from plait.model.docker import MOVED_NOTES, MovedProject
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import TROUBLE, DockerEngine
-from plait.net.unix_http import HttpError
 
-log = structlog.get_logger("plait.docker")
-
-_OF_OLD_RELAYS = 403
 _BOOTING_WITHIN_S, _BUSY_WITHIN_S = 1.0, 10.0
 
 
@@ -44,11 +39,12 @@ class Starting(NamedTuple):
 
 
 class Inspected(NamedTuple):
-    """As `Starting`, for an inspected container."""
+    """As `Starting`, for an inspected container. `image_content`: see `ContainerRecord`."""
 
     container: Container
     identity: Identity
     service: ListedContainer | None = None
+    image_content: str = ""
 
 
 class _Borrowed(NamedTuple):
@@ -69,13 +65,7 @@ class Identities:
         self._policy = site.config.image_labels
         self._engine = engine
         self._saved = saved
-        self._images = self._records.notes(IMAGE_NOTES, dict[str, str])
-        self._image_of: dict[str, str] = {}
-        """The id of each container's image."""
-        self._unused: Recent[str, dict[str, str]] = Recent()
-        """The labels of images without a container, which the next job may need again."""
-        self._without_image: set[str] = set()
-        """The containers whose image Docker lacks, or an earlier relay does not show."""
+        self._images = Images(self._records, engine)
         self._borrowed: dict[str, _Borrowed] = {}
 
     def list_timeout_s(self) -> float:
@@ -83,35 +73,26 @@ class Identities:
         return _BUSY_WITHIN_S if self.has_started() else _BOOTING_WITHIN_S
 
     def keep(self, containers: Collection[ListedContainer]) -> None:
-        """Forget all but these containers and their images. Docker or its relay may be another one now."""
-        self._without_image.clear()
+        """Forget all but these containers and their images."""
         for id in self._borrowed.keys() - {container.id for container in containers}:
             del self._borrowed[id]
-        self._image_of = {container.id: container.image_id for container in containers}
-        self._drop_unused_images()
+        self._images.keep(containers)
 
     def forget(self, id: str) -> None:
-        self._without_image.discard(id)
         self._borrowed.pop(id, None)
-        if self._image_of.pop(id, None) in self._images:
-            self._drop_unused_images()
+        self._images.forget(id)
 
-    def _drop_unused_images(self) -> None:
-        for id in self._images.keys() - self._image_of.values():
-            self._unused.put(id, self._images.pop(id))
-            self._records.note(IMAGE_NOTES, id, None)
-
-    def _note_image(self, id: str, labels: dict[str, str]) -> None:
-        self._images[id] = labels
-        self._records.note(IMAGE_NOTES, id, labels)
-
-    async def inspected(self, container: Container) -> Inspected:
-        """Raises as `DockerEngine`."""
-        shown = Shown(name=container.name, labels=container.labels, image=container.config.image)
-        shown = await self._with_image(shown, container.id, container.image)
+    async def inspected(
+        self, container: Container, is_spared: Callable[[Container], Awaitable[bool]]
+    ) -> Inspected:
+        """`is_spared`: see `frontends/engines/spared.py`. Raises as that and as `DockerEngine`."""
+        image = await self._images.of_inspected(container)
+        shown = _shown(container.name, container.labels, container.config.image, image)
         if shown.may_be_hook:
             await self._note_borrowed(container)
         identity, service = await self._identify(shown, container.id)
+        if (identity.is_refused or identity.of_routes) and await is_spared(container):
+            identity, service = await self._identify(shown, container.id, is_spared=True)
         if identity.labels != container.labels:
             container = replace(container, config=replace(container.config, labels=dict(identity.labels)))
         if identity.is_hook:  # Its aliases would give it the clients of its service on all hosts.
@@ -121,18 +102,20 @@ class Identities:
             }
             settings = replace(container.network_settings, networks=nameless)
             container = replace(container, network_settings=settings)
-        return Inspected(container, identity, service)
+        return Inspected(container, identity, service, image.content)
 
     async def starting(self, container: ListedContainer, *, is_saved: bool = False) -> Starting:
         """`is_saved`: the container is from Docker's files."""
         with suppress(*TROUBLE):
             async with asyncio.timeout(_BUSY_WITHIN_S):
-                shown = await self._shown(container)
+                shown, is_read = await self._listed(container)
                 if shown.may_be_hook and container.id not in self._borrowed:
                     if (saved := container if is_saved else self._saved(container.id)) is None:
                         return Starting(container, None)
                     await self._note_borrowed(saved)
                 identity, service = await self._identify(shown, container.id)
+                if not is_read and self._policy is ImageLabels.REFUSE:
+                    identity = changed(identity, is_provisional=True)
                 return Starting(replace(container, labels=dict(identity.labels)), identity, service)
         return Starting(container, None)
 
@@ -145,13 +128,13 @@ class Identities:
                         return (await self.starting(container)).identity
         return None
 
-    async def _identify(self, shown: Shown, id: str) -> tuple[Identity, ListedContainer | None]:
+    async def _identify(
+        self, shown: Shown, id: str, *, is_spared: bool = False
+    ) -> tuple[Identity, ListedContainer | None]:
         aliases, other = self._borrowed.get(id, _Borrowed((), None))
-        if other is None:
-            return identify(shown, self._policy, in_files=self._in_files), None
-        service = identify(await self._shown(other), self._policy, in_files=self._in_files)
-        shown = changed(shown, aliases=aliases)
-        identity = identify(shown, self._policy, volumes_of=service, in_files=self._in_files)
+        judge = partial(identify, policy=self._policy, in_files=self._in_files, is_spared=is_spared)
+        service = None if other is None else judge((await self._listed(other))[0])
+        identity = judge(changed(shown, aliases=aliases), volumes_of=service)
         return identity, other if identity.is_hook else None
 
     def _in_files(self, workload: str) -> Labels:
@@ -170,38 +153,15 @@ class Identities:
         aliases = {alias for joined in container.networks.values() for alias in joined.aliases or ()}
         self._borrowed[container.id] = _Borrowed(aliases, other)
 
-    async def _shown(self, container: ListedContainer) -> Shown:
-        shown = Shown(name=container.name, labels=container.labels or {}, image=container.image)
-        return await self._with_image(shown, container.id, container.image_id)
-
-    async def _with_image(self, shown: Shown, container: str, image: str) -> Shown:
-        if image:
-            self._image_of[container] = image
-        if (labels := self._unused.pop(image)) is not None:
-            self._note_image(image, labels)
-        is_settled = not image or image in self._images or container in self._without_image
-        if not is_settled and relevant(shown.labels):
-            await self._read_image(container, image, shown.image)
-        return changed(shown, of_image=self._images.get(image))
-
-    async def _read_image(self, container: str, id: str, name: str) -> None:
-        try:
+    async def _listed(self, container: ListedContainer) -> tuple[Shown, bool]:
+        """Also return whether its image is read."""
+        image = None
+        with suppress(TimeoutError):
             async with asyncio.timeout(None if self.has_started() else _BOOTING_WITHIN_S):
-                image = await self._engine.image(id)
-        except TimeoutError:
-            return
-        except HttpError as error:
-            if error.status != _OF_OLD_RELAYS:
-                raise
-            image = None
-        if image is None:
-            self._without_image.add(container)
-            return
-        self._note_image(id, relevant(image.labels))
-        _log_labels(name, self._images[id])
+                image = await self._images.of_listed(container)
+        facts = image or ImageFacts(None, is_gone=True)
+        return _shown(container.name, container.labels or {}, container.image, facts), image is not None
 
 
-def _log_labels(image: str, given: Mapping[str, str]) -> None:
-    """A container may end before any status has shown its notices."""
-    if ours := sorted(filter(is_ours, given)):
-        log.info("image has labels for Plait", image=image, labels=ascii(ours)[:500])
+def _shown(name: str, given: Labels, image: str, facts: ImageFacts) -> Shown:
+    return Shown(name=name, labels=given, image=image, of_image=facts.labels, is_image_gone=facts.is_gone)

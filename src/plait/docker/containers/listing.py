@@ -58,14 +58,14 @@ class Listing:
     def note_silence(self) -> None:
         self._listed.note_silence(DOCKER)
 
-    def note(self, id: str, container: Container | None) -> None:
+    def note(self, id: str, container: Container | None, image_content: str = "") -> None:
         """Take an inspection. None: the container is gone."""
         before = self._inspected.pop(id, None)
         (self._guests.add if container and container.owner else self._guests.discard)(id)
         if container is None:
             self._listed.put(id, None)
             return
-        record = record_of(container, self._records.host, time.time())
+        record = replace(record_of(container, self._records.host, time.time()), image_content=image_content)
         if before is not None:
             record = replace(record.after(before[1]), ports=before[1].ports if record.has_process else ())
         self._inspected[id] = container, record

@@ -61,6 +61,7 @@ from plait.docker.swarm.node import SwarmNode
 from plait.frontends.attachments import Attachments
 from plait.frontends.engines import labels, options
 from plait.frontends.engines.containers import FirstFilter, common_filter, identified_member
+from plait.frontends.engines.identity import certain
 from plait.frontends.engines.identity import refusal as image_refusal
 from plait.frontends.publishing import has_router_egress, network_has_egress
 from plait.intent import IntentError
@@ -303,7 +304,7 @@ class DockerPlugin(Part):
         docker, _ = await self.networks.with_pool(pool_id)
         known = [entry for entry in self._roster.entries.values() if entry.member.name == name]
         if self._starting.has_started:
-            if any(entry.member.settings.of_image for entry in known):
+            if any(certain(entry.member.settings.of_image) for entry in known):
                 await self._check_image_again(name)
         else:
             for returning in known:
@@ -318,10 +319,9 @@ class DockerPlugin(Part):
             self._check_image(identity.of_image if identity else ())
 
     def _check_image(self, of_image: Collection[labels.ImageLabel]) -> None:
-        """Raise Invalid for labels of an image that the option refuses. An unread image may pass later."""
-        certain = [given for given in of_image if given.is_certain]
-        if certain and self._site.config.image_labels is ImageLabels.REFUSE:
-            reason = image_refusal(certain)
+        """Raise Invalid for labels of an image that the option refuses."""
+        if certain(of_image) and self._site.config.image_labels is ImageLabels.REFUSE:
+            reason = image_refusal(of_image)
             raise Invalid(reason.problem, reason.remedy)
 
     async def _release_address(self, request: PoolCall) -> Reply:
@@ -469,9 +469,11 @@ class DockerPlugin(Part):
             with suppress(IntentError, Invalid, StoreError):
                 await self._reconciler.provide_groups(docker.project, candidates[0][0].settings)
         network = facts()
-        return common_filter(
+        first = common_filter(
             ((member, network.restrictions(*names)) for member, names in candidates), network
         )
+        is_provisional = any(identity and identity.is_provisional for _, identity, _ in starting)
+        return None if is_provisional and first and first.groups else first  # An image may have named them.
 
     async def _is_gateway(self, docker: DockerNetwork) -> bool | None:
         """Whether a network names a gateway (`routes.py`); None if that depends on the container."""

@@ -4,6 +4,7 @@ options       options of `network create -o`
 provisioning  the network in Plait for an engine's network, with its prefixes and routers
 kept_networks a network that an operator has built on, and that survives `docker compose down`
 identity      who a container is, and which of its labels are its image's
+spared        containers that keep their images' labels after the upgrade, until their next start
 labels        settings in a container's labels
 podman        labels of podman's containers, which its plugins don't get; bolt: its older database
 podman_networks  podman's networks, whose removal it does not report; own_servers: its `--dns`

@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.frontends.engines import labels
-from plait.frontends.engines.identity import Identity, refusal
-from plait.frontends.engines.labels import ContainerSettings
+from plait.frontends.engines.identity import Identity, certain, refusal
+from plait.frontends.engines.labels import ContainerSettings, ImageLabel
 from plait.intent import IntentError
 from plait.intent.domain_groups import group_name
 from plait.intent.errors import some
@@ -44,6 +44,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `swarm_service`: the name and the ports of the swarm's service that it is a task of.
     `unlisted_ports`: how many more ports it exposes than that service can list.
     `other_labels`: those besides `traefik`, which constraints may test. `traefik_version`: its own.
+    `of_routes`: as in `Identity`.
     """
 
     id: str = ""
@@ -57,6 +58,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     traefik: TraefikLabels | None = None
     other_labels: Labels | None = None
     traefik_version: Version | None = None
+    of_routes: ImageLabel | None = None
     is_one_off: bool = False
     unlisted_ports: int = 0
 
@@ -225,12 +227,13 @@ def identified_member(name: str, identity: Identity, of_service: Mapping[str, st
         member = Member(name=name, unknown_filter=str(reason), remedy=reason.remedy)
     else:
         member = read_member(name, identity.labels, of_service)
-    return replace(member, settings=replace(member.settings, of_image=identity.of_image))
+    settings = replace(member.settings, of_image=identity.of_image)
+    return replace(member, settings=settings, of_routes=identity.of_routes)
 
 
 def without_image_labels(endpoint: ContainerEndpoint) -> ContainerEndpoint:
     """Close an endpoint that podman has started before its image's labels were refused."""
-    if not endpoint.options.of_image:
+    if not certain(endpoint.options.of_image):
         return endpoint
     reason = refusal(endpoint.options.of_image)
     return replace(endpoint, options=ContainerSettings(), unknown_filter=str(reason), remedy=reason.remedy)

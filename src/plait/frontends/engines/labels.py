@@ -32,7 +32,7 @@ from plait.model.entities import Port
 from plait.model.faults import Fault
 from plait.model.host_uplink import listen_addresses
 from plait.model.services import HealthCheck, Service, ServicePort
-from plait.model.traefik import VERSION
+from plait.model.traefik import VERSION, is_traefiks
 from plait.model.typos import misspelt
 from plait.model.volumes import NO_DATA
 
@@ -53,11 +53,15 @@ _WITH_ADDRESS = re.compile(r"(\[[^]]*\]|[^:.]*\.[^:]*):(.*)")
 
 
 class ImageLabel(msgspec.Struct, frozen=True):
-    """A label that a container has from its image (a name). It is uncertain if the image can't be read."""
+    """A label that a container has from its image (a name). It is uncertain if the image is gone.
+
+    `service`: that of Compose, like `shop/api`, if an uncertain label's container has one.
+    """
 
     image: str
     label: str
     is_certain: bool = True
+    service: str = ""
 
 
 class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,6 +157,11 @@ def is_ours(name: str) -> bool:
 def is_for_agent(name: str) -> bool:
     """Whether a label may be meant to change a container's network."""
     return is_ours(name) and name != NO_DATA
+
+
+def gives_rights(name: str) -> bool:
+    """Whether a label counts only if its container's operator has set it, under `image_labels = "refuse"`."""
+    return is_for_agent(name) or is_traefiks(name)
 
 
 def refuse_unknown(names: Iterable[str], *, given_as: str = "label") -> None:

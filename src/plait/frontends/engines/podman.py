@@ -168,13 +168,18 @@ def _identify(
 
     def shown(stored: StoredContainer) -> Shown:
         given = stored.labels or {}
-        of_image: Mapping[str, str] | None = None
-        if not stored.image_id:
-            of_image = {}  # It runs from a folder.
-        elif identity.relevant(given):
+        of_image: Mapping[str, str] | None = {}
+        if stored.image_id and identity.relevant(given):  # Without an image, it runs from a folder.
             of_image = image_labels([*folders, *_image_folders()], stored.image_id, given)
         image = stored.image or stored.image_id[:12]
-        return Shown(name=stored.name, labels=given, image=image, of_image=of_image, aliases=aliases)
+        return Shown(
+            name=stored.name,
+            labels=given,
+            image=image,
+            of_image=of_image,
+            is_image_gone=of_image is None,
+            aliases=aliases,
+        )
 
     if (stored := find(container)) is None:
         return None

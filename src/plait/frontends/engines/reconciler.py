@@ -39,6 +39,7 @@ from plait.frontends.engines.label_needs import LabelNeeds, groups_needed
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.listing import AttachedListing
 from plait.frontends.engines.restricting import RestrictionNotes
+from plait.frontends.engines.spared import SparedContainers
 from plait.frontends.engines.work_queue import UNAVAILABLE, Step, WorkQueue
 from plait.intent import Intent, IntentError, Stale, Taken
 from plait.intent.closing import close, closed_group, named_groups, open_groups
@@ -49,8 +50,9 @@ from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
 from plait.model.dns_names import has_former_name
 from plait.model.entities import INDEXED_ALIASES, SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
+from plait.model.faults import Fault
 from plait.model.messages import Message
-from plait.model.policy import CLOSED, PERSONAL, Group
+from plait.model.policy import PERSONAL, Group
 from plait.model.services import Service
 from plait.model.view.records import Change, Key
 from plait.net.threads import to_its_end
@@ -59,6 +61,7 @@ from plait.store.api import Store, StoreError
 
 _NOTES = "container"
 _MIXED, _KEPT, _GUESTS = "foreign networks of", "kept groups of", "guests of"
+_SPARED = "spared labels of"
 _INGRESS = "ingress"
 _CAUSES = (keys.GROUPS, keys.NETWORKS, keys.ROUTERS, keys.DOCKER)
 """A change below these prefixes may end a container's problem."""
@@ -86,6 +89,7 @@ class ContainerReconciler(Part):
         self.services = serving.ServiceReconciler(site, self.queue)
         self.needs = LabelNeeds(site, self.queue)
         self.restrictions = RestrictionNotes(site, self.queue)
+        self.spared = SparedContainers(site)
         self._site = site
         self._own = site.own
         self._records = site.own.records
@@ -190,7 +194,7 @@ class ContainerReconciler(Part):
         self._note_servers(id)
         self.queue.report(id, self._apply, ())
         self.queue.report(id, self._share, ())
-        for source in ("labels of", _MIXED, _KEPT, _GUESTS):
+        for source in ("labels of", _MIXED, _KEPT, _GUESTS, _SPARED):
             self._site.engine.faults.clear(f"{source} {id}")
 
     def forget_port(self, port: str) -> None:
@@ -284,10 +288,25 @@ class ContainerReconciler(Part):
         """Return the plan for the endpoints that have their ports."""
         present = tuple(endpoint for endpoint in container.endpoints if self._records.port(endpoint.port))
         if self._site.config.image_labels is ImageLabels.REFUSE:
-            present = tuple(map(without_image_labels, present))
+            present = tuple(at if self.spared.has([at.port]) else without_image_labels(at) for at in present)
         networks = {endpoint.network: self.facts(endpoint.project, endpoint.network) for endpoint in present}
         former_names = self.restrictions.former_names(container.lasting_id)
         return plan(replace(container, endpoints=present), networks, former_names)
+
+    def _label_faults(self, container: Container) -> Iterator[Fault]:
+        yield from (warning for member in container.members for warning in labels.warnings(member.settings))
+        asked = (
+            *(member.settings for member in container.members),
+            *(at.options for at in container.endpoints),
+        )
+        of_image = (given for settings in asked for given in settings.of_image)
+        yield from identity.notices(of_image, self._site.config.image_labels)
+        for member in container.members:
+            if (given := member.of_routes) and not member.traefik and member.readiness is not None:
+                yield fault_kinds.IMAGE_ROUTES(container=member.name, image=given.image, label=given.label)
+
+    def _report_spared(self, container: Container) -> None:
+        self._site.engine.faults.set(f"{_SPARED} {container.id}", *self.spared.faults(container))
 
     async def _apply(self, id: str) -> bool:
         if (tracked := self._tracked.get(id)) is None:
@@ -295,14 +314,10 @@ class ContainerReconciler(Part):
         container, refusals, problems = tracked.container, Refusals(), list[str]()
         is_new, tracked.is_new = tracked.is_new, False
         owner, wanted = container.members[0], self._plan(container)
-        warnings = (warning for member in container.members for warning in labels.warnings(member.settings))
-        asked = (
-            *(member.settings for member in container.members),
-            *(at.options for at in container.endpoints),
+        self._site.engine.faults.set(
+            f"labels of {id}", *self._label_faults(container), *limits(container, wanted)
         )
-        of_image = [given for settings in asked for given in settings.of_image]
-        notices = identity.notices(of_image, self._site.config.image_labels)
-        self._site.engine.faults.set(f"labels of {id}", *warnings, *notices, *limits(container, wanted))
+        self._report_spared(container)
         if container.namespace:  # Docker reports all of this itself.
             self.queue.begin(id, self._follow_namespace)
             for endpoint in (at for at in container.endpoints if not self._records.port(at.port)):
@@ -482,12 +497,20 @@ class ContainerReconciler(Part):
         """Run until cancelled."""
         await self._site.engine.gate.opened()
         await self._own.replica.ready.wait()
+        try:
+            self.spared.settle()
+        except StoreError:
+            self.queue.add("", self._settle_spared)
         for id in self._tracked:
             self.queue.add(id, self._apply)
         self.services.settle_all()
         self.needs.begin()
         self.queue.add("", self.restrictions.migrate)
         await self.queue.run()
+
+    async def _settle_spared(self, _: str) -> bool:
+        self.spared.settle()
+        return True
 
     def _records_changed(self, changed: Collection[str]) -> None:
         """Reconcile the containers whose restrictions or service have changed, or that lost a port."""
@@ -500,7 +523,7 @@ class ContainerReconciler(Part):
                 case ["bound", _, id]:
                     # The writer closes a port whose group was deleted, although its labels may not need that.
                     port = records.find(Port, key)
-                    if port is None or (key in records.pending and self._is_closed(port)):
+                    if port is None or (key in records.pending and self.spared.is_closed(port)):
                         ports.add(id)
                     elif port.foreign_networks or port.labelled:
                         mixed.add(id)
@@ -519,7 +542,10 @@ class ContainerReconciler(Part):
 
     def _view_changed(self, dirty: set[Key]) -> None:
         """Store aliases and features' labels again after a host's upgrade, for which new fields may wait."""
-        for name in (key.id for key in dirty if key.kind == "host"):
+        if hosts := [key.id for key in dirty if key.kind == "host"]:
+            for container in self.at_ports(self.spared.record.ids):
+                self._report_spared(container)
+        for name in hosts:
             host = self._site.engine.view.get(LiveHost, name)
             if host is not None and SAFE_DEFAULTS not in host.abilities:
                 self._older_hosts.add(name)
@@ -553,7 +579,3 @@ class ContainerReconciler(Part):
             of_swarm = container.members[0].swarm_service
             if of_swarm and serving.virtual_name(of_swarm.service or "", network.name) == service.name:
                 yield from (endpoint.port for endpoint in container.endpoints)
-
-    def _is_closed(self, port: Port) -> bool:
-        closed = self._records.items.get(keys.name(Group.kind, port.project, CLOSED))
-        return closed is not None and closed.value.decode() in port.groups

@@ -297,6 +297,16 @@ class EarlierAddresses(msgspec.Struct, frozen=True):
     places: frozenset[tuple[str, str]] = frozenset()
 
 
+class SparedPorts(msgspec.Struct, frozen=True):
+    """The ports whose containers keep their images' labels, `since` the upgrade (seconds since 1970).
+
+    The record's id is empty. See `frontends/engines/spared.py`.
+    """
+
+    ids: frozenset[str] = frozenset()
+    since: float = 0
+
+
 class EarlierPublications(msgspec.Struct, frozen=True):
     """The published ports that are older than this host's host uplink. The record's id is empty.
 

@@ -113,6 +113,12 @@ class DockerEngine:
             return await self._get(f"/images/{quote(name)}/json", Image)
         return None
 
+    async def image_with_manifests(self, name: str) -> Image | None:
+        """As `image`. A relay passes this request on for any name, and that one only for an id."""
+        with _ignoring(_NOT_FOUND):
+            return await self._get(f"/images/{quote(name, safe='')}/json?manifests=1", Image)
+        return None
+
     # -- containers
 
     async def containers(self) -> list[ListedContainer]:

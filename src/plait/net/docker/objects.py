@@ -52,11 +52,48 @@ class _ImageConfig(EngineObject, frozen=True, kw_only=True):
     exposed_ports: dict[str, object] | None = None
     volumes: dict[str, object] | None = None
     labels: dict[str, str] | None = None
+    env: list[str] | None = None
+    entrypoint: list[str] | None = None
+    cmd: list[str] | None = None
+    user: str = ""
+    working_dir: str = ""
+    stop_signal: str = ""
+    healthcheck: dict[str, object] | None = None
+
+
+class _RootFs(EngineObject, frozen=True, kw_only=True):
+    layers: list[str] | None = None
+
+
+class _ManifestUse(EngineObject, frozen=True, kw_only=True):
+    containers: list[str] | None = None
+
+
+class _Manifest(EngineObject, frozen=True, kw_only=True):
+    image_data: _ManifestUse | None = None
 
 
 class Image(EngineObject, frozen=True, kw_only=True):
+    """`manifests`: only containerd's store shows them, from API 1.48, and on request."""
+
     id: str
     config: _ImageConfig | None = None
+    root_fs: _RootFs = msgspec.field(name="RootFS", default=_RootFs())
+    manifests: list[_Manifest] | None = None
+
+    def is_used_by(self, container: str) -> bool:
+        """Whether a container (an id) was created from one of its manifests."""
+        uses = filter(None, (manifest.image_data for manifest in self.manifests or ()))
+        return any(container in (use.containers or ()) for use in uses)
+
+    @property
+    def content_digest(self) -> str:
+        """A digest of its layers and settings. Its id depends on the image store, and on the build's time."""
+        import hashlib  # Most commands start faster without it.
+
+        settings = [value or None for value in msgspec.structs.astuple(self.config or _ImageConfig())]
+        content = msgspec.json.encode((self.root_fs.layers or None, settings), order="sorted")
+        return hashlib.sha256(content).hexdigest()[:12]
 
     @property
     def exposed_ports(self) -> list[str]:

@@ -248,7 +248,7 @@ def of_image(name="app", given=ROUTES, **settings):
     ("images", "problem"),
     [
         ({"id": ROUTES}, "container 'app': image 'vpn' sets the label 'plait.routes', which the option"),
-        ({}, "container 'app': image 'vpn' can't be read"),
+        ({}, None),
         ({"id": {"plait.routes": "10.9.0.0/24"}}, None),
         (None, None),
     ],
@@ -256,6 +256,13 @@ def of_image(name="app", given=ROUTES, **settings):
 def test_a_label_that_the_agent_would_refuse_as_the_images_is_an_obstacle(images, problem):
     plan = planned(server(of_image(), images=images))
     assert obstacle(plan).startswith(problem) if problem else verdict(plan) == "silent"
+
+
+def test_an_images_label_for_traefik_is_an_obstacle():
+    routed = {"traefik.enable": "true"}
+    assert "sets the label 'traefik.enable'" in obstacle(
+        planned(server(of_image(given=routed), images={"id": routed}))
+    )
 
 
 def test_a_refused_container_in_the_namespace_of_a_member_is_an_obstacle():
@@ -277,11 +284,11 @@ def test_a_label_that_the_files_set_too_is_no_obstacle_for_a_service_or_its_hook
 async def test_only_the_images_that_a_refusing_agent_lacks_are_read(option):
     class Engine:
         async def image(self, id):
-            return msgspec.convert({"Id": id, "Config": {"Labels": {"read": id}}}, Image)
+            return msgspec.convert({"Id": id, "Config": {"Labels": {"plait.read": id}}}, Image)
 
     state = HostState("h1", "", {}, image_labels=option, images={"id": ROUTES})
     members = of_image(), replace(of_image(), image="new"), replace(container(), image="plain")
-    expected = {"id": ROUTES, "new": {"read": "new"}} if option == "refuse" else None
+    expected = {"id": ROUTES, "new": {"plait.read": "new"}} if option == "refuse" else None
     assert await facts._read_images(state, Engine(), members) == expected
 
 

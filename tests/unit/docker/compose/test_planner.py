@@ -90,6 +90,28 @@ def test_a_deployment_keeps_a_container_whose_new_image_would_be_refused(option,
         h1.plan(*named, project=project)
 
 
+@pytest.mark.parametrize(
+    ("given", "is_refused"),
+    [
+        ({}, False),
+        ({"traefik.enable": "true"}, True),
+        ({"traefik.enable": "true", "traefik.port": "80"}, False),
+    ],
+)
+def test_a_deployment_keeps_a_container_whose_new_image_would_cost_its_routes(given, is_refused):
+    h1 = World(config_of(api={"labels": given})).hosts["h1"]
+    h1.image_labels = "refuse"
+    h1.move()
+    assert h1.moved["shop"].labels.get("api", {}) == given
+    image = msgspec.convert({"Id": "new", "Config": {"Labels": {"traefik.port": "80"}}}, Image)
+    project = replace(h1.project(), images={"api": image})
+    if is_refused:
+        with pytest.raises(Invalid, match=r"sets the label 'traefik\.port'"):
+            h1.plan(project=project)
+    else:
+        h1.plan(project=project)
+
+
 def test_a_move_of_only_one_service_keeps_the_noted_labels_of_the_others():
     def labelled(port: int) -> dict:
         return {name: {"labels": {"plait.service": f"{name}:{port}"}} for name in ("api", "web")}
