@@ -159,7 +159,6 @@ def cluster_plan(hosts: Sequence[Host]) -> Plan:
             f"with {_listed(promotes)}, the cluster would have {len(managers) + len(promotes)} managers: "
             "set plait_manager on one, three or five hosts"
         )
-    for_new_hosts = not working or manager["state"]["has_checklist"]
     return {
         "manager": manager["id"],
         "is_new": not working,
@@ -168,11 +167,6 @@ def cluster_plan(hosts: Sequence[Host]) -> Plan:
         "joins": _ids(joins),
         "half_joined": _ids(host for host in joins if _is_half_joined(host, names[host["id"]], manager)),
         "promotes": _ids(host for host in promotes if host["is_target"]),
-        "with_checklist": _ids(
-            host
-            for host in targets
-            if (host["state"]["has_checklist"] if host["state"]["is_member"] else for_new_hosts)
-        ),
         "problems": manager["state"]["problems"],
     }
 

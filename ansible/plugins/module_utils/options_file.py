@@ -5,18 +5,11 @@ import re
 from collections.abc import Collection, Mapping
 
 PATH = "/etc/plait/plait.toml"
-CHECKLIST = {"image_labels": "refuse"}
-"""The options that docs/how-to/production.md gives every host."""
 SECRETS = ("metadata_proxy_secret", "metrics_token")
 
 _OF_THE_CLUSTER = ("encryption", "host", "reach", "store")
 _BEGIN, _END = "# Begin of plait_options, which Ansible replaces.\n", "# End of plait_options.\n"
-_HAS_CHECKLIST = "# This host has the settings of the production checklist.\n"
 _BLOCK = re.compile(f"{re.escape(_BEGIN)}.*?{re.escape(_END)}", re.DOTALL)
-
-
-def has_checklist(text: str) -> bool:
-    return _HAS_CHECKLIST in text
 
 
 def parsed(text: str) -> dict[str, object]:
@@ -26,9 +19,13 @@ def parsed(text: str) -> dict[str, object]:
     return tomllib.loads(text)
 
 
-def with_options(
-    text: str, options: Mapping[str, object], *, checklist: bool, of_cluster: Collection[str] = ()
-) -> str:
+def kept(text: str, version: str) -> dict[str, object]:
+    """Return the options that stay in the file of a host with this version: 0.5.0 lacks their default."""
+    is_set = version.startswith("0.5.") and parsed(text).get("image_labels") == "refuse"
+    return {"image_labels": "refuse"} if is_set else {}
+
+
+def with_options(text: str, options: Mapping[str, object], *, of_cluster: Collection[str] = ()) -> str:
     """Return the file with a block of these options. Raises ValueError, without a value."""
     rest = _BLOCK.sub("", text)
     by_hand = parsed(rest)
@@ -41,10 +38,7 @@ def with_options(
             raise ValueError(
                 f"{PATH} has another value for {name}: remove that line, or change plait_options"
             )
-    wanted = {**(CHECKLIST if checklist else {}), **options}
-    lines = [f"{name} = {_toml(wanted[name])}\n" for name in sorted(wanted.keys() - by_hand.keys())]
-    if checklist:
-        lines.insert(0, _HAS_CHECKLIST)
+    lines = [f"{name} = {_toml(options[name])}\n" for name in sorted(options.keys() - by_hand.keys())]
     return "".join((_BEGIN, *lines, _END, rest)) if lines else rest
 
 

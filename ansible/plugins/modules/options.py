@@ -35,21 +35,15 @@ def restart_agent(module: AnsibleModule) -> bool:
 
 
 def main() -> None:
-    module = host.start(
-        {
-            "options": {"type": "dict", "required": True, "no_log": True},
-            "checklist": {"type": "bool", "required": True},
-        }
-    )
+    module = host.start({"options": {"type": "dict", "required": True, "no_log": True}})
     options = module.params["options"]
     # The journal has got none of the values. Messages and --diff may have those that are no secret.
     module.no_log_values = {str(options[name]) for name in options_file.SECRETS if options.get(name)}
     before = host.text_of(options_file.PATH)
     of_cluster = options_file.parsed(host.text_of(host.FOLDER / "cluster.toml"))
     try:
-        after = options_file.with_options(
-            before, options, checklist=module.params["checklist"], of_cluster=of_cluster
-        )
+        wanted = options_file.kept(before, host.installed_version(module)) | options
+        after = options_file.with_options(before, wanted, of_cluster=of_cluster)
     except ValueError as error:
         module.fail_json(msg=str(error))
     if after == before:

@@ -55,7 +55,6 @@ def main() -> None:
         is_manager=is_manager,
         unfinished=host.text_of(host.FOLDER / "unfinished").strip(),
         has_own_store="store" in options_in(module, "plait.toml"),
-        has_checklist=options_file.has_checklist(host.text_of(options_file.PATH)),
         # Only a manager whose store answers has these three.
         members=[member["name"] for member in members],
         managers=[member["name"] for member in members if member["role"] == "manager"],

@@ -13,20 +13,16 @@ BY_HAND = '# mine\nlog_format = "json"\ntransports = [\n  "geneve",\n]'
 
 def test_the_block_is_replaced_and_the_operator_s_lines_stay() -> None:
     options = {"log_format": "json", "dns_upstreams": ["9.9.9.9"], "remote_logs": True, "bridge": 'a"\n'}
-    text = options_file.with_options(BY_HAND, options, checklist=True)
-    assert tomllib.loads(text) == {**options, "transports": ["geneve"], "image_labels": "refuse"}
-    assert options_file.has_checklist(text)
-    assert options_file.with_options(text, options, checklist=True) == text
-    assert options_file.with_options(text, {}, checklist=False) == BY_HAND
+    text = options_file.with_options(BY_HAND, options)
+    assert tomllib.loads(text) == {**options, "transports": ["geneve"]}
+    assert options_file.with_options(text, options) == text
+    assert options_file.with_options(text, {}) == BY_HAND
 
 
-@pytest.mark.parametrize(
-    ("text", "options"), [('image_labels = "trust"', {}), ("", {"image_labels": "trust"})]
-)
-def test_the_checklist_yields_to_the_operator(text: str, options: dict) -> None:
-    assert tomllib.loads(options_file.with_options(text, options, checklist=True)) == {
-        "image_labels": "trust"
-    }
+def test_a_host_refuses_the_labels_of_images_until_that_is_its_default() -> None:
+    text = options_file.with_options("", refusing := {"image_labels": "refuse"})
+    kept = [options_file.kept(*host) for host in ((text, "0.5.0"), (text, "0.6.0"), ("", "0.5.0"))]
+    assert kept == [refusing, {}, {}]
 
 
 @pytest.mark.parametrize(
@@ -41,12 +37,12 @@ def test_the_checklist_yields_to_the_operator(text: str, options: dict) -> None:
 )
 def test_an_option_with_another_owner_or_form_is_refused(options: dict, refusal: str) -> None:
     with pytest.raises(ValueError, match=refusal):
-        options_file.with_options(BY_HAND, options, checklist=False, of_cluster=["docker"])
+        options_file.with_options(BY_HAND, options, of_cluster=["docker"])
 
 
 def test_the_diff_has_none_of_the_agent_s_secrets() -> None:
     secrets = {entry.name: "hush" for entry in declared(Config) if entry.option.is_secret}
     assert set(secrets) == set(options_file.SECRETS)
-    shown = options_file.shown(options_file.with_options('x = "hush"', secrets | {"a": "b"}, checklist=False))
+    shown = options_file.shown(options_file.with_options('x = "hush"', secrets | {"a": "b"}))
     assert 'a = "b"' in shown
     assert "hush" not in shown

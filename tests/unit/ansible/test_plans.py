@@ -8,7 +8,7 @@ import yaml
 from tests.unit.ansible.collection import ROOT, plans
 
 FRESH = {
-    **dict.fromkeys(("is_member", "is_manager", "has_own_store", "has_checklist"), False),
+    **dict.fromkeys(("is_member", "is_manager", "has_own_store"), False),
     **dict.fromkeys(("leads_swarm", "runs_controller"), False),
     **dict.fromkeys(("name", "certified_name", "unfinished"), ""),
     **{key: [] for key in ("authorities", "members", "managers", "problems")},
@@ -51,19 +51,12 @@ def test_the_first_manager_or_else_the_first_host_creates_the_cluster(wanted: di
     plan = cluster({"a": FRESH, "b": FRESH}, plait_manager=wanted)
     assert (plan["is_new"], plan["manager"], plan["promotes"]) == (True, founder, [])
     assert {*plan["joins"]} == {"a", "b"} - {founder}
-    assert plan["with_checklist"] == ["a", "b"]
 
 
 @pytest.mark.parametrize("limit", ["", "new"])
 def test_a_new_first_host_joins_the_cluster_of_a_later_one(limit: str) -> None:
     plan = cluster({"new": FRESH, "old": manager("by-hand")}, limit=limit)
     assert (plan["is_new"], plan["manager"], plan["joins"]) == (False, "old", ["new"])
-    assert plan["with_checklist"] == []
-
-
-def test_only_a_new_host_takes_the_checklist_from_its_manager() -> None:
-    states = {"a": manager("a", has_checklist=True), "by_hand": member("b"), "new": FRESH}
-    assert cluster(states)["with_checklist"] == ["a", "new"]
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,6 @@
 - name: Write the agent's options
   plait.cluster.options:
     options: "{{ plait_options }}"
-    checklist: "{{ inventory_hostname in plait_plan.with_checklist }}"
 
 - name: Create the cluster
   plait.cluster.membership:
