@@ -48,8 +48,11 @@ def test_podman_s_containers_find_each_other_by_name_and_leave_nothing(
         Podman(lab.host("h2"), folder / "h2", root, networks) as h2,
     ):
         asked = ("--network", "blue", "--ip", "10.0.0.77", "--mac-address", "02:00:00:00:00:77")
+        asked += tuple(f"--network-alias=site{number}.test" for number in range(200))
         db = h1.run("--detach", "--name", "db", *asked, command="sleep 300")
         assert not db.returncode, db.stderr
+        by_alias = h2.run("--rm", "--network", "blue", command="ping -c 1 -W 5 site199.test")
+        assert "10.0.0.77" in by_alias.stdout, by_alias.stderr
         has = h1("exec", "db", "sh", "-c", "ip address; cat /proc/sys/net/ipv4/conf/eth0/log_martians").stdout
         assert "10.0.0.77/24" in has
         assert "02:00:00:00:00:77" in has

@@ -34,12 +34,11 @@ def test_containers_find_each_other_on_all_hosts_and_leave_nothing(lab: Lab, pod
     assert created["subnets"] == [{"subnet": "10.5.0.0/24", "gateway": "10.5.0.1"}]
     assert h2.create("web")["subnets"] == created["subnets"], "the same network on another host"
     asked = ("--ip", "10.5.0.77", "--mac-address", "02:00:00:00:00:77", "--network-alias", "data")
-    asked += tuple(f"--network-alias=site{number}.test" for number in range(200))
     h1.ok(*h1.run("--detach", "--name", "db", "--network", "web", *asked, command="sleep 600"))
     (shown,) = json.loads(h1.ok("inspect", "db"))
     in_web = shown["NetworkSettings"]["Networks"]["web"]
     assert (in_web["IPAddress"], in_web["MacAddress"]) == ("10.5.0.77", "02:00:00:00:00:77")
-    for name in ("db", "site199.test"):
+    for name in ("db", "data"):
         found = h2.ok(*h2.run("--rm", "--network", "web", command=f"ping -c 3 -W 5 {name}"))
         assert " 0% packet loss" in found, found
 

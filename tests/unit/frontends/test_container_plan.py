@@ -1,17 +1,22 @@
 """A container's record and its networks decide about its names, groups, backends and published ports."""
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
+from plait.docker.containers.describing import _swarm_service
 from plait.frontends.engines.containers import (
     Container,
     ContainerEndpoint,
+    Member,
     NetworkFacts,
     common_filter,
     limits,
     plan,
     read_member,
 )
+from plait.frontends.engines.labels import SWARM_SERVICE
 from plait.model.policy import Group
 
 FACTS = NetworkFacts(
@@ -89,3 +94,13 @@ def test_a_container_has_all_its_aliases_or_a_notice_with_those_that_it_lacks(co
     assert result.ports[0].aliases == names[:most]
     for notice, text in zip(limits(container, result), notices, strict=True):
         assert notice.text.startswith(f"container 'proxy' lacks {text}")
+
+
+def test_a_task_lists_its_lowest_exposed_ports_and_has_a_notice_for_the_others():
+    exposed = {"80/tcp": {}, **{f"{number}/udp": {} for number in range(10_000, 10_200)}}
+    task = SimpleNamespace(labels={SWARM_SERVICE: "pbx"}, config=SimpleNamespace(exposed_ports=exposed))
+    service, unlisted = _swarm_service(task)
+    assert {port.number for port in service.ports} == {80, *range(10_000, 10_127)}
+    container = Container(id="c", members=(Member(name="pbx.1", unlisted_ports=unlisted),))
+    (notice,) = limits(container, plan(container, {}))
+    assert "its 73 highest exposed ports" in notice.text
