@@ -80,17 +80,11 @@ class ContainerRecords(Part):
             self._report_full_lists(id, record)
 
     def _report_full_lists(self, id: str, record: ContainerRecord | None) -> None:
-        faults = (
-            [
-                fault_kinds.CONTAINER_LIMIT(
-                    container=record.name,
-                    lacks=f"its entries after the first {MAX_ENTRIES} in the lists {lists} of 'plait ps'",
-                    remedy="see them by 'docker inspect' on its host",
-                )
-            ]
-            if record and (lists := ", ".join(map(repr, record.full_lists)))
-            else []
-        )
+        faults = []
+        if record is not None and (lists := ", ".join(map(repr, record.full_lists))):
+            lacks = f"its entries after the first {MAX_ENTRIES} in the lists {lists} of 'plait ps'"
+            remedy = "see them by 'docker inspect' on its host"
+            faults.append(fault_kinds.CONTAINER_LIMIT(container=record.name, lacks=lacks, remedy=remedy))
         self._faults.set(f"lists of {id}", *faults)
 
     def note_list(self, engine: str, ids: Collection[str]) -> None:
