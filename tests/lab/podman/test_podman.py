@@ -225,7 +225,7 @@ def test_a_build_its_image_and_a_hook_have_their_groups(lab: Lab, podmans: Podma
     assert "timed out" in h1.refused("build", "--no-cache", "--network", "quiet", str(tmp_path))
     assert lab.host("h1").ask("status")["components"].get("podman", "ok") == "ok"
     assert "image 'localhost/evil:latest' sets the label 'plait.groups'" in h1.refused(
-        "run", "--rm", "--network", "web", "evil", "true"
+        "run", "--rm", "--network", "web", "evil", "sh"
     )
     hook = ("--rm", "--network=web", *(f"--label={label}" for label in of_compose(**BUILT)))
     own = (f"--label={label}" for label in ("plait.groups=quiet", *of_compose(**BUILT, config_hash="1")))

@@ -125,7 +125,7 @@ def test_the_relay_shows_an_image_s_labels_and_the_service_of_a_hook(
     lab.frontend.run(lambda intent: intent.groups.create("quiet", egress=Action.DENY))
     build(h1, tmp_path, "pad-api", f"LABEL plait.groups=quiet {' '.join(of_compose(**BUILT))}")
     with pytest.raises(CommandError, match=r"image 'pad-api' sets the label 'plait\.groups'"):
-        h1.docker("run", "--rm", "--network=web", "pad-api", "true")
+        h1.docker("run", "--rm", "--network=web", "pad-api", "sh")
     own = (f"--label={label}" for label in ("plait.groups=quiet,quiet", *of_compose(config_hash="1")))
     service = h1.docker("run", "--detach", "--network=web", *own, "pad-api", *WAIT)
     ping = (IMAGE, "ping", "-c", "1", "-W", "2", address(engines["h2"], "far", "web"))

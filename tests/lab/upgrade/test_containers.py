@@ -100,7 +100,7 @@ def test_containers_keep_their_ports_through_an_upgrade_and_back(lab, tmp_path, 
 
 
 def test_containers_keep_their_images_labels_until_their_next_start(lab, tmp_path):
-    released = unpack(LAST_RELEASE, tmp_path)
+    released = unpack(LAST_RELEASE.name, tmp_path)
     for name in lab.hosts:
         start_agent(lab, name, released)
     engines = start_engines(lab.hosts.values())

@@ -70,7 +70,8 @@ async def test_a_changed_build_is_no_notice_for_a_container_without_labels_that_
 @on_server
 async def test_a_rebuild_hides_no_label_of_an_unseen_image(server, layer):
     host = await Host(server).set_up()
-    assert "sets the label 'plait.groups'" in (await unseen(host, EVIL, API, rebuild(EVIL, layer))).error
+    evil = await unseen(host, EVIL, API, rebuild(EVIL, layer))
+    assert "image 'shop-api' sets the label 'plait.groups'" in evil.error
 
 
 @pytest.mark.parametrize("of_image", [EVIL, ROUTED])

@@ -67,6 +67,8 @@ class Identities:
         self._saved = saved
         self._images = Images(self._records, engine)
         self._borrowed: dict[str, _Borrowed] = {}
+        self._image_names: dict[str, str] = {}
+        """By container. After a rebuild, Docker's list shows the image's id instead."""
 
     def list_timeout_s(self) -> float:
         """A dockerd that boots lists nothing until its containers have started, each after this wait."""
@@ -74,12 +76,13 @@ class Identities:
 
     def keep(self, containers: Collection[ListedContainer]) -> None:
         """Forget all but these containers and their images."""
-        for id in self._borrowed.keys() - {container.id for container in containers}:
-            del self._borrowed[id]
+        for id in {*self._borrowed, *self._image_names} - {container.id for container in containers}:
+            self.forget(id)
         self._images.keep(containers)
 
     def forget(self, id: str) -> None:
         self._borrowed.pop(id, None)
+        self._image_names.pop(id, None)
         self._images.forget(id)
 
     async def inspected(
@@ -87,7 +90,8 @@ class Identities:
     ) -> Inspected:
         """`is_spared`: see `frontends/engines/spared.py`. Raises as that and as `DockerEngine`."""
         image = await self._images.of_inspected(container)
-        shown = _shown(container.name, container.labels, container.config.image, image)
+        name = self._image_names[container.id] = container.config.image
+        shown = _shown(container.name, container.labels, name, image)
         if shown.may_be_hook:
             await self._note_borrowed(container)
         identity, service = await self._identify(shown, container.id)
@@ -160,7 +164,8 @@ class Identities:
             async with asyncio.timeout(None if self.has_started() else _BOOTING_WITHIN_S):
                 image = await self._images.of_listed(container)
         facts = image or ImageFacts(None, is_gone=True)
-        return _shown(container.name, container.labels or {}, container.image, facts), image is not None
+        name = self._image_names.get(container.id, container.image)
+        return _shown(container.name, container.labels or {}, name, facts), image is not None
 
 
 def _shown(name: str, given: Labels, image: str, facts: ImageFacts) -> Shown:
