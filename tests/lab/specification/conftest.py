@@ -9,17 +9,18 @@ from pathlib import Path
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.specification.name_servers import HOST_SERVERS, RESOLV_CONF
 from tests.lab.specification.rows import Scenario, verdict, version
 from tests.lab.specification.sides import Side
 
 from plait.intent import audit
-from plait.lab.engine import start_engines
+from plait.lab.engine import Engine, start_engines
 from plait.lab.errors import LabError, require
 from plait.lab.lab import Lab
-from plait.lab.outside import FAR_V4
 from plait.lab.waiting import wait_until
 
-OPTIONS = {"docker": True, "dns_upstreams": [FAR_V4]}
+# A lab's agents can't read their hosts' resolv.conf, of which they would take three servers.
+OPTIONS = {"docker": True, "dns_upstreams": list(HOST_SERVERS[:3])}
 _WITH_PLAIT = ("h1", "h2")
 
 
@@ -99,6 +100,9 @@ def _observe(scenario: Scenario, side: Side) -> Observed:
 @pytest.fixture(scope="package")
 def judge(lab: Lab) -> Iterator[Judge]:
     """At its end it prints the counts, which `pytest -n 0 -s` shows."""
+    for engine in map(Engine, lab.hosts.values()):
+        engine.configuration.write_text("{}")
+        engine.resolv_conf.write_text(RESOLV_CONF)
     one, two, alone = start_engines(lab.hosts.values()).values()
     release = alone.ask("GET", "/version")["Version"]
     judge = Judge(Side(lab, (alone, alone), version(release)), Side(lab, (one, two), version(release)))
