@@ -13,7 +13,9 @@ class Upstream(StrEnum):
     PLAIT = "plait"
     """Plait's resolver, through the container's port."""
     DAEMON = "daemon"
-    """Others that dockerd has for all containers, or unknown ones."""
+    """Others that dockerd has for all containers, and asks from their network namespaces."""
+    UNKNOWN = "unknown"
+    """dockerd was not found, or its configuration has changed since its start."""
     OWN = "own"
     """Those of the container's `--dns`, which Docker asks from the container's network namespace."""
 
@@ -39,7 +41,8 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
     """A container, the path of its network namespace, and its networks in the order of a search.
 
     `upstream` None: that of dockerd. With `has_net_admin` it or a sidecar can change the firewall of its
-    namespace. `forwards_inside`: Docker asks the host's DNS servers from that namespace.
+    namespace. `forwards_inside`: Docker asks the host's DNS servers from that namespace. `has_ndots`: its
+    resolver's options in effect set `ndots`; known only if all its networks are internal.
 
     A container of podman has only `servers`: its own, which the resolver asks in place of the host's.
     """
@@ -51,3 +54,4 @@ class ContainerDns(msgspec.Struct, frozen=True, omit_defaults=True, tag="contain
     has_net_admin: bool = False
     forwards_inside: bool = False
     servers: tuple[str, ...] = ()
+    has_ndots: bool = False

@@ -26,7 +26,7 @@ HEADER_BYTES = 12
 LEAST_SIZE_BYTES = 512
 """The size that every client accepts by UDP (RFC 1035, 4.2.1)."""
 MAX_SIZE_BYTES = 1232
-"""A size that no link has to fragment, so Plait neither sends nor requests more by UDP."""
+"""A size that no link has to fragment, so Plait neither sends nor requests more by UDP on a link."""
 MAX_MESSAGE_BYTES = 65535
 
 QR, AA, TC, RD, RA, AD, CD = 0x8000, 0x0400, 0x0200, 0x0100, 0x0080, 0x0020, 0x0010
@@ -147,7 +147,7 @@ def _with_record(query: Query, data: bytes, at: int) -> tuple[Query, int]:
     extended = msgspec.structs.replace(
         query,
         # Values below 512 are taken as 512 (RFC 6891, 6.2.3).
-        size_bytes=min(max(size_bytes, LEAST_SIZE_BYTES), MAX_SIZE_BYTES),
+        size_bytes=max(size_bytes, LEAST_SIZE_BYTES),
         has_edns=True,
         is_dnssec=bool(flags & DO),
         version=flags >> 16 & 0xFF,

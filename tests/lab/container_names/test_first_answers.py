@@ -185,13 +185,14 @@ def test_a_confined_container_gets_no_outside_name_even_without_the_resolver(
     engines: Engines, internet: Internet, confined_by: str
 ) -> None:
     is_internal = confined_by == "internal"
+    refusal = "SERVFAIL" if is_internal else "NXDOMAIN"
     h1, h2 = shared(engines, confined_by, *["--internal"] * is_internal)
     far, near = start(h2, confined_by, "far"), start(h1, confined_by, "near")
     start(h1, confined_by, "client", *["--label=plait.domains=*.example.com"] * (not is_internal))
     (stub := Stub(h1, "client")).waits_for("far", far)
     for kind in TRANSPORTS:
-        assert stub("v4-1.example.com", "A", kind) == {"NXDOMAIN" if is_internal else "192.0.2.1"}
-        assert stub("v4-2.secret.example", "A", kind) == stub("secret", "A", kind) == {"NXDOMAIN"}
+        assert stub("v4-1.example.com", "A", kind) == {refusal if is_internal else "192.0.2.1"}
+        assert stub("v4-2.secret.example", "A", kind) == stub("secret", "A", kind) == {refusal}
         assert stub(f"near.{confined_by}", "A", kind) == {near}
     wait_until(lambda: "plait-dns-guard" in stub.tables(), "the guard is there")
     stub.nft("delete table plait-dns-guard")  # As a container with NET_ADMIN can.

@@ -167,7 +167,7 @@ def test_a_running_container_joins_and_leaves_networks(engines: Engines, network
     outwards = ("sh", "-c", "ping -c 1 -W 1 198.51.100.10 2>&1; echo")
     assert "Network is unreachable" in h1.docker("exec", "mover", *outwards)
     asked = h1.docker("exec", "mover", "sh", "-c", "nslookup secret.example; true")
-    assert "NXDOMAIN" in asked
+    assert "SERVFAIL" in asked
     h1.docker("network", "disconnect", other, "mover")
     assert ": eth" not in h1.docker("exec", "mover", "ip", "link")
 

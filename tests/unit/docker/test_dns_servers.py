@@ -1,5 +1,7 @@
 """On a host without an agent Docker answers first, so some DNS options hide the names of other hosts."""
 
+import json
+
 import msgspec
 import pytest
 from tests.unit.agent.scene import on_each_state
@@ -10,9 +12,12 @@ from plait.agent.engine import Engine
 from plait.agent.options.config import Config
 from plait.docker.containers.dns_servers import DnsServers, forwards_inside
 from plait.docker.driver.networks import DockerNetworks
+from plait.model.container_dns import Upstream
 from plait.model.entities import Endpoint, OtherNames, Port
 from plait.model.view.records import Change
+from plait.net import dockerd
 from plait.net.docker.containers import Container
+from plait.net.host_uplink.docker_dns import upstream_of
 from plait.store.memory import MemoryStore
 
 
@@ -54,3 +59,10 @@ async def test_a_container_that_misses_remote_names_is_reported(tmp_path, settin
 )
 def test_docker_before_28_asks_other_machines_from_the_container(version, server, chosen, expected):
     assert forwards_inside(version, [server], chosen) == expected
+
+
+@pytest.mark.parametrize(("started_s", "upstream"), [(1, Upstream.DAEMON), (-1, Upstream.UNKNOWN)])
+def test_servers_in_a_configuration_count_only_if_dockerd_has_read_them(tmp_path, started_s, upstream):
+    (file := tmp_path / "daemon.json").write_text(json.dumps({"dns": ["192.0.2.53"]}))
+    daemon = dockerd.Dockerd([f"--config-file={file}"], file.stat().st_mtime + started_s)
+    assert upstream_of(daemon) is upstream

@@ -25,7 +25,7 @@ def test_a_question_is_read_as_it_was_written() -> None:
     assert query.labels == (b"www", b"example", b"com")
     assert query.question[:17] == b"\3WWW\7Example\3com\0"
     assert (query.type, query.class_, query.has_edns, query.is_dnssec) == (28, 1, True, True)
-    assert query.size_bytes == 1232
+    assert query.size_bytes == 4096
 
 
 def test_without_edns_a_client_takes_512_bytes() -> None:

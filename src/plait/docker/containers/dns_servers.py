@@ -79,7 +79,13 @@ class DnsServers:
             is_inside = any(joined.network for joined in networks) and await self._forwards_inside()
             has_net_admin = container.has_net_admin or id in self._administered
             record = ContainerDns(
-                id, namespace, networks, upstream, has_net_admin, is_inside and upstream is None
+                id,
+                namespace,
+                networks,
+                upstream,
+                has_net_admin,
+                is_inside and upstream is None,
+                has_ndots=all(joined.is_internal for joined in networks) and self._has_ndots(container),
             )
         elif container is None:
             self._administered.discard(id)
@@ -100,6 +106,12 @@ class DnsServers:
             return False
         of_host, _ = host_dns.of_host(self._daemon.path_of("/"))
         return forwards_inside(self._version or 0, of_host, self._site.config.dns_upstreams)
+
+    def _has_ndots(self, container: Container) -> bool:
+        options: Sequence[str] = container.host_config.dns_options or ()
+        if not options and (daemon := self._daemon) is not None:
+            options = daemon.values("--dns-opt") or docker_dns.default_setting("options", daemon.path_of("/"))
+        return any(option.startswith("ndots:") for option in options)
 
     async def _searched_networks(self, container: Container) -> tuple[JoinedNetwork, ...]:
         """Return a container's networks in the order that bridges would have: moby, `Endpoint.Less`."""

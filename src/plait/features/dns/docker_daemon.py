@@ -18,7 +18,7 @@ class DockerDaemon:
     """This host's dockerd, which may have mounts of its own. Without one, the agent's mounts count."""
 
     def __init__(self) -> None:
-        self.upstream = Upstream.DAEMON
+        self.upstream = Upstream.UNKNOWN
         self._running: dockerd.Dockerd | None = None
         self._process = Path("/proc/self")
 
@@ -27,7 +27,7 @@ class DockerDaemon:
         if self._running is None or not self._running.is_alive:
             self._running = found = dockerd.of_host()
             self._process = Path("/proc/self") if found is None else found.process
-            self.upstream = Upstream.DAEMON if found is None else docker_dns.upstream_of(found)
+            self.upstream = Upstream.UNKNOWN if found is None else docker_dns.upstream_of(found)
 
     def path_of(self, sandbox: str) -> Path:
         return (self._running or dockerd.ABSENT).path_of(sandbox)

@@ -185,6 +185,7 @@ def _sandbox(lens: Lens, path: str) -> Sandbox | None:
         is_restricted=is_restricted,
         prefers_docker=(container.has_net_admin or container.forwards_inside)
         and _leaves_as_on_a_bridge(lens, ports, filter(None, groups)),
+        has_ndots=container.has_ndots,
     )
 
 

@@ -139,12 +139,11 @@ def upstream_of(daemon: Dockerd) -> Upstream:
     if not (servers := daemon.values("--dns") or _listed(_text(file))):
         return Upstream.HOST
     with suppress(OSError):
-        written = record_file(file) if record_file(file).exists() else file
-        if servers[0] in RESOLVERS and (
-            daemon.values("--dns") or written.stat().st_mtime <= daemon.started_at
-        ):
-            return Upstream.PLAIT
-    return Upstream.DAEMON
+        is_ours = servers[0] in RESOLVERS
+        written = record_file(file) if is_ours and record_file(file).exists() else file
+        if daemon.values("--dns") or written.stat().st_mtime <= daemon.started_at:
+            return Upstream.PLAIT if is_ours else Upstream.DAEMON
+    return Upstream.UNKNOWN
 
 
 def _text(file: Path) -> str:

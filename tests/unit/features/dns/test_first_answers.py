@@ -3,6 +3,7 @@
 import random
 from typing import Any
 
+import dns.edns
 import dns.message
 import dns.rcode
 import dns.rrset
@@ -83,6 +84,8 @@ def test_the_first_network_with_a_name_wins(order: tuple[JoinedNetwork, ...], an
         ("linked A", "10.0.0.2"),
         ("db A", "10.1.0.2"),
         ("app AAAA", "NOERROR"),
+        ("app MX", "NOERROR"),
+        ("app TXT", "Docker"),
         ("tasks.app A", "10.0.0.8 10.0.0.9"),
         ("app.h1.plait.internal A", "10.0.0.8"),
         ("app.h2.example.net.plait.internal A", "10.0.0.9"),
@@ -111,7 +114,12 @@ def test_plait_answers_its_names_and_hides_no_other(question: str, answer: str) 
         ({"upstream": Upstream.OWN}, "Docker Docker Docker Docker"),
         ({"prefers_docker": True}, "Docker Docker Docker Docker"),
         ({"prefers_docker": True, "is_restricted": True}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
-        ({"is_internal": True}, "NXDOMAIN NXDOMAIN NXDOMAIN 172.18.0.2"),
+        ({"default": Upstream.UNKNOWN}, "Docker Docker Docker Docker"),
+        ({"is_internal": True}, "SERVFAIL SERVFAIL SERVFAIL 172.18.0.2"),
+        ({"is_internal": True, "has_ndots": True}, "SERVFAIL SERVFAIL NOERROR 172.18.0.2"),
+        ({"is_internal": True, "default": Upstream.DAEMON}, "Docker Docker Docker Docker"),
+        ({"is_internal": True, "default": Upstream.UNKNOWN}, "SERVFAIL SERVFAIL SERVFAIL 172.18.0.2"),
+        ({"is_restricted": True, "default": Upstream.UNKNOWN}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_restricted": True}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_restricted": True, "default": Upstream.DAEMON}, "upstream NXDOMAIN NXDOMAIN 172.18.0.2"),
         ({"is_restricted": True, "default": Upstream.PLAIT}, "upstream NXDOMAIN Docker Docker"),
@@ -123,6 +131,42 @@ def test_docker_gets_no_forbidden_name_that_it_could_send_past_the_port(
 ) -> None:
     names = "allowed.example", "secret.example", "printer", "wiki"
     assert list(map(Container(FRONT, BRIDGE, **settings).ask, names)) == answers.split()
+
+
+def test_a_search_for_a_neighbour_continues_in_an_internal_network() -> None:
+    assert Container(FRONT, is_internal=True, has_ndots=True).ask("www.corp.example") == "NXDOMAIN"
+
+
+def test_an_answer_by_udp_may_fill_the_buffer_of_its_client() -> None:
+    container = Container(FRONT)
+    many = NamedEndpoint("web", ("many",), tuple(f"10.0.0.{number}" for number in range(100, 200)))
+    container.resolver.apply([change("endpoint", "m", many)])
+    query = dns.message.make_query("many", "A", payload=4096).to_wire()
+    answer = container.resolver.first.ask(container.origin, query, token=0, now=0, by_tcp=False)
+    assert len(shown(answer).split()) == 100
+    assert len(container.resolver.ask(WEB, query, token=0, now=0, by_tcp=False)) <= 1232
+
+
+@pytest.mark.parametrize(("by_tcp", "options"), [(True, []), (False, [dns.edns.GenericOption(10, bytes(8))])])
+def test_addresses_take_turns_also_by_tcp_and_with_a_cookie(by_tcp: bool, options: list[Any]) -> None:
+    container, firsts = Container(FRONT), []
+    for type in ("A", "AAAA") * 2:
+        query = dns.message.make_query("www", type, use_edns=0, options=options).to_wire()
+        answer = container.resolver.first.ask(container.origin, query, token=0, now=0, by_tcp=by_tcp)
+        firsts.append(dns.message.from_wire(answer).answer[0][0].to_text())
+    assert firsts[::2] == WWW.split()
+
+
+@pytest.mark.parametrize(("code", "result"), [("NOTIMP", "NOTIMP"), ("REFUSED", "SERVFAIL")])
+def test_only_servfail_and_refused_are_failures_of_a_server(code: str, result: str) -> None:
+    container = Container(FRONT)
+    query = dns.message.make_query("example.com", "A").to_wire()
+    container.resolver.first.ask(container.origin, query, token=0, now=0, by_tcp=False)
+    while isinstance(output := container.resolver.take_output()[-1], Open):
+        response = dns.message.make_response(dns.message.from_wire(output.message))
+        response.set_rcode(dns.rcode.from_text(code))
+        container.resolver.forwarding.received(output.attempt, response.to_wire(), 0)
+    assert shown(output.data) == result
 
 
 def test_an_uninspected_restricted_container_sends_docker_only_the_names_of_containers() -> None:
@@ -162,9 +206,10 @@ def test_a_query_waits_for_the_inspection_of_its_container() -> None:
     assert container.after(0) == "10.1.0.2"
 
 
-def test_a_guarded_containers_query_waits_for_the_name_of_a_new_neighbour() -> None:
+@pytest.mark.parametrize("before", [(), (BACK,)])
+def test_a_guarded_containers_query_waits_for_the_name_of_a_new_neighbour(before) -> None:
     container = Container(FRONT, is_internal=True)
-    container.resolver.apply([change("sandbox", "new", Sandbox(9, ("web",)))])
+    container.resolver.apply([change("sandbox", "new", Sandbox(9, ("web",), before))])
     assert container.ask("cache") == "waits"
     joined = (JoinedNetwork("d1", "shop_front", "web", ("cache",), ("10.0.0.7",)),)
     inspected = change("container", "c", ContainerDns("c", "new", joined))

@@ -70,7 +70,7 @@ class Answering:
         """Return the answer to a message; None to drop it."""
         end = data.find(0, HEADER_BYTES) + 1
         rest = data[end:]
-        key = None
+        key: object = None
         if not by_tcp and data[4:HEADER_BYTES] in _NO_COUNTS and len(rest) in (4, 4 + _OPT_BYTES):
             # Labels differ from their lower-case form in letters alone: lengths are below 64.
             key = data[2:4], data[10:end].lower(), rest
@@ -91,12 +91,16 @@ class Answering:
             return Forward(query, found.is_near)
         elif not is_ours and (scope.forwards_single_labels or query.type not in _OWN_TYPES):
             return Forward(query, is_near=True)
-        made = self._make_answer(query, found, MAX_MESSAGE_BYTES if by_tcp else query.size_bytes)
-        if key is not None:
-            if len(scope.answers) >= MAX_KEPT:
-                scope.answers.clear()
-            scope.answers[key] = made
-        return query.id.to_bytes(2, "big") + made.head + query.question + made.bodies[0]
+        size_bytes = MAX_MESSAGE_BYTES if by_tcp else min(query.size_bytes, scope.max_size_bytes)
+        made = self._make_answer(query, found, size_bytes)
+        if len(scope.answers) >= MAX_KEPT:
+            scope.answers.clear()
+        if key is None:  # Only its turn is used again.
+            key = query.labels, query.type
+            if isinstance(last := scope.answers.get(key), _CachedAnswer):
+                made.at = (last.at + 1) % len(made.bodies)
+        scope.answers[key] = made
+        return query.id.to_bytes(2, "big") + made.head + query.question + made.bodies[made.at]
 
     def _make_answer(self, query: Query, found: FoundName, size_bytes: int) -> _CachedAnswer:
         turns, more = self._records(query, found)

@@ -104,7 +104,7 @@ class NamedService(msgspec.Struct, frozen=True, tag="service"):
 class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
     """The network namespace of a container of Docker's. Its queries count for the client at `ofport`, if any.
 
-    `networks`: the ids of Plait's. `joined` and `upstream` are known from its inspection: see `ContainerDns`.
+    `networks`: the ids of Plait's. `joined`, `upstream` and `has_ndots`: see its `ContainerDns`.
     `is_internal`: all its networks are. `is_restricted`: a security group restricts its DNS, or may do so.
     `prefers_docker`: Docker gets outside names, because its queries meet rules that Plait's would pass by.
     """
@@ -116,15 +116,23 @@ class Sandbox(msgspec.Struct, frozen=True, tag="sandbox"):
     is_internal: bool = False
     is_restricted: bool = False
     prefers_docker: bool = False
+    has_ndots: bool = False
 
     @property
     def is_inspected(self) -> bool:
         return bool(self.joined)
 
+    @property
+    def is_joining(self) -> bool:
+        """Whether it has got a further network since its inspection."""
+        return self.is_inspected and not {joined.network for joined in self.joined}.issuperset(self.networks)
+
     def needs_guard(self, default: Upstream) -> bool:
         """Whether Docker could fetch forbidden names for it, past its ports. `default`: that of dockerd."""
-        passes_port = (self.upstream or default) in (Upstream.PLAIT, Upstream.OWN)
-        return (self.is_internal or self.is_restricted) and not passes_port
+        upstream = self.upstream or default
+        if upstream is Upstream.DAEMON:  # A restricted container need not be allowed to reach these servers.
+            return self.is_restricted
+        return (self.is_internal or self.is_restricted) and upstream not in (Upstream.PLAIT, Upstream.OWN)
 
     def names_for_docker(self, containers: Iterable[ContainerDns]) -> frozenset[bytes] | None:
         """Return the single labels that pass its guard, because Docker answers them itself; None: any.

@@ -2,7 +2,7 @@
 
     a name of Plait's, or of a container in Plait's networks   --> answered (`sandboxes.py`)
     a name that a rule with a domain allows                    --> Plait's upstream servers
-    any other name of a guarded container                      --> NXDOMAIN
+    any other name of a guarded container                      --> NXDOMAIN, or SERVFAIL in internal networks
     a name that Docker may know, or has other servers for      --> Docker
     any name, if rules or a tunnel may hold Docker's queries   --> Docker
     the rest                                                   --> Plait's upstream servers, the host's
@@ -92,7 +92,8 @@ class FirstAnswers:
         return path not in self._overdue and (sandbox is None or not sandbox.is_inspected)
 
     def _has_new(self) -> bool:
-        return any(map(self._is_new, self._resolver.index.sandboxes))
+        sandboxes = self._resolver.index.sandboxes
+        return any(self._is_new(path) or sandbox.is_joining for path, sandbox in sandboxes.items())
 
     def answer(
         self, scope: SandboxScope, held: HeldQuery, now: float, *, may_wait: bool = True
@@ -123,10 +124,10 @@ class FirstAnswers:
         if scope.is_guarded:
             if not scope.knows_all and scope.passes_guard(query):
                 return self._relay(scope, held, query)
-            # The name may be that of a container which has just started.
+            # The name may be that of a container which has just started, or joined a network.
             if may_wait and self._has_new() and self._for_new.hold(held, now):
                 return LATER
-        elif scope.upstream in (Upstream.OWN, Upstream.DAEMON) or scope.may_be_dockers(query.labels):
+        elif scope.upstream not in (Upstream.HOST, Upstream.PLAIT) or scope.may_be_dockers(query.labels):
             return self._relay(scope, held, query)
         if sandbox.is_restricted or sandbox.is_internal:
             return self._refuse(scope, held, query, now)
@@ -149,7 +150,7 @@ class FirstAnswers:
         if isinstance(scope.find(query.labels), FoundName):
             return refusal(query, Code.NOERROR)  # It has records of other types.
         if client.restriction is None:
-            return refusal(query, Code.NXDOMAIN)
+            return refusal(query, scope.code_without_servers(query))
         return self._resolver.outside.refuse(held.client, client, query, now, by_tcp=held.by_tcp)
 
     def _relay(

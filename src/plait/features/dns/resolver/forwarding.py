@@ -163,6 +163,7 @@ class Forwarding:
         by_tcp: bool,
         is_near: bool = False,
         servers: tuple[Server, ...] = (),
+        is_of_docker: bool = False,
     ) -> bytes | None:
         """Return the answer if it is cached; else a later `Reply` with `token` has it.
 
@@ -170,7 +171,7 @@ class Forwarding:
         """
         if self._loops.came_back(query.labels) or not query.flags & RD:
             return refusal(query, Code.REFUSED)
-        key = QueryKey.of(query, servers)
+        key = QueryKey.of(query, servers, is_of_docker=is_of_docker)
         most_ttl_s = self._near_ttl_s if is_near else None
         if (found := self.cache.get(key, now)) is not None:
             answer, age_s = found
@@ -224,15 +225,19 @@ class Forwarding:
             return
         self._silent_servers.answered(tried.server)
         code = data[3] & RCODE
+        is_other_code = code not in (Code.SERVFAIL, Code.REFUSED) and any(data[4:6])
+        is_final = value is AnswerCheck.GOOD or (
+            is_other_code and self._flights[tried.flight].key.is_of_docker
+        )
         if value is AnswerCheck.TRUNCATED:
             self._close(id)
             self._try(tried.flight, tried.server, by_tcp=True, with_edns=tried.has_edns)
-        elif value is AnswerCheck.GOOD and (answer := parse_answer(data)) is not None:
-            self._accept(tried, answer, now)
         elif tried.has_edns and code in (Code.FORMERR, Code.NOTIMP):
             # Servers from before EDNS say so (RFC 6891, section 7).
             self._close(id)
             self._try(tried.flight, tried.server, by_tcp=tried.by_tcp, with_edns=False)
+        elif is_final and (answer := parse_answer(data)) is not None:
+            self._accept(tried, answer, now)
         else:
             if code == Code.REFUSED:
                 self._flights[tried.flight].refused.add(tried.server)

@@ -44,7 +44,7 @@ from plait.features.dns.resolver.entries import (
 from plait.features.dns.resolver.network_names import NOTHING, TASKS, NameRecords, NameTable
 from plait.model.container_dns import ContainerDns
 from plait.model.lookups import LookupKind, Question
-from plait.wire.dns import Labels, Query, labels_of
+from plait.wire.dns import MAX_SIZE_BYTES, Labels, Query, labels_of
 
 PLAIN_NAME = re.compile(r"[a-z0-9_.-]{1,253}")
 """The names that an endpoint may have, in lower case."""
@@ -78,6 +78,9 @@ class Scope:
     `is_internal`: all their networks are internal; then no upstream server is asked. `answers` is a cache for
     callers: it is dropped with every name that changes.
     """
+
+    max_size_bytes = MAX_SIZE_BYTES
+    """The limit of an answer by UDP."""
 
     def __init__(self, client: Client, index: "NameIndex") -> None:
         own = index.networks.get(client.network, _NO_NETWORK)

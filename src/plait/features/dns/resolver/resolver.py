@@ -268,7 +268,7 @@ class Resolver:
 
     def forward(self, query: HeldQuery, other: Forward, now: float) -> bytes | Later:
         """Pass a query to the upstream servers."""
-        client, _, token, by_tcp, _ = query
+        client, _, token, by_tcp, origin = query
         self.counts.forwarded += 1
         self.note_load(max(self.forwarding.load(client), self.outside.load(client)), now)
         entry = self.index.client_entry(client)
@@ -280,6 +280,7 @@ class Resolver:
             by_tcp=by_tcp,
             is_near=other.is_near,
             servers=entry.servers if entry else (),
+            is_of_docker=origin is not None,
         )
         return LATER if cached is None else cached
 

@@ -17,7 +17,7 @@ from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameI
 from plait.features.dns.resolver.network_names import NOTHING
 from plait.model.container_dns import Upstream
 from plait.model.entities import OtherNames
-from plait.wire.dns import Labels, Query, Type
+from plait.wire.dns import Code, Labels, Query, Type
 
 _TYPES_OF_DOCKER = frozenset({Type.A, Type.AAAA, Type.MX})
 
@@ -31,6 +31,9 @@ class Origin(NamedTuple):
 
 class SandboxScope(Scope):
     """The names of one sandbox. It is valid until any entry changes."""
+
+    max_size_bytes = 65507
+    """Its loopback device fragments no datagram."""
 
     def __init__(self, origin: Origin, index: NameIndex) -> None:
         self.sandbox = sandbox = index.sandboxes.get(origin.path) or Sandbox(is_restricted=True)
@@ -55,7 +58,7 @@ class SandboxScope(Scope):
 
     def find_for(self, query: Query) -> FoundName | ForeignName:
         found = self.find(query.labels)
-        if isinstance(found, ForeignName) or query.type in _TYPES_OF_DOCKER or len(query.labels) == 1:
+        if isinstance(found, ForeignName) or query.type in _TYPES_OF_DOCKER:
             return found
         return found if found.zone or (found.node and found.node.targets) else ForeignName()
 
@@ -67,6 +70,18 @@ class SandboxScope(Scope):
         """Whether a name may be that of a container which the agent has not inspected."""
         ends_with_network = any(own != name for own, _ in self._search.readings(name))
         return not self.knows_all or len(name) == 1 or ends_with_network
+
+    def code_without_servers(self, query: Query) -> Code:
+        """Return Docker's code for an unknown name in internal networks.
+
+        With `ndots`, musl first asks for a neighbour with a search domain, and would give up after SERVFAIL.
+        """
+        if self.sandbox.has_ndots and query.type in (Type.A, Type.AAAA):
+            if len(query.labels) == 1:
+                return Code.NOERROR
+            if self._search.find(query.labels[:1]) is not None:
+                return Code.NXDOMAIN
+        return Code.SERVFAIL if self.sandbox.is_internal else Code.NXDOMAIN
 
     def passes_guard(self, query: Query) -> bool:
         """Whether Docker may get a query."""

@@ -101,7 +101,8 @@ def reply(cached: CachedAnswer, query: Query, *, age_s: int, most_ttl_s: int | N
     """The answer to one client, with TTLs as they are by now, and `most_ttl_s` at most."""
     opt = encode_opt(query)
     answers, authority, additional = cached.counts
-    room = (MAX_MESSAGE_BYTES if by_tcp else query.size_bytes) - HEADER_BYTES - len(query.question) - len(opt)
+    size_bytes = MAX_MESSAGE_BYTES if by_tcp else min(query.size_bytes, MAX_SIZE_BYTES)
+    room = size_bytes - HEADER_BYTES - len(query.question) - len(opt)
     records, flags = bytearray(cached.records), 0
     if len(records) > room:
         # As many answers as fit, for clients that can't ask by TCP (musl before 1.2.4).
@@ -170,17 +171,21 @@ def _size_bytes(cached: CachedAnswer) -> int:
 
 
 class QueryKey(msgspec.Struct, frozen=True):
-    """A question without the parts that differ between clients. `servers`: a client's own ones."""
+    """A question without the parts that differ between clients. `servers`: a client's own ones.
+
+    `is_of_docker`: as with Docker's resolver, only SERVFAIL and REFUSED lead to the next server.
+    """
 
     labels: Labels
     type: int
     is_dnssec: bool
     is_unchecked: bool
     servers: tuple[Server, ...] = ()
+    is_of_docker: bool = False
 
     @classmethod
-    def of(cls, query: Query, servers: tuple[Server, ...] = ()) -> "QueryKey":
-        return cls(query.labels, query.type, query.is_dnssec, bool(query.flags & CD), servers)
+    def of(cls, query: Query, servers: tuple[Server, ...] = (), *, is_of_docker: bool = False) -> "QueryKey":
+        return cls(query.labels, query.type, query.is_dnssec, bool(query.flags & CD), servers, is_of_docker)
 
 
 class Attempt(msgspec.Struct, frozen=True, gc=False):
