@@ -140,12 +140,13 @@ def test_names_follow_a_container(side):
     side.network("back", BACK)
     near, far = (Stub(side.run(f"client{host}", ["front", "back"], host=host)) for host in (0, 1))
 
+    def elsewhere(questions, answers):
+        pairs = zip(questions, answers, strict=True)
+        return [far.settled(name, answer, *type) for (name, *type), answer in pairs]
+
     def seen(*questions):
         here = [near(*question) for question in questions]
-        return [
-            here,
-            [far.settled(name, answer, *type) for (name, *type), answer in zip(questions, here, strict=True)],
-        ]
+        return [here, elsewhere(questions, here)]
 
     never_healthy = {"Test": ["CMD", "false"], "Interval": 10**12}
     web = side.run("web", {"front": at(WEB, "app")}, Healthcheck=never_healthy)
@@ -157,7 +158,7 @@ def test_names_follow_a_container(side):
     with agent_stopped(side):
         web.post("rename?name=new").ok()
         at_once = [near(*question) for question in renamed]
-    yield "D119", [at_once, seen(*renamed)[1]]
+    yield "D119", [at_once, elsewhere(renamed, at_once)]
     web = Container(side, "new")
     if side.has("D110"):
         yield "D110", [web.networks[network]["DNSNames"][:-1] for network in ("front", "back")]

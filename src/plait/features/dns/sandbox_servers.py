@@ -147,9 +147,10 @@ class _Server:
         self._on_turn()
 
     def _relayed(self, asked: AskDocker, answer: bytes | None) -> None:
-        answer = self._first.relayed(asked, answer, monotonic())
+        result = self._first.relayed(asked, answer, monotonic())
         self._on_turn()
-        reply(asked.held.token, answer)
+        if isinstance(result, bytes):
+            reply(asked.held.token, result)
 
     async def _accept_all(self) -> None:
         clients: set[asyncio.Task[None]] = set()
