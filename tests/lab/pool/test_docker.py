@@ -3,8 +3,10 @@
 from collections.abc import Iterator
 from functools import partial
 
+import dns.reversename
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.container_names.conftest import Stub
 from tests.lab.docker.conftest import Engines, create_network
 from tests.lab.docker.containers import SERVE, WAIT, address, logs, page, says, start, status
 from tests.lab.docker.test_identity import BUILT, EVERY_LABEL, build, of_compose, rebuild
@@ -69,6 +71,24 @@ def test_containers_of_two_hosts_meet_by_name_and_leave_nothing(lab: Lab, engine
     assert ports(lab) == before
     assert device not in lab.host("h1").run("ip", "link")
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+def test_a_container_has_docker_s_names_on_both_hosts(engines: Engines) -> None:
+    for engine in engines.values():
+        engine.docker(
+            "network", "create", "-d=plait", "--ipam-driver=plait", "-o=plait.network=front", "shop_front"
+        )
+    names = {start(engines[host], "shop_front", f"on-{host}"): f"on-{host}.shop_front" for host in engines}
+    start(engines["h1"], "shop_front", "asking", "--link=on-h2:linked")
+    stub = Stub(engines["h1"], "asking")
+    for ip, name in names.items():
+        reverse = dns.reversename.from_address(ip).to_text()
+        wait_until(lambda reverse=reverse, name=name: stub(reverse, "PTR") == {f"{name}."}, f"{ip} is {name}")
+        stub.waits_for(name, ip)
+    assert stub("linked") == stub("on-h2")
+    for host, engine in engines.items():
+        engine.docker("rm", "--force", f"on-{host}", *["asking"] * (host == "h1"))
+        engine.docker("network", "rm", "shop_front")
 
 
 def test_a_container_whose_group_is_missing_stays_closed_until_it_exists(lab: Lab, engines: Engines) -> None:

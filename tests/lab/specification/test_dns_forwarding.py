@@ -192,7 +192,7 @@ def test_other_names_go_to_the_servers_of_the_container_or_of_its_host(side):
 @scenario(
     D145=Row([False, False], since="26"),
     D146=Row(["SERVFAIL", "SERVFAIL", "SERVFAIL", EMPTY, EMPTY], since="26"),
-    D149=Row(["192.0.2.9"]),
+    D149=Row(["192.0.2.9"], since="26"),
 )
 def test_an_internal_network_has_only_servers_of_its_own(side):
     side.network("vault", VAULT, Internal=True)
@@ -201,17 +201,16 @@ def test_an_internal_network_has_only_servers_of_its_own(side):
     assert own.container.reaches(IN_VAULT)
     with serving([(server.namespace, "", 9)]):
         yield "D149", own("www.test")
-    if side.has("D145"):
-        plain = Stub(run(side, "plain", "vault"))
-        outside = Stub(run(side, "outside", "vault", Dns=[FAR_V4]))
-        yield "D145", [leaves(plain, "internal")[1], leaves(outside, "unreachable")[1]]
-        dotted = Stub(run(side, "dotted", "vault", DnsOptions=["ndots:1"]))
-        with host_has(side, "options ndots:2\n"):
-            by_host = Stub(run(side, "by-host", "vault"))
-        yield (
-            "D146",
-            [plain("www.test"), plain("printer"), dotted("www.test"), dotted("printer"), by_host("printer")],
-        )
+    plain = Stub(run(side, "plain", "vault"))
+    outside = Stub(run(side, "outside", "vault", Dns=[FAR_V4]))
+    yield "D145", [leaves(plain, "internal")[1], leaves(outside, "unreachable")[1]]
+    dotted = Stub(run(side, "dotted", "vault", DnsOptions=["ndots:1"]))
+    with host_has(side, "options ndots:2\n"):
+        by_host = Stub(run(side, "by-host", "vault"))
+    yield (
+        "D146",
+        [plain("www.test"), plain("printer"), dotted("www.test"), dotted("printer"), by_host("printer")],
+    )
 
 
 @pytest.mark.slow
@@ -226,7 +225,9 @@ def test_silent_servers_end_in_a_failure(side):
 
 
 @pytest.mark.slow
-@scenario(D75=Row(["daemon.test"]), D148=Row([["192.0.2.9"], False, [CLIENT]]), D150=Row(["192.0.2.8"]))
+@scenario(
+    D75=Row(["daemon.test"]), D148=Row([["192.0.2.9"], False, [CLIENT]]), D150=Row(["192.0.2.8"], since="26")
+)
 def test_the_settings_of_dockerd_replace_those_of_the_host(side):
     with dockerd_has(side, f"--dns={IN_VAULT}", f"--dns={FAR}", "--dns-search=daemon.test"):
         side.network("front", FRONT)
