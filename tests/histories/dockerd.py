@@ -38,11 +38,21 @@ class Refused(Exception):
 
 
 class Links(HostLinks):
-    def __init__(self):
-        self.devices = {}
+    """`docker`: the model that has the containers' ends of the links, and their routes."""
+
+    def __init__(self, docker=None):
+        self.devices, self.docker = {}, docker
 
     async def exists(self, device):
+        if device.startswith("c"):
+            return f"p{device[1:]}" in self.devices and device not in self.docker.plugged()
         return device in self.devices
+
+    async def default_gateways(self, sandbox):
+        return dict(self.docker.routes.get(sandbox, {}))
+
+    async def add_default_route(self, sandbox, gateway):
+        self.docker.routes[sandbox][6 if ":" in gateway else 4] = gateway
 
     async def make_veth(self, device, interface, alias, namespace, offload, mtu_bytes):
         self.devices[device] = alias
@@ -114,7 +124,11 @@ class Dockerd:
     """`plugin(path, body)` answers calls. `on_running` gets a container before its first packet."""
 
     def __init__(self, chance, plugin, on_running, version, root=None):
-        self.root, self.endpoint_names = root, {}
+        self.root = root
+        self.connecting = {}
+        """The names of the containers by the ids of their endpoints that are created, and not yet joined."""
+        self.routes = {}
+        """The default gateways of each sandbox by IP version, if a test sets them."""
         self.chance, self.plugin, self.on_running, self.version = chance, plugin, on_running, version
         self.containers, self.networks, self.pools, self.pools_v6 = {}, {}, {}, {}
         self.forgotten, self.programmed = set(), set()
@@ -138,6 +152,11 @@ class Dockerd:
 
     def new_id(self):
         return self.chance.randbytes(32).hex()
+
+    def plugged(self):
+        """Return the host's names of the interfaces that are in containers."""
+        running = (each for each in self.containers.values() if each.state in ("running", "paused"))
+        return {endpoint.get("SrcName") for each in running for endpoint in each.endpoints.values()}
 
     def spawn(self, work):
         self.tasks.add(task := asyncio.create_task(work))
@@ -329,12 +348,14 @@ class Dockerd:
         about["Options"], before, is_created = _options(container), _gateway(container.endpoints), False
         if self.root is not None and self.has_files:
             self._save(container)
+        await self._ask_for_ports(container)
         try:
             async with self.network_locks[network]:
                 interface = await self._request_addresses(container, network, endpoint)
                 await self.call("CreateEndpoint", **about, Interface=interface)
-            is_created, self.endpoint_names[about["EndpointID"]] = True, container.name
-            endpoint["Gateway"] = (await self.call("Join", **about, SandboxKey=container.sandbox))["Gateway"]
+            is_created, self.connecting[about["EndpointID"]] = True, container.name
+            joined = await self.call("Join", **about, SandboxKey=container.sandbox)
+            endpoint |= {"Gateway": joined["Gateway"], "SrcName": joined["InterfaceName"]["SrcName"]}
             if _gateway(container.endpoints | {network: endpoint}) is endpoint:
                 await self._revoke(before)
                 await self._program(container, endpoint)
@@ -349,8 +370,18 @@ class Dockerd:
             with suppress(Refused):
                 await self._program(container, before)
             raise
+        finally:
+            self.connecting.pop(about["EndpointID"], None)
         container.endpoints[network] = endpoint
+        await self._ask_for_ports(container)
         self.emit("network", "connect", about["NetworkID"], container=container.id)
+
+    async def _ask_for_ports(self, container):
+        """Docker makes these calls for any container, but they matter only with published ports."""
+        for network, endpoint in list(container.endpoints.items()):
+            with suppress(Refused):
+                if container.published and network in self.pools:
+                    await self.call("EndpointOperInfo", **endpoint)
 
     async def _request_addresses(self, container, network, endpoint):
         """Give an endpoint its addresses, and return the interface for `CreateEndpoint`."""
@@ -441,7 +472,10 @@ class Dockerd:
     async def _answer(self, path):
         match path:
             case ["networks", _]:
-                named = self.endpoint_names.items()
+                named = [*self.connecting.items()]
+                named += (
+                    (e["EndpointID"], c.name) for c in self.containers.values() for e in c.endpoints.values()
+                )
                 return {"Containers": {f"ep-{id}": {"EndpointID": id, "Name": name} for id, name in named}}
             case ["info"]:
                 return {"DockerRootDir": self.root or ""}

@@ -64,7 +64,7 @@ class Agent:
     """The real frontend. It is killed by taking its disk, links and store away, so it can't clean up."""
 
     def __init__(self, host, make_reach=lambda engine: None):
-        self.link, self.links, self.engine = Link(host.intent.store), Links(), Engine(host.name)
+        self.link, self.links, self.engine = Link(host.intent.store), Links(host.docker), Engine(host.name)
         self.links.devices = host.devices
         self.own = OwnPorts(self.link, host.name, self.engine.faults, host.disk, has_gossip=True)
         feed = IntentFeed(self.link, self.engine, Interest(), lambda reason: None, replica=self.own.replica)
@@ -223,6 +223,7 @@ class Host:
             "_Endpoint.routes": 2 * endpoints,
             "HeldAddresses._shares": len(self.docker.networks),
             "DockerNetworks.names": len(self.docker.networks) + 1,
+            "DnsServers._listed": len(self.docker.networks) + 1,
             "DockerNetworks._young": len(self.docker.networks),
             **LIMITS,
         }

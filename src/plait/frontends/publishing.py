@@ -41,10 +41,17 @@ async def publish(site: Site, port: Port, numbers: Sequence[PortNumber], externa
 
 
 async def publish_here(
-    site: Site, port: Port, numbers: Sequence[PortNumber], external: str, *, is_up: bool = True
+    site: Site,
+    port: Port,
+    numbers: Sequence[PortNumber],
+    external: str,
+    *,
+    is_up: bool = True,
+    replacing: Sequence[str] = (),
 ) -> None:
     """Publish all of these ports at this host, or none; on the host uplink, wait until they are in force.
 
+    `replacing`: published ports (ids) that end at the same moment, so that clients notice no gap.
     Nothing is awaited for a port that is not up yet, is disabled, or is in a disabled network.
     Raises IntentError, Invalid, StoreError.
     """
@@ -67,10 +74,12 @@ async def publish_here(
             f"port {wanted[0].number} can't be published, because this host has no host uplink",
             "create the network with '-o plait.external=NETWORK'",
         )
-    made = await transact(
-        lambda intent: intent.published.publish_all(wanted, network=external, port=port.id, host=port.host)
-    )
-    ids = [publication.id for publication in made]
+
+    async def exchange(intent: Intent) -> Sequence[Publication]:
+        await intent.published.unpublish_all(replacing)
+        return await intent.published.publish_all(wanted, network=external, port=port.id, host=port.host)
+
+    ids = [publication.id for publication in await transact(exchange)]
     inside = site.engine.view.get(Network, port.network)
     try:
         if uplink is not None and is_up and port.enabled and (inside is None or inside.enabled):

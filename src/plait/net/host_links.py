@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 
 from plait.net import link_notices, links
+from plait.net.docker import default_routes
 from plait.net.links import Reached
 from plait.net.threads import to_its_end
 
@@ -56,6 +57,14 @@ class HostLinks:
 
     async def reached(self) -> list[Reached]:
         return await asyncio.to_thread(links.reached)
+
+    async def default_gateways(self, sandbox: str) -> dict[int, str]:
+        """See `default_routes.gateways`."""
+        return await asyncio.to_thread(default_routes.gateways, sandbox)
+
+    async def add_default_route(self, sandbox: str, gateway: str) -> None:
+        """See `default_routes.add`."""
+        await to_its_end(partial(default_routes.add, sandbox, gateway))
 
     @contextmanager
     def watching(self, on_removed: Callable[[list[str] | None], None]) -> Iterator[None]:

@@ -433,6 +433,14 @@ def make_unreachable(prefix: ipaddress.IPv4Network, *, metric: int) -> None:
     )
 
 
+def add_default_route(gateway: str, *, metric: int) -> None:
+    """Write a default route by the device that reaches `gateway`. Raises OSError."""
+    hop = ipaddress.ip_address(gateway)
+    head = _ROUTE.pack(_family(hop.version), 0, 0, 0, _MAIN, _STATIC, 0, _UNICAST, 0)
+    fields = attribute(_RTA_GATEWAY, hop.packed) + attribute(_RTA_PRIORITY, struct.pack("=I", metric))
+    request_change(_RTM_NEWROUTE, CREATE | REPLACE, head + fields)
+
+
 def subscribe() -> socket.socket:
     """Return a socket for `gone` or `changed`; it does not block. Raises OSError."""
     return join(socket.NETLINK_ROUTE, _OF_LINKS)

@@ -26,6 +26,7 @@ from plait.controller.docker.host_uplink import ORDER_FILE, RelaysUplink, relays
 from plait.controller.docker.other_containers import DnsTranslation
 from plait.docker.driver import protocol
 from plait.docker.driver.protocol import MEDIA_TYPE, PortBinding
+from plait.model.docker import is_sandbox
 from plait.net.docker.activation import EngineSocket
 from plait.net.docker.containers import ListedContainer
 from plait.net.docker.engine import DockerEngine
@@ -82,6 +83,9 @@ class Relay:
 
     async def answer(self, path: str, body: bytes) -> HttpResponse:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
+        if path == protocol.ENDPOINT_INFO and self._driving is not None:
+            with suppress(OSError):
+                await self._driving.call("docker", path, body, returns=bytes)
         if path in protocol.FIXED:
             return protocol.encoded(protocol.FIXED[path])
         due_at = asyncio.get_running_loop().time() + self._patience_s
@@ -208,7 +212,7 @@ class HostSide:
         of_links = self.exists, self.make_veth, self.set_alias, self.set_mtu, self.remove, self.aliases
         of_engine = self.fixed_addresses, self.begin_request, self.read_answer, self.end_request
         of_gateway = self.saved_container, self.guard_gateway, self.exempt_gateway, self.set_gateway_link
-        of_host = self.reached, self.peer_name, self.rules_for_gateway
+        of_host = self.reached, self.peer_name, self.default_gateways, self.rules_for_gateway
         return {each.__name__: each for each in (*of_links, *of_host, *of_gateway, *of_engine)}
 
     async def close(self) -> None:
@@ -248,6 +252,9 @@ class HostSide:
 
     async def reached(self) -> list[Reached]:
         return await self._links.reached()
+
+    async def default_gateways(self, sandbox: str) -> dict[int, str]:
+        return await self._links.default_gateways(sandbox) if is_sandbox(sandbox) else {}
 
     # -- the former gateway
 

@@ -70,6 +70,17 @@ class _RelayedLinks(HostLinks):
     async def reached(self) -> list[Reached]:
         return await self._line.need_relay().call("reached", returns=list[Reached])
 
+    async def default_gateways(self, sandbox: str) -> dict[int, str]:
+        try:
+            return await self._line.need_relay().call("default_gateways", sandbox, returns=dict[int, str])
+        except OSError as error:
+            if is_unknown_call(error):
+                return {}  # A relay of version 0.5 lacks the call.
+            raise
+
+    async def add_default_route(self, sandbox: str, gateway: str) -> None:
+        raise PermissionError("a relay enters no container")
+
     @contextmanager
     def watching(self, on_removed: Callable[[list[str] | None], None]) -> Iterator[None]:
         """Report nothing, because leftovers are searched for whenever the relay or Docker starts."""

@@ -146,6 +146,7 @@ class ContainerFollower:
         starting.running = lambda: set(map(self._titles.get, self._started))
         starting.outsiders = self._outsiders
         attachments.on_lost_link = self._note_lost_link
+        published.on_doubt = self._inspect_later
         refused.on_news = lambda: self._queue.add("", self._inspect_stopped)
         site.engine.on_dirty(self._view_changed, endpoints=False)
 

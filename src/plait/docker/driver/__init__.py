@@ -7,7 +7,8 @@ starting        the container that is starting
 endpoints       a container's endpoint is an attachment of this host
 promises        endpoints that have addresses, but no port yet
 routes          the routes that an endpoint gives its container
-published       `docker run -p`
+bindings        the ports of the host that `docker run -p` asks for
+published       those ports, published by the container's gateways
 former_gateway  the containers from before a host without an agent had the host uplink
 package         the plugin for swarms
 """

@@ -76,8 +76,8 @@ class _State(Enum):
 class _Endpoint:
     """An attachment. `preferred`: its container's former addresses. `groups`: the ids in its options.
 
-    `interface_name`: the one in its options. `revoked_at`: when Docker last revoked its published ports.
-    `routes`: those that this agent has given it. `serial`: that of its promise, also after this has ended.
+    `interface_name`: the one in its options. `routes`: those that this agent has given it.
+    `serial`: that of its promise, also after this has ended.
     `mtu_bytes`: that of its link, if it is known. If this agent has begun it, `docker` is its network's id,
     and Docker has until `expires_at` to create it.
     """
@@ -88,7 +88,6 @@ class _Endpoint:
     preferred: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()
     interface_name: str = ""
-    revoked_at: float = -inf
     routes: list[Route] | None = None
     serial: str = ""
     mtu_bytes: int | None = None
@@ -435,14 +434,17 @@ class DockerEndpoints:
         known = self._by_id.get(_short_id(endpoint))
         return "" if known is None else known.interface_name
 
-    def note_revocation(self, endpoint: str) -> None:
-        if (known := self._by_id.get(_short_id(endpoint))) is not None:
-            known.revoked_at = asyncio.get_running_loop().time()
+    def id_of_port(self, endpoint: str) -> str:
+        """Return the id of an endpoint's port without asking its host; "" if the replica has none."""
+        key = self._key_of(endpoint)
+        claim = key and self._own.records.items.get(
+            keys.device(self._own.records.host, self._attachments.device_of(key))
+        )
+        return claim.value.decode() if claim else ""
 
-    def is_as_inspected(self, endpoint: str, inspected_at: float) -> bool:
-        """Whether Docker has neither deleted an endpoint nor revoked its ports since a time of the loop."""
-        known = self._by_id.get(_short_id(endpoint))
-        return _short_id(endpoint) not in self._deleted and (known is None or known.revoked_at < inspected_at)
+    def is_deleted(self, endpoint: str) -> bool:
+        """Whether Docker has deleted an endpoint, which an inspection from a moment ago may still list."""
+        return _short_id(endpoint) in self._deleted
 
     def loss_of(self, endpoint: str, *, is_ours: bool) -> str | None:
         """Return why an endpoint has no port; None if Docker has deleted it, or another driver has it."""

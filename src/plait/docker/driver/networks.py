@@ -51,7 +51,7 @@ from plait.intent.cluster.docker import docker_networks, write_docker
 from plait.model import addresses, checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.docker import DockerNetwork, DockerPool, is_swarm_id
+from plait.model.docker import BRIDGE, DockerNetwork, DockerPool, is_swarm_id
 from plait.model.entities import Network, Subnet
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.screening import confined_hosts
@@ -147,11 +147,16 @@ class DockerNetworks:
         """Ids of those with a label meant to filter containers: Docker passes no labels to drivers."""
         self.ignored_labels: dict[str, str] = {}
         """Another label that is meant as an option of Plait's, by the id of its network."""
+        self.bridged_versions = {4, 6}
+        """The IP versions for which one of Docker's bridges may publish ports."""
         self.on_listed: Callable[[Collection[ListedNetwork]], None] = lambda _: None
 
     def know(self, listed: Collection[ListedNetwork]) -> None:
         """Take over the names and labels of all networks that Docker has."""
         self.names = {docker.name: docker.id for docker in listed}
+        bridges = [docker for docker in listed if docker.driver == BRIDGE and not docker.internal]
+        self.bridged_versions = {4 for docker in bridges if docker.has_ipv4}
+        self.bridged_versions |= {6 for docker in bridges if docker.has_ipv6}
         self.on_listed(listed)
         labelled = [
             (docker.id, label) for docker in listed for label in docker.labels or {} if is_ours(label)

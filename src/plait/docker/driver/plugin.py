@@ -31,6 +31,7 @@ from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.former_gateway import FormerGateway, GatewayBridge
 from plait.docker.driver.networks import OF_SWARM, OF_TASKS, DockerNetworks, GivenPool, prefix_of
 from plait.docker.driver.protocol import (
+    ENDPOINT_INFO,
     FIXED,
     GATEWAY,
     LATE,
@@ -51,7 +52,7 @@ from plait.docker.driver.protocol import (
     interface_prefix,
     refusal,
 )
-from plait.docker.driver.published import PublishedPorts, refuse_taken, unpublish
+from plait.docker.driver.published import PublishedPorts, refuse_taken
 from plait.docker.driver.starting import (
     StartingContainers,
     other_networks,
@@ -123,7 +124,7 @@ class DockerPlugin(Part):
         self.gateway: FormerGateway | None = None
         if bridge is not None:
             self.gateway = FormerGateway(site, bridge, self.networks, self.endpoints, self._reconciler)
-        self._published = PublishedPorts(site, attachments, self.networks, self.endpoints)
+        self._published = PublishedPorts(site, attachments, self.networks, self.endpoints, self._starting)
         self.swarm = SwarmNode(site, self._engine, self._reconciler.queue, self.networks)
         self._refused = RefusedStarts(site, self._engine, self._reconciler.queue)
         self._containers = ContainerFollower(
@@ -158,6 +159,7 @@ class DockerPlugin(Part):
             "/NetworkDriver.Join": (EndpointRequest, self._join),
             "/NetworkDriver.ProgramExternalConnectivity": (EndpointRequest, self._publish),
             "/NetworkDriver.RevokeExternalConnectivity": (EndpointRequest, self._unpublish),
+            ENDPOINT_INFO: (EndpointRequest, self._describe_endpoint),
             "/IpamDriver.RequestPool": (PoolRequest, self._request_pool),
             "/IpamDriver.ReleasePool": (PoolCall, self._release_pool),
             "/IpamDriver.RequestAddress": (AddressRequest, self._request_address),
@@ -210,7 +212,7 @@ class DockerPlugin(Part):
         return await self._answer(self._calls, path, body)
 
     async def _answer(self, calls: Mapping[str, PluginCall], path: str, body: bytes) -> HttpResponse:
-        if path in FIXED:
+        if path in FIXED and path not in calls:
             return encoded(FIXED[path])
         began, request = monotonic(), None
         try:
@@ -503,7 +505,11 @@ class DockerPlugin(Part):
         return NOTHING
 
     async def _unpublish(self, request: EndpointRequest) -> Reply:
-        self.endpoints.note_revocation(request.endpoint_id)
         if (port := await self.endpoints.port(request.endpoint_id)) is not None:
-            await unpublish(self._site, port)
+            await self._published.revoke(port)
         return NOTHING
+
+    async def _describe_endpoint(self, request: EndpointRequest) -> Reply:
+        with suppress(IntentError, Invalid, StoreError, OSError):  # Docker then fails to bind the port.
+            await self._published.prepare_connect(request.endpoint_id)
+        return FIXED[ENDPOINT_INFO]

@@ -215,13 +215,15 @@ PROMISE = "if it is to restart"
 LATE = ("/NetworkDriver.Join", "/NetworkDriver.ProgramExternalConnectivity")
 OF_STARTS = ("/IpamDriver.RequestAddress", "/NetworkDriver.CreateEndpoint", *LATE)
 """Calls by which a container starts. Docker makes them once, and waits."""
+ENDPOINT_INFO = "/NetworkDriver.EndpointOperInfo"
+"""Docker makes this call for each endpoint of a container before and after it connects another network."""
 NOTHING: Reply = {}
 FIXED: Mapping[str, Reply] = {
     "/Plugin.Activate": {"Implements": [OF_NETWORKS, OF_ADDRESSES]},
     # Networks of two hosts meet in Plait, not in Docker, which would want a store of its own for it.
     "/NetworkDriver.GetCapabilities": {"Scope": "local", "ConnectivityScope": "global"},
     "/NetworkDriver.FreeNetwork": NOTHING,
-    "/NetworkDriver.EndpointOperInfo": {"Value": {}},
+    ENDPOINT_INFO: {"Value": {}},
     "/NetworkDriver.Leave": NOTHING,
     "/NetworkDriver.DiscoverNew": NOTHING,
     "/NetworkDriver.DiscoverDelete": NOTHING,

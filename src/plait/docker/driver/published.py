@@ -1,24 +1,35 @@
 """`docker run -p`: ports of this host that are forwarded to a container, with the client's address kept.
 
-Docker names them when a network becomes the container's egress, and revokes them when another one does.
+Docker names them when a network becomes the container's gateway, and revokes them when another one does.
 
-Rule 1: since Docker 28, one endpoint may be the gateway for IPv4 and another for IPv6. Docker names the ports
-to both, and each publishes them for its IP version.
-Rule 2: Docker may leave a call out, as version 29 does after a restart with `live-restore`. So the ports are
-published when a container's gateways have changed. Otherwise an operator may have unpublished them, and
-missing ones are only reported. Source: moby, libnetwork/endpoint.go and drivers/remote/driver.go.
+Rule 1: since Docker 28, one endpoint may be the gateway for IPv4 and another for IPv6, also one of a bridge.
+Each publishes the ports for its IP version. Docker's calls don't say which that is, but the routes do.
+Rule 2: the only gateway also serves the clients of the other version. Docker may bind their ports for a
+bridge without a call to revoke them, so they are free from the beginning of each connect to its end.
+Rule 3: Docker may leave a call out, as version 29 does after a restart with `live-restore`. So an inspection
+publishes the ports when a container's gateways have changed, or its ports were revoked or freed. Otherwise an
+operator may have unpublished them, and missing ones are only reported.
+Rule 4: a refused connect changes nothing. Docker only names the ports to the former gateway again, so that
+gets its former numbers back, and the default route that Docker before version 29 leaves out.
+
+Source: moby, libnetwork/endpoint.go, drivers/remote/driver.go and network.go (`getPortMapInfo`).
 """
 
-import random
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from math import inf
 
 from plait.agent.frontend import Site
+from plait.docker.driver.bindings import bindings_of, candidates, is_asked, of_versions
 from plait.docker.driver.endpoints import DockerEndpoints
 from plait.docker.driver.networks import DockerNetworks
 from plait.docker.driver.protocol import PortBinding
+from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachments import Attachments
+from plait.frontends.endpoint_config import interface_config
 from plait.frontends.engines.containers import Container
 from plait.frontends.publishing import external_of, has_router_egress, outside_of, publish_here
 from plait.intent import IntentError, Taken
@@ -26,131 +37,325 @@ from plait.intent.external.publishing import PortNumber, merged
 from plait.intent.lookup.names import describe_port
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
-from plait.intent.services.declarations import is_declared
 from plait.model.checks import Invalid
 from plait.model.docker import DockerNetwork
 from plait.model.entities import Port
-from plait.model.external import FIRST_SHARED_PORT, Publication
-from plait.model.host_uplink import listen_addresses, version_of
+from plait.model.external import Publication
+from plait.model.host_uplink import EVERY_ADDRESS, version_of
 from plait.model.messages import Message
-from plait.model.policy import Protocol
+from plait.model.view.lens import Lens
 from plait.net.docker.containers import Container as Inspected
+from plait.net.docker.containers import EndpointSettings
 from plait.store import keys
 
-_PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}
-_NUMBERS = {protocol.name.lower(): number for number, protocol in _PROTOCOLS.items()}
-_FIRST_FREE = 20000
-"""Where numbers begin that are chosen; they end below those that connections from inside leave with."""
-_TRIES = 100
+_BOTH = frozenset((4, 6))
+_Gateway = tuple[EndpointSettings, AbstractSet[int]]
+"""An endpoint, and the IP versions that it publishes."""
+
+
+@dataclass(slots=True)
+class _Sandbox:
+    """A container's network namespace. `bindings` None: Docker has not named them to this agent.
+
+    `ports`: the ids of those that it has had. `revoked`: their last published ports before a revocation.
+    `called_at`: when Docker last made a call about them. `joining`: the port whose connect has not ended.
+    `is_unsettled`: see rule 3. `may_lack_route`: see rule 4.
+    """
+
+    bindings: Sequence[PortBinding] | None = None
+    ports: set[str] = field(default_factory=set)
+    revoked: dict[str, list[PortNumber]] = field(default_factory=dict)
+    called_at: float = -inf
+    joining: str = ""
+    is_unsettled: bool = False
+    may_lack_route: bool = False
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class PublishedPorts:
-    """The ports that this host's containers publish by `-p`."""
+    """The ports that this host's containers publish by `-p`. `on_doubt` gets a container (id) to inspect."""
 
     def __init__(
-        self, site: Site, attachments: Attachments, networks: DockerNetworks, endpoints: DockerEndpoints
+        self,
+        site: Site,
+        attachments: Attachments,
+        networks: DockerNetworks,
+        endpoints: DockerEndpoints,
+        starting: StartingContainers,
     ) -> None:
+        self.on_doubt: Callable[[str], None] = lambda id: None
         self._site = site
+        self._records = site.own.records
         self._unconfirmed = attachments.unconfirmed
+        self._containers = attachments.containers
         self._networks = networks
         self._endpoints = endpoints
+        self._starting = starting
+        self._sandboxes: dict[str, _Sandbox] = {}
+        self._records.watchers.append(self._records_changed)
+
+    # -- Docker's calls
 
     async def publish(self, docker: DockerNetwork, port: Port, bindings: Sequence[PortBinding]) -> None:
-        """Publish `bindings`, and nothing else, for a port. Raises IntentError, Invalid, StoreError."""
-        await unpublish(self._site, port)
-        outside = await outside_of(self._site, docker.project, docker.network, docker.external)
-        wanted = [_candidate_ports(docker, binding) for binding in bindings]
-        if (version := await self._take_version(port)) is not None:
-            wanted = [_of_version(numbers, version) for numbers in wanted]
-        exact = [numbers[0] for numbers in wanted if len(numbers) == 1]
-        try:
-            await self._publish(port, exact, outside)
-        except Taken:
-            external = docker.external or await external_of(self._site, docker.project, docker.network)
-            for number in exact:  # That refusal has the remedy for Docker's users.
-                await _refuse_published(self._site, external or "", number)
-            raise
-        for numbers in wanted:
-            if len(numbers) > 1:
-                await self._publish_one(port, numbers, outside)
+        """Publish `bindings` for a gateway's port. Raises IntentError, Invalid, StoreError, OSError."""
+        sandbox = self._note_call(port)
+        sandbox.bindings = bindings
+        async with sandbox.lock:
+            routed = await self._site.links.default_gateways(port.namespace or "")
+            config = interface_config(Lens(self._site.engine.view), port)
+            own = {version for version, hop in routed.items() if config and hop in config.gateways}
+            if own or not routed:
+                versions, sandbox.joining = own | (_BOTH - routed.keys()), port.id
+            else:  # The routes are still those of a network whose connect is being undone.
+                versions = _versions_of(sandbox.revoked.get(port.id, ())) or set(_BOTH)
+            sandbox.may_lack_route |= port.id in sandbox.revoked and bool(routed)
+            await self._put(docker, port, versions)
+
+    async def revoke(self, port: Port) -> None:
+        """Unpublish a port's ports of `-p`, since Docker may bind them for a bridge. Raises StoreError."""
+        sandbox = self._note_call(port)
+        async with sandbox.lock:
+            if present := await self._present(port):
+                sandbox.revoked[port.id] = list(present.values())
+                await self._replace(port, present, ())
+
+    async def prepare_connect(self, endpoint: str) -> None:
+        """Free an endpoint's ports of the IP version that it lacks (rule 2). Raises as `publish`."""
+        port = self._records.port(self._endpoints.id_of_port(endpoint))
+        if port is None or not (sandbox := self._sandboxes.get(port.namespace or "")) or not sandbox.bindings:
+            return
+        if sandbox.joining == port.id:
+            sandbox.joining = ""
+            return
+        needed = self._networks.bridged_versions - set(map(version_of, port.ips))
+        is_restored = not self._starting.has_started and self._containers.at_ports([port.id])
+        if needed and not is_restored:  # With `live-restore`, a Docker that starts makes this call, too.
+            async with self._note_call(port).lock:
+                await self._give_up(port, needed)
+
+    # -- inspections
 
     async def follow(
         self, container: Inspected, record: Container, former: Container | None, inspected_at: float
     ) -> list[str]:
         """Compare the ports that a container asks for with those in force, and return the problems."""
-        gateway = next((end for end in container.joined if (end.endpoint_id,) == record.gateways[:1]), None)
-        if gateway is None or not (bindings := _bindings_of(container)):
+        ports = list(filter(None, (self._records.port(endpoint.port) for endpoint in record.endpoints)))
+        if not ports:
             return []
+        for port in ports:
+            sandbox, namespace = self._sandbox_of(port), port.namespace or ""
+        sandbox.bindings, problems = bindings_of(container), list[str]()
+        async with sandbox.lock:
+            if not sandbox.bindings or any(map(self._endpoints.is_deleted, record.gateways)):
+                return []
+            if sandbox.called_at > inspected_at:
+                self.on_doubt(container.id)
+                return []
+            may_publish = sandbox.is_unsettled or bool(
+                former and former.gateways not in ((), record.gateways)
+            )
+            ends = [end for end in container.joined if end.endpoint_id in record.gateways]
+            needs_routes = len(ends) > 1 or sandbox.may_lack_route
+            routed = await self._site.links.default_gateways(namespace) if needs_routes else {}
+            gateways = _gateways(ends, routed)
+            for gateway, versions in gateways:
+                problems += await self._follow_gateway(gateway, versions, may_publish=may_publish)
+            sandbox.is_unsettled, sandbox.joining = may_publish and bool(problems), ""
+            if sandbox.may_lack_route:
+                lacking = await self._restore_routes(namespace, gateways, routed)
+                sandbox.may_lack_route, problems = bool(lacking), problems + lacking
+            if not problems:
+                sandbox.revoked.clear()
+        return problems
+
+    async def _follow_gateway(
+        self, gateway: EndpointSettings, versions: AbstractSet[int], *, may_publish: bool
+    ) -> list[str]:
         docker = await self._networks.find(gateway.network_id)
         port = await self._endpoints.port(gateway.endpoint_id)
         if docker is None or port is None or docker.has_docker_gateway or port.lacks_host_uplink:
             return []
         if not await has_router_egress(self._site, docker.project, docker.network, docker.external):
             return []  # The container's description has this problem.
-        missing = await self._missing(docker, record, bindings)
-        if not missing or not all(
-            self._endpoints.is_as_inspected(id, inspected_at) for id in record.gateways
-        ):
-            return []
-        problem = f"lacks the published port for {missing}"
-        if former is None or former.gateways in ((), record.gateways):
-            return [Message(problem, "restart it")]
         try:
-            await self.publish(docker, port, bindings)
+            if may_publish or not await self._missing(docker, port, versions):
+                await self._put(docker, port, versions)
         except (IntentError, Invalid) as error:
-            return [Message.quoting(error, after=f"{problem}, because ")]
-        return []
+            if missing := await self._missing(docker, port, versions):
+                return [Message.quoting(error, after=f"lacks the published port for {missing}, because ")]
+        missing = await self._missing(docker, port, versions)
+        return [Message(f"lacks the published port for {missing}", "restart it")] if missing else []
 
-    async def _missing(
-        self, docker: DockerNetwork, record: Container, bindings: Sequence[PortBinding]
-    ) -> str:
-        """Return the first of a container's ports that is not published as it asks; "" if there is none."""
+    async def _missing(self, docker: DockerNetwork, port: Port, versions: AbstractSet[int]) -> str:
+        """Return the first of a gateway's ports that is not published as it asks; "" if there is none."""
         in_force = {
-            (publication.target_port, listener.protocol, version_of(listener.address))
-            for endpoint in record.endpoints
-            for publication in await _publications(self._site, endpoint.port)
-            for listener in publication.listeners
+            (number.inside, listener.protocol, version_of(listener.address))
+            for number in (await self._present(port)).values()
+            for listener in number.listeners
         }
-        for binding in (binding for binding in bindings if binding.proto in _PROTOCOLS):
-            for listener in _candidate_ports(docker, binding)[0].listeners:
-                if (binding.port, listener.protocol, version := version_of(listener.address)) not in in_force:
-                    return f"{binding.port}/{listener.protocol} of IPv{version}"
+        asked = (numbers[0] for numbers in candidates(docker, self._sandbox_of(port).bindings or ()))
+        for number in of_versions(asked, versions):
+            for listener in number.listeners:
+                if (
+                    number.inside,
+                    listener.protocol,
+                    version := version_of(listener.address),
+                ) not in in_force:
+                    return f"{number.inside}/{listener.protocol} of IPv{version}"
         return ""
 
-    async def _take_version(self, port: Port) -> int | None:
-        """Take one IP version from the container's other gateway, and return it; None if there is none."""
-        for other in self._site.engine.view.members("ports of namespace", port.namespace or "").values():
-            if not isinstance(other, Port) or other.id == port.id:
-                continue
-            version, theirs = _version_beside(port, other), await _publications(self._site, other.id)
-            if version is None or not theirs:
-                continue
-            numbers = [
-                PortNumber(p.public_number, p.target_port, p.protocol, listen=p.listen) for p in theirs
-            ]
-            if (kept := _of_version(numbers, 4 if version == 6 else 6)) != numbers:
-                await unpublish(self._site, other)
-                await self._publish(other, kept, theirs[0].network)
-            return version
-        return None
+    async def _restore_routes(
+        self, namespace: str, gateways: Iterable[_Gateway], routed: Mapping[int, str]
+    ) -> list[str]:
+        """Add the default routes that a refused connect has taken, or return the problem."""
+        try:
+            for gateway, versions in gateways:
+                for hop in filter(None, (gateway.gateway, gateway.gateway_v6)):
+                    if version_of(hop) in versions - routed.keys():
+                        await self._site.links.add_default_route(namespace, hop)
+        except OSError:
+            return [Message("has lost its default route in a refused 'docker network connect'", "restart it")]
+        return []
+
+    # -- changes
+
+    async def _put(self, docker: DockerNetwork, port: Port, versions: AbstractSet[int]) -> None:
+        """Make a port the container's only one that publishes these IP versions, or change nothing."""
+        members = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
+        others = [other for other in members if isinstance(other, Port) and other.id != port.id]
+        before = [(member, await self._present(member)) for member in (port, *others)]
+        try:
+            for other in others:
+                await self._give_up(other, versions)
+            in_force = [number for _, present in before for number in present.values()]
+            await self._publish_bindings(docker, port, versions, in_force)
+        except Exception:
+            for member, present in before:
+                with suppress(IntentError):  # The next inspection repeats and reports it.
+                    outside = await self._outside(member, present)
+                    await self._replace(member, await self._present(member), list(present.values()), outside)
+            raise
+
+    async def _publish_bindings(
+        self, docker: DockerNetwork, port: Port, versions: AbstractSet[int], in_force: Sequence[PortNumber]
+    ) -> None:
+        """`in_force`: the container's published ports, whose numbers stay."""
+        sandbox, exact, open_choices = self._sandbox_of(port), [], []
+        outside = await outside_of(self._site, docker.project, docker.network, docker.external)
+        revoked = (number for numbers in sandbox.revoked.values() for number in numbers)
+        kept = {(number.protocol, number.number) for number in in_force}
+        for numbers in candidates(docker, sandbox.bindings or (), (*in_force, *revoked)):
+            if len(numbers) == 1 or (numbers[0].protocol, numbers[0].number) in kept:
+                exact += of_versions(numbers[:1], versions)
+            elif choice := of_versions(numbers, versions):
+                open_choices.append(choice)
+        try:
+            await self._replace(port, await self._present(port), exact, outside)
+        except Taken:
+            external = docker.external or await external_of(self._site, docker.project, docker.network)
+            for number in exact:  # That refusal has the remedy for Docker's users.
+                await _refuse_published(self._site, external or "", number, besides=port.id)
+            raise
+        for numbers in open_choices:
+            await self._publish_one(port, numbers, outside)
 
     async def _publish_one(self, port: Port, numbers: Sequence[PortNumber], outside: str) -> None:
         """Publish the first of these that is free. Raises Taken if none is."""
         for number in numbers[:-1]:
             with suppress(Taken):
-                return await self._publish(port, [number], outside)
-        return await self._publish(port, numbers[-1:], outside)
+                return await self._replace(port, {}, [number], outside)
+        return await self._replace(port, {}, numbers[-1:], outside)
 
-    async def _publish(self, port: Port, numbers: Sequence[PortNumber], outside: str) -> None:
-        await publish_here(self._site, port, numbers, outside, is_up=port.id not in self._unconfirmed)
+    async def _give_up(self, port: Port, versions: AbstractSet[int]) -> None:
+        """End a port's published ports for some IP versions."""
+        present = await self._present(port)
+        kept = of_versions(present.values(), _BOTH - versions)
+        await self._replace(port, present, kept, await self._outside(port, present))
+
+    async def _replace(
+        self,
+        port: Port,
+        present: Mapping[Publication, PortNumber],
+        wanted: Sequence[PortNumber],
+        outside: str = "",
+    ) -> None:
+        """Turn published ports into the `wanted` ones, and return once the others are free."""
+        site, uplink = self._site, await find_host_uplink(self._records)
+        if any(uplink is None or publication.network != uplink.id for publication in present):
+            # An uplink with a pool publishes a number for both IP versions, or not at all.
+            wanted = [
+                replace(at, listen=()) if set(at.listen) < {*EVERY_ADDRESS.values()} else at for at in wanted
+            ]
+        wanted = merged(wanted)
+        ended = [publication.id for publication, number in present.items() if number not in wanted]
+        self._sandbox_of(port).is_unsettled |= bool(ended)
+        if added := [number for number in wanted if number not in present.values()]:
+            await publish_here(
+                site, port, added, outside, is_up=port.id not in self._unconfirmed, replacing=ended
+            )
+        else:
+            await site.own.intent(port.project).published.unpublish_all(ended)
+        if ended and site.host_uplink is not None:
+            await site.host_uplink.released(ended)
+
+    # -- state
+
+    async def _present(self, port: Port) -> dict[Publication, PortNumber]:
+        """Return a port's published ports of `-p`, without those of its labels or of an operator."""
+        bindings = self._sandbox_of(port).bindings
+        numbers = {
+            at: PortNumber(at.public_number, at.target_port, at.protocol, listen=at.listen)
+            for at in (await uses_of(self._records, port.id)).publications
+            if at.name == at.id and at.host == port.host
+        }
+        return {
+            at: number for at, number in numbers.items() if bindings is None or is_asked(number, bindings)
+        }
+
+    async def _outside(self, port: Port, present: Iterable[Publication]) -> str:
+        """Return the name of the external network of a port's published ports; "" without any."""
+        for publication in present:
+            return await outside_of(self._site, port.project, port.network, publication.network)
+        return ""
+
+    def _sandbox_of(self, port: Port) -> _Sandbox:
+        sandbox = self._sandboxes.setdefault(port.namespace or "", _Sandbox())
+        sandbox.ports.add(port.id)
+        return sandbox
+
+    def _note_call(self, port: Port) -> _Sandbox:
+        """Have a running container inspected when Docker has finished: a refused connect has no event."""
+        sandbox = self._sandbox_of(port)
+        sandbox.called_at = asyncio.get_running_loop().time()
+        for record in self._containers.at_ports(sandbox.ports) if sandbox.bindings else ():
+            self.on_doubt(record.id)
+        return sandbox
+
+    def _records_changed(self, changed: Collection[str]) -> None:
+        prefix = keys.bound.prefix(self._records.host)
+        if any(key.startswith(prefix) and key not in self._records.items for key in changed):
+            for namespace, sandbox in list(self._sandboxes.items()):
+                sandbox.ports = {id for id in sandbox.ports if prefix + id in self._records.items}
+                if not sandbox.ports:
+                    del self._sandboxes[namespace]
 
 
-async def unpublish(site: Site, port: Port) -> None:
-    """Unpublish the ports and free them, since Docker may bind them next for a bridge. Raises StoreError."""
-    ids = [publication.id for publication in (await uses_of(site.own.records, port.id)).publications]
-    await site.own.intent(port.project).published.unpublish_all(ids)
-    if site.host_uplink is not None:
-        await site.host_uplink.released(ids)
+def _gateways(ends: Sequence[EndpointSettings], routed: Mapping[int, str]) -> list[_Gateway]:
+    """Return the gateways among a container's endpoints. Without a route, the preferred one has a version.
+
+    The preference alone would not do: Docker 28 gives both routes to any endpoint that has both versions.
+    """
+    versions: dict[int, set[int]] = {}
+    for version in sorted(_BOTH):
+        hops = [end.gateway if version == 4 else end.gateway_v6 for end in ends]
+        if preferred := next(filter(None, hops), ""):
+            hop = routed[version] if routed.get(version) in hops else preferred
+            versions.setdefault(hops.index(hop), set()).add(version)
+    return [(ends[index], _BOTH if len(versions) == 1 else own) for index, own in versions.items()]
+
+
+def _versions_of(numbers: Iterable[PortNumber]) -> set[int]:
+    return {version_of(listener.address) for number in numbers for listener in number.listeners}
 
 
 async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[PortBinding]) -> None:
@@ -159,8 +364,7 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
     Docker names a container's ports with each of its endpoints, and names no container. So a port that is
     forwarded into another network may be this container's own.
     """
-    choices = [_candidate_ports(docker, binding) for binding in bindings]
-    wanted = merged(numbers[0] for numbers in choices if len(numbers) == 1)
+    wanted = merged(numbers[0] for numbers in candidates(docker, bindings) if len(numbers) == 1)
     if not wanted or docker.is_internal or docker.has_docker_gateway:
         return
     external = docker.external or await external_of(site, docker.project, docker.network)
@@ -173,15 +377,20 @@ async def refuse_taken(site: Site, docker: DockerNetwork, bindings: Sequence[Por
         await site.host_uplink.refuse_taken([at for number in wanted for at in number.listeners])
 
 
-async def _refuse_published(site: Site, external: str, number: PortNumber, *, inside: str = "") -> None:
-    """Raises Taken if a port is forwarded to a service, or to a container in `inside` ("": any network)."""
+async def _refuse_published(
+    site: Site, external: str, number: PortNumber, *, inside: str = "", besides: str = ""
+) -> None:
+    """Raises Taken if a port is forwarded to a service, or to a container in `inside` ("": any network).
+
+    `besides`: the id of a port that does not count.
+    """
     records = site.own.records
     claims = records.values(keys.published_prefix(external, number.protocol, number.number)).values()
     for publication in filter(
         None, (records.find(Publication, keys.publication(id.decode())) for id in claims)
     ):
         is_here = publication.floating is None and publication.host in (None, site.config.host)
-        is_others = not inside or publication.port_network in (None, inside)
+        is_others = publication.port != besides and (not inside or publication.port_network in (None, inside))
         overlaps = any(
             listener.overlaps(other) for listener in publication.listeners for other in number.listeners
         )
@@ -193,61 +402,3 @@ async def _refuse_published(site: Site, external: str, number: PortNumber, *, in
                 f"port {number.number}/{number.protocol} is published at this host already, for {holder}",
                 "choose another number, or stop that container",
             )
-
-
-async def _publications(site: Site, port: str) -> list[Publication]:
-    """Return the published ports of a port (an id), without those of its labels."""
-    publications = (await uses_of(site.own.records, port)).publications
-    return [publication for publication in publications if not is_declared(publication)]
-
-
-def _version_beside(port: Port, other: Port) -> int | None:
-    """Return the IP version that a port is the gateway for, if another is for the other version."""
-    ours, theirs = set(map(version_of, port.ips)), set(map(version_of, other.ips))
-    if ours == theirs or not ours or not theirs:
-        return None
-    return min(ours if len(ours) == 1 else ours - theirs)
-
-
-def _of_version(numbers: Sequence[PortNumber], version: int) -> list[PortNumber]:
-    """Return those ports that listen at addresses of an IP version, at these addresses alone."""
-    return [
-        replace(number, listen=listen)
-        for number in numbers
-        if (listen := tuple(at.address for at in number.listeners if version_of(at.address) == version))
-    ]
-
-
-def _candidate_ports(docker: DockerNetwork, binding: PortBinding) -> list[PortNumber]:
-    """Return the ports of the host that would do for a binding, of which it takes one. Raises Invalid."""
-    protocol = _PROTOCOLS.get(binding.proto)
-    if protocol is None:
-        raise Invalid(
-            f"port {binding.port} of protocol {binding.proto} can't be published", "choose tcp or udp"
-        )
-    if binding.host_port:
-        numbers = list(range(binding.host_port, max(binding.host_port, binding.host_port_end) + 1))
-    else:
-        numbers = random.sample(range(_FIRST_FREE, FIRST_SHARED_PORT), _TRIES)
-    listen = listen_addresses([binding.host_ip or docker.listen])
-    return [PortNumber(number, binding.port, protocol, listen=listen) for number in numbers]
-
-
-def _bindings_of(container: Inspected) -> list[PortBinding]:
-    """Return the ports of `--publish`, as Docker names them to a plugin. It leaves out those not exposed."""
-    bindings = []
-    for port, host_ip, host_port in container.bindings:
-        number, _, protocol = port.partition("/")
-        if port not in (container.config.exposed_ports or ()) or not number.isdecimal():
-            continue
-        numbers = [int(text) for text in host_port.split("-") if text.isdecimal()] or [0]
-        bindings.append(
-            PortBinding(
-                proto=_NUMBERS.get(protocol or "tcp", 0),
-                port=int(number),
-                host_ip=host_ip,
-                host_port=numbers[0],
-                host_port_end=numbers[-1],
-            )
-        )
-    return bindings
