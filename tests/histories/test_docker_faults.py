@@ -57,7 +57,7 @@ async def test_a_container_replaces_its_leftover_while_another_one_hangs(host, d
     web.state, web.endpoints = "exited", {}  # It has ended while the agent was down.
     host.restart_agent()
     await docker.start(web)
-    assert "8080/tcp is published at this host already" in web.error
+    assert web.error == ""
     await asyncio.sleep(5)
     assert await host.published() == {8080: web.endpoints["back"]["MacAddress"]}
 

@@ -89,6 +89,26 @@ def test_a_refusal_never_names_the_process_that_holds_published_ports(folder: Pa
     assert sockets.refusal("tcp", number, errno.EADDRINUSE, "::1")[0] == "a published port has it"
 
 
+def test_a_port_that_the_relay_holds_for_an_earlier_agent_is_not_refused(folder: Path) -> None:
+    port = at(free_port())
+    agent(folder).hold([port], 1)
+    assert agent(folder).refusal([port.listener]) is None
+
+
+def test_a_program_at_another_address_of_a_held_port_is_named(folder: Path) -> None:
+    (ports := agent(folder)).hold([port := at(free_port())], 1)
+    other = port.listener._replace(address="127.0.0.2")
+    with socket.create_server(other[1:]):
+        assert f"(pid {os.getpid()}) has it" in ports.refusal([other])[0]
+
+
+def test_a_port_that_is_freed_during_the_search_for_its_program_is_not_refused(folder, monkeypatch) -> None:
+    port = at(free_port())
+    with socket.create_server(port.listener[1:]) as ending:
+        monkeypatch.setattr(sockets, "users", lambda *_: ending.close() or {})
+        assert agent(folder).refusal([port.listener]) is None
+
+
 def test_released_ports_leave_no_process_and_no_file(folder: Path) -> None:
     taken, free = at(free_port()), at(free_port(), "p2")
     with socket.create_server(taken.listener[1:]):

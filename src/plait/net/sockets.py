@@ -43,11 +43,11 @@ def refusal(protocol: str, number: int, code: int, address: str = "") -> tuple[s
     """Return the reason and the remedy for a port that can't be bound at `address`, by the error's number."""
     if code == errno.EADDRINUSE:
         rivals = users(protocol, number, address)
-        if rivals and all(map(_is_port_holder, rivals)):
+        if rivals and all(map(is_port_holder, rivals)):
             return "a published port has it", "choose another port"
         if not rivals and ":" not in address:  # A socket of IPv6 may serve IPv4, too. Plait's never do.
             rivals = users(protocol, number, "::")
-        named = (f"process {name!r} (pid {pid})" for pid, name in rivals.items() if not _is_port_holder(pid))
+        named = (f"process {name!r} (pid {pid})" for pid, name in rivals.items() if not is_port_holder(pid))
         return f"{next(named, 'another program, or the kernel,')} has it", "stop that, or choose another port"
     if code == errno.EADDRNOTAVAIL:
         return "the host does not have that address", "choose one that 'ip address' shows"
@@ -68,7 +68,8 @@ def users(protocol: str, number: int, address: str = "") -> dict[int, str]:
     return found
 
 
-def _is_port_holder(pid: int) -> bool:
+def is_port_holder(pid: int) -> bool:
+    """Whether a process is the one that holds published ports."""
     with suppress(OSError):
         return Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[1:3] == [b"-m", PORT_HOLDER.encode()]
     return False

@@ -6,8 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.conftest import lab_name
+from tests.lab.docker import successors
 from tests.lab.docker.conftest import create_network
 from tests.lab.docker.containers import logs, page, says, start, status
+from tests.lab.host_uplink import test_gateways as gateways
+from tests.lab.host_uplink.edge import Stage
 from tests.support.flowwatch import FlowWatch
 
 from plait.lab import netns
@@ -152,6 +155,35 @@ def test_traffic_needs_no_controller_and_a_takeover_changes_no_flow(lab: Lab, en
     lab.pool.wait_settled("h1", "h2")
     assert watch.stop() == []
     check_traffic(lab, engines)
+
+
+@pytest.mark.slow
+def test_a_start_takes_over_from_a_dead_endpoint_and_from_no_live_one(lab: Lab, engines: Engines) -> None:
+    create_network("heirs", successors.SUBNET, engines["h1"])
+    successors.check_takeover(
+        lab,
+        engines["h1"],
+        "heirs",
+        lambda: lab.journal.process("h1/relay").kill(),
+        lambda: lab.pool.start_relay(lab.host("h1")),
+    )
+    engines["h1"].docker("network", "rm", "heirs")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("driver", ["plait", "bridge"])
+def test_each_gateway_publishes_its_ip_version(lab: Lab, engines: Engines, driver: str) -> None:
+    stage = Stage(lab, engines)
+    if gateways.major(stage) < 28:
+        pytest.skip("Docker before version 28 has one gateway")
+    gateways.create(stage, "a", "plait", "4")
+    gateways.create(stage, "b", driver, "46")
+    stage.start("web", "a", f"--publish={gateways.PORT}:80")
+    for step, last in (("connect --gw-priority=-1", "b"), ("disconnect", "a")):
+        stage.engine.docker("network", *step.split(), "b", "web")
+        gateways.expect(stage, {4: "a", 6: last}, step)
+    stage.engine.docker("rm", "--force", "web")
+    stage.engine.docker("network", "rm", "a", "b")
 
 
 def test_a_stopped_relay_removes_all_of_it(lab: Lab, engines: Engines) -> None:

@@ -1,6 +1,13 @@
 """An endpoint or a network is removed without a call only when Docker has lost it for certain."""
 
+import pytest
 from tests.unit.docker.server import Server, on_server
+
+from plait.docker.driver.protocol import MAC
+from plait.intent import egress
+
+FIXED = {"IPAMConfig": {"IPv4Address": "10.1.0.9"}}
+OWN_MAC = "02:00:00:00:00:09"
 
 
 async def ports(server: Server) -> set[str]:
@@ -19,12 +26,107 @@ async def test_an_endpoint_that_its_container_has_lost_is_removed_while_another_
     assert await ports(server) == {"hung"}
 
 
+async def holder(server: Server):
+    """Run a container with all that an endpoint holds alone, beside one whose inspection hangs."""
+    await egress.enable_host_uplink(server.intent.store)
+    await server.add_network("back", "10.1.0.0/27")
+    server.docker.macs["web"] = OWN_MAC
+    web = server.docker.create("web", {"plait.publish": "8081:80"}, ("back",), 8080)
+    web.settings["back"] = FIXED
+    await server.docker.start(web)
+    server.docker.hang(await server.run("hung", "back"))
+    await server.agent.own.sync()
+    return web
+
+
+async def restart_agent(server: Server, *, remembers: bool = True) -> None:
+    if not remembers:
+        server.disk.synced = {}
+    server.restart_agent()
+    await server.agent.remembered
+
+
+@pytest.mark.parametrize("remembers", [True, False])
+@pytest.mark.parametrize("is_recreated", [True, False])
 @on_server
-async def test_any_other_endpoint_stays_until_all_containers_are_inspected(server):
+async def test_a_start_takes_over_all_that_a_dead_endpoint_holds(server, is_recreated, remembers):
+    web = await holder(server)
+    web.state, web.endpoints = "exited", {}
+    if is_recreated:
+        del server.docker.containers[web.id]
+        web = server.docker.create("web", web.labels, ("back",), 8080)
+        web.settings["back"] = FIXED
+    await restart_agent(server, remembers=remembers)
+    await server.docker.start(web)
+    assert (web.error, await ports(server)) == ("", {"web", "hung"})
+    port = await server.intent.ports.get("web")
+    assert (port.mac, port.ips) == (OWN_MAC, ("10.1.0.9",))
+    assert {at.number: at.port for at in await server.intent.published.list()} == {
+        8080: port.id,
+        8081: port.id,
+    }
+
+
+@on_server
+async def test_a_start_takes_over_from_a_dead_endpoint_while_docker_answers_no_request(server):
+    web = await holder(server)
+    web.state, web.endpoints = "exited", {}
+    server.docker.has_booted.clear()
+    await restart_agent(server)
+    await server.docker.start(web)
+    assert web.error == ""
+
+
+@pytest.mark.parametrize("state", ["running", "starting", "starting while Docker is silent"])
+@pytest.mark.parametrize("claim", ["8080", "10.1.0.9", OWN_MAC])
+@on_server
+async def test_a_live_endpoint_loses_nothing_to_a_newcomer(server, claim, state):
+    """Before Docker 28, the interface of a container that is starting stays on the host for a while."""
+    web = await holder(server)
+    if state != "running":
+        server.docker.hang(web)
+        web.state = "created"
+    if "silent" in state:
+        server.docker.has_booted.clear()
+    await restart_agent(server, remembers=state == "running")
+    new = server.docker.create("new", {}, ("back",), 8080 if claim == "8080" else 0)
+    new.settings["back"] = FIXED if claim == "10.1.0.9" else {}
+    server.docker.macs["new"] = OWN_MAC if claim == OWN_MAC else ""
+    await server.docker.start(new)
+    assert claim in new.error
+    assert await ports(server) == {"web", "hung"}
+
+
+@pytest.mark.parametrize(("network", "stays"), [("back", False), ("front", True)])
+@on_server
+async def test_an_endpoint_that_has_not_joined_yields_only_to_a_start_in_its_network(server, network, stays):
+    await holder(server)
+    await server.add_network("front", "10.2.0.0/27")
+
+    async def request(mac: str) -> None:
+        pool = server.docker.pools["back"]
+        await server.docker.call("RequestAddress", PoolID=pool, Address="10.1.0.20", Options={MAC: mac})
+
+    await request("02:00:00:00:00:20")
+    await server.agent.own.sync()
+    await restart_agent(server)
+    before = (await server.agent.plugin.endpoints.keys(), await ports(server))
+    await request("02:00:00:00:00:20")  # Its own next call.
+    assert (set(await server.agent.plugin.endpoints.keys()), await ports(server)) == (
+        set(before[0]),
+        before[1],
+    )
+    await server.run("new", network)
+    assert ("10.1.0.20" in {ip for port in await server.intent.ports.list() for ip in port.ips}) == stays
+
+
+@on_server
+async def test_an_endpoint_whose_namespace_lingers_stays_until_all_containers_are_inspected(server):
     await server.add_network("back", "10.1.0.0/27")
     gone, hung = await server.run("gone", "back"), await server.run("hung", "back")
     server.docker.hang(hung)
     del server.docker.containers[gone.id]
+    server.docker.plugged = lambda: {gone.endpoints["back"]["SrcName"], hung.endpoints["back"]["SrcName"]}
     server.disk.synced = {}
     server.restart_agent()
     assert await ports(server) == {"gone", "hung"}

@@ -89,13 +89,17 @@ class HeldPorts:
 
     def refusal(self, listeners: Iterable[Listener], engines: Collection[str] = ()) -> Refusal | None:
         """Return why one of these ports can't be published; None if no program but `engines` has one."""
-        ours = {(port.listener.protocol, port.listener.number) for port in self.held}
+        ours = {port.listener for port in self.held}
         for listener in listeners:
-            code = 0 if (listener.protocol, listener.number) in ours else _try_bind(listener)
+            code = 0 if listener in ours else _try_bind(listener)
             if code == errno.EADDRINUSE:
-                users = set(sockets.users(listener.protocol, listener.number).values())
-                if users and users.issubset(engines):
+                # The relay may hold a port for an earlier agent, or free it at this moment.
+                users = sockets.users(listener.protocol, listener.number, listener.address)
+                if users and all(
+                    name in engines or sockets.is_port_holder(pid) for pid, name in users.items()
+                ):
                     continue
+                code = _try_bind(listener)
             if code and (code != errno.EAFNOSUPPORT or listener.address != "::"):
                 return _refusal(listener, *self._bind_reason(listener, code))
         return None

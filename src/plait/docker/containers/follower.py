@@ -113,7 +113,7 @@ class ContainerFollower:
         self._endpoints = endpoints
         self._reconciler = attachments.containers
         self._queue = attachments.containers.queue
-        self._leftovers = Leftovers(site, attachments, networks, endpoints, refused.doubt_conflicts)
+        self.leftovers = Leftovers(site, attachments, networks, endpoints, starting, refused.doubt_conflicts)
         self._describer = Describer(
             site, networks, endpoints, self._engine, self._reconciler, swarm.catalogs, gateway
         )
@@ -210,7 +210,7 @@ class ContainerFollower:
         self._starting.has_started = False
         self._joining.clear()
         self._expected.clear()
-        self._leftovers.abandon()
+        self.leftovers.abandon()
         self._signals.clear()  # Their containers may start again.
 
     async def _take(self, event: DockerEvent) -> None:
@@ -332,7 +332,7 @@ class ContainerFollower:
     # -- several containers
 
     async def _inspect_all(self) -> None:
-        search = await self._leftovers.existing()
+        search = await self.leftovers.existing()
         self._networks.know(await self._engine.networks())
         self.guard.data.note_machine(self._networks.names.get(MACHINE_NETWORK, ""))
         listed = await self._engine.containers()
@@ -345,7 +345,7 @@ class ContainerFollower:
         self._health.note_run(self._networks.names.get(BRIDGE, ""))
         self._health.note_list(of_compose, self.guard.data.machine.id)
         self._dns_servers.keep(self._started)
-        self._leftovers.begin(search, self._titles)
+        self.leftovers.begin(search, self._titles)
         self._roster.expect(container.id for container in listed if any(map(is_ours, container.labels or ())))
         recorded = (id for id, record in self._reconciler.containers.items() if not record.namespace)
         for id in {
@@ -422,7 +422,7 @@ class ContainerFollower:
         if self._postponed:
             self._postponed.add(id)
             return True
-        search, began_at = self._leftovers.search, asyncio.get_running_loop().time()
+        search, began_at = self.leftovers.search, asyncio.get_running_loop().time()
         has_answered = False
         try:
             with self._queue.deadline(id, self._inspect, HUNG_AFTER_S, self._failure(id, "it hangs")):
@@ -434,7 +434,7 @@ class ContainerFollower:
             self._list(id, inspected)
             self._health.note(id, container, await self._project_of(container))
             self._networks.inspections.put(id, shown)
-            await self._leftovers.note(id, container, search)
+            await self.leftovers.note(id, container, search)
             problems = await self.guard.follow(id, container)
             if inspected is None:
                 self._identities.forget(id)

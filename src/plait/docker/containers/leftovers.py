@@ -4,18 +4,28 @@ Rule 1: an endpoint that a container had at its last inspection, and lacks now, 
 Rule 2: any other leftover existed before Docker was asked, and Docker, asked container by container, does not
 have it. Each inspection waits until Docker has finished with the container, so an endpoint in the making is
 no leftover. A container that hangs therefore delays the removal of these.
+Rule 3: a start can't wait for its own container's inspection. So it first removes the endpoints whose
+interfaces are in no container, if their containers have run, or if Docker's network does not list them.
+Rule 4: Docker lists an endpoint only after `CreateEndpoint`, but creates those of a network one at a time. So
+rule 3 takes an endpoint that has not joined only for a start in the same network.
 """
 
+import asyncio
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import structlog
 
 from plait.agent.frontend import Site
-from plait.docker.driver.endpoints import DockerEndpoints, key_of
+from plait.docker.driver.endpoints import DockerEndpoints, key_of, network_in, short_id
 from plait.docker.driver.networks import DockerNetworks
+from plait.docker.driver.starting import StartingContainers
 from plait.frontends.attachments import Attachments
+from plait.model.docker import DockerNetwork
 from plait.net.docker.containers import Container
+from plait.net.docker.engine import TROUBLE
+from plait.store.api import StoreError
 
 log = structlog.get_logger("plait.docker")
 
@@ -43,6 +53,7 @@ class Leftovers:
         attachments: Attachments,
         networks: DockerNetworks,
         endpoints: DockerEndpoints,
+        starting: StartingContainers,
         on_removal: Callable[[], None],
     ) -> None:
         self.search: Search | None = None
@@ -51,12 +62,66 @@ class Leftovers:
         self._queue = attachments.containers.queue
         self._networks = networks
         self._endpoints = endpoints
+        self._starting = starting
         self._on_removal = on_removal
+        self._suspects: dict[str, str | None] | None = None
+        """As `Search.endpoints`, for rule 3; None: no start has come since calls may have been lost."""
+        self._is_silent = False
+        """Docker has not listed a network in time, so further starts don't wait for it."""
+        self._judging = asyncio.Lock()
 
     async def existing(self) -> Search:
         """Return all that may be a leftover. Raises OSError, StoreError."""
         endpoints = {key: await self._endpoints.serial(key) for key in await self._endpoints.existing()}
+        self._is_silent = False
+        await self.remove_dead()  # Their successors may be on a bridge.
         return Search(endpoints, {docker.id: docker.network for docker in await self._networks.all()})
+
+    async def remove_dead(
+        self, docker: DockerNetwork | None = None, mac: str = "", endpoint: str = ""
+    ) -> None:
+        """Apply rule 3. The arguments are those of Docker's call for a new endpoint."""
+        async with self._judging:
+            with suppress(StoreError, OSError):  # The search finds them later.
+                if self._suspects is None:
+                    keys = await self._endpoints.keys()
+                    self._suspects = {key: await self._endpoints.serial(key) for key in keys}
+                await self._judge(self._suspects, docker, mac.lower(), short_id(endpoint))
+
+    async def _judge(
+        self, suspects: dict[str, str | None], docker: DockerNetwork | None, mac: str, endpoint: str
+    ) -> None:
+        listed: dict[str, Collection[str] | None] = {}
+        for key, serial in list(suspects.items()):
+            if await self._endpoints.is_plugged(key):
+                if self._starting.has_started:  # Otherwise Docker may still be ending its container.
+                    del suspects[key]
+                continue
+            port, id, network = await self._attachments.port(key), self._endpoints.id_at(key), network_in(key)
+            if port is None or not self._attachments.containers.at_ports([port.id]):
+                dockers = [other.id for other in await self._networks.all() if other.network == network]
+                is_own = id == endpoint if id else key == key_of(network, mac)
+                has_joined = port is not None and port.name != port.id
+                if not has_joined and (docker is None or dockers != [docker.id] or is_own):
+                    continue
+                if network not in listed:
+                    listed[network] = await self._listed_in(dockers)
+                if (ids := listed[network]) is None or id in ids:
+                    continue
+            del suspects[key]
+            if await self._endpoints.serial(key) == serial and self._endpoints.id_at(key) == id:
+                await self._detach(key)
+
+    async def _listed_in(self, networks: Collection[str]) -> Collection[str] | None:
+        """Return the short ids of the endpoints in Docker's networks (ids); None if that is not known."""
+        if networks and not self._is_silent:
+            try:
+                return {
+                    short_id(id) for network in networks for id in await self._starting.endpoints(network)
+                }
+            except TROUBLE as error:
+                self._is_silent = isinstance(error, TimeoutError)
+        return None
 
     def begin(self, search: Search, containers: Collection[str]) -> None:
         """Begin a search among the containers and networks that Docker has listed after `existing`."""
@@ -66,7 +131,7 @@ class Leftovers:
 
     def abandon(self) -> None:
         """End the search, because Docker has ended."""
-        self.search, self._endpoints.may_have_leftovers = None, True
+        self.search, self._suspects, self._endpoints.may_have_leftovers = None, None, True
 
     async def note(self, id: str, container: Container | None, search: Search | None) -> None:
         """Take an inspection into account. `search` is the one that was under way when it began."""
@@ -90,7 +155,7 @@ class Leftovers:
             if await self._endpoints.serial(key) == serial:
                 await self._detach(key)
         if search is self.search:
-            self._endpoints.may_have_leftovers = False
+            self._suspects, self._endpoints.may_have_leftovers = {}, False
         for id in search.lost_networks:
             if search is self.search and not self._networks.is_young(id):
                 await self._networks.remove(id)

@@ -164,7 +164,22 @@ class DockerEndpoints:
             await has_ended.wait()
         for endpoint in [known for known in self._by_key.values() if known.state is _State.BEGINNING]:
             await endpoint.has_begun.wait()
-        return list(dict.fromkeys((*self._by_key, *await self._attachments.keys(PREFIX))))
+        return await self.keys()
+
+    async def keys(self) -> list[str]:
+        """Return the keys of the endpoints that have a link or their addresses. Raises OSError."""
+        linked = await self._attachments.keys(PREFIX)
+        begun = (key for key, known in self._by_key.items() if known.state is not _State.BEGINNING)
+        return list(dict.fromkeys((*begun, *linked)))
+
+    def id_at(self, key: str) -> str:
+        """Return the short id of the endpoint with a key; "" if Docker has not named it."""
+        return next((id for id, known in self._by_id.items() if known.key == key), "")
+
+    async def is_plugged(self, key: str) -> bool:
+        """Whether a container has an endpoint's interface. Docker moves it back, or its link ends."""
+        device, links = self._attachments.device_of(key), self._site.links
+        return not await links.exists(other_end(device)) and await links.exists(device)
 
     async def serial(self, key: str) -> str | None:
         """Return a value that differs for the next attachment with the same key. Raises StoreError."""
@@ -292,7 +307,7 @@ class DockerEndpoints:
 
         filtering = await self._site.transact(docker.project, group_ids)
         mac = checks.mac(wanted.mac_address) if wanted.mac_address else addresses.mac_of(endpoint)
-        key, id = key_of(docker.network, mac), _short_id(endpoint)
+        key, id = key_of(docker.network, mac), short_id(endpoint)
         asked = tuple(
             str(checks.ip(cidr.partition("/")[0])) for cidr in (wanted.address, wanted.address_v6) if cidr
         )
@@ -357,7 +372,7 @@ class DockerEndpoints:
         device with other groups, so only an endpoint with no more than its network's starts without it.
         Raises NotFound, IntentError (NotUp), Invalid, StoreError, LinkUnusable.
         """
-        id, groups, restrictions = _short_id(endpoint), sorted(first.groups), first.restrictions
+        id, groups, restrictions = short_id(endpoint), sorted(first.groups), first.restrictions
         is_limited = restrictions.is_disabled or restrictions.qos is not None
         if (known := self._by_id.get(id)) is not None and known.key in self._promises.by_key:
             spec = PortSpec(
@@ -426,12 +441,12 @@ class DockerEndpoints:
 
     def groups_of(self, endpoint: str) -> tuple[str, ...]:
         """Return the ids of the groups that an endpoint's options name, if this agent has created it."""
-        known = self._by_id.get(_short_id(endpoint))
+        known = self._by_id.get(short_id(endpoint))
         return () if known is None else known.groups
 
     def interface_name_of(self, endpoint: str) -> str:
         """Return the name that an endpoint's options give its interface; "" for any."""
-        known = self._by_id.get(_short_id(endpoint))
+        known = self._by_id.get(short_id(endpoint))
         return "" if known is None else known.interface_name
 
     def id_of_port(self, endpoint: str) -> str:
@@ -444,18 +459,18 @@ class DockerEndpoints:
 
     def is_deleted(self, endpoint: str) -> bool:
         """Whether Docker has deleted an endpoint, which an inspection from a moment ago may still list."""
-        return _short_id(endpoint) in self._deleted
+        return short_id(endpoint) in self._deleted
 
     def loss_of(self, endpoint: str, *, is_ours: bool) -> str | None:
         """Return why an endpoint has no port; None if Docker has deleted it, or another driver has it."""
-        known = self._by_id.get(_short_id(endpoint))
-        if _short_id(endpoint) in self._deleted or (known is None and not is_ours):
+        known = self._by_id.get(short_id(endpoint))
+        if short_id(endpoint) in self._deleted or (known is None and not is_ours):
             return None
         return self._own.lost.get(known.port if known else "", "it was deleted")
 
     async def remove(self, endpoint: str) -> None:
         """Remove an endpoint; a missing one is no error."""
-        self._deleted.append(_short_id(endpoint))
+        self._deleted.append(short_id(endpoint))
         if (key := self._key_of(endpoint)) is not None:
             with suppress(StoreError):
                 if holder := self._promises.by_key.get(key) or await self._attachments.port(key):
@@ -611,7 +626,7 @@ class DockerEndpoints:
 
     def _key_of(self, endpoint: str) -> str | None:
         """Return the endpoint's attachment."""
-        id = _short_id(endpoint)
+        id = short_id(endpoint)
         if id not in self._by_id:
             # Earlier versions kept the id as the port's host name.
             hostname = _NAMED + id
@@ -627,7 +642,12 @@ def key_of(network: str, mac: str) -> str:
     return f"{PREFIX}{network}/{mac}"
 
 
-def _short_id(endpoint: str) -> str:
+def network_in(key: str) -> str:
+    """Return the id of the network in an attachment's key."""
+    return key.split("/")[1]
+
+
+def short_id(endpoint: str) -> str:
     """Return an id as Docker shows it."""
     return endpoint[:12]
 

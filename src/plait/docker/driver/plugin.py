@@ -293,6 +293,9 @@ class DockerPlugin(Part):
         if request.mac is not None and not is_assigned:
             if request.container:
                 await self._check_placement(request.pool_id, request.container)
+            if self.endpoints.may_have_leftovers:
+                docker, _ = await self.networks.with_pool(request.pool_id)
+                await self._containers.leftovers.remove_dead(docker, request.mac)
             address = request.address or self.networks.expected.take(request.pool_id)
             reserved = await self.endpoints.reserve(request.pool_id, address, request.mac, request.container)
             return {"Address": reserved}
@@ -341,8 +344,10 @@ class DockerPlugin(Part):
         groups = labels.read_groups(request.asked)
         if unfit := set(request.asked) - set(labels.GROUPS):
             raise Invalid(f"option {min(unfit)!r} is a label", f"use '--label {min(unfit)}=...'")
+        docker = await self.networks.get(request.network_id)
+        await self._containers.leftovers.remove_dead(docker, wanted.mac_address, request.endpoint_id)
         # Docker 29 removes the network from a container that is refused in a later call.
-        await refuse_taken(self._site, await self.networks.get(request.network_id), request.published)
+        await refuse_taken(self._site, docker, request.published)
         chosen = await self.endpoints.create(
             request.network_id, request.endpoint_id, wanted, groups, request.interface_name
         )

@@ -102,6 +102,11 @@ class StartingContainers:
                     return [candidate for candidate in found if candidate.container.name == title] or found
         return found
 
+    async def endpoints(self, network: str) -> Collection[str]:
+        """Return the ids of a network's endpoints. This needs no container's lock. Raises `TROUBLE`."""
+        async with asyncio.timeout(_BUSY_LISTS_WITHIN_S if self.has_started else _LISTS_WITHIN_S):
+            return await self._engine.endpoint_names(network)
+
     async def _owner(self, sandbox: str) -> list[ListedContainer]:
         """Return the container of a sandbox, if that is cheaper than the whole list."""
         if not self.has_started or not (id := self._owner_of(sandbox)):
