@@ -2,17 +2,19 @@
 
 from unittest.mock import patch
 
+import msgspec
 import pytest
 from tests.histories.dockerd import Refused
 from tests.unit.docker.server import Server, on_server
 
-from plait.docker.driver.bindings import candidates
+from plait.docker.driver.bindings import bindings_of, candidates
 from plait.docker.driver.protocol import PUBLISHED, PortBinding
 from plait.intent import Taken, egress
 from plait.intent.external.publishing import PortNumber
 from plait.model.docker import DockerNetwork
 from plait.model.host_uplink import version_of
 from plait.net.docker import default_routes
+from plait.net.docker.containers import Container
 
 A, B, B6 = "10.1.0.1", "10.2.0.1", "fd00:2::1"
 """The gateways of the networks a and b."""
@@ -166,6 +168,26 @@ async def test_the_status_names_a_container_whose_route_can_not_be_added_again(s
             server.docker.routes[web.sandbox] = {}
         await server.settle()
     assert "'web' has lost its default route" in server.status()
+
+
+@on_server
+async def test_a_port_that_an_operator_has_unpublished_stays_closed_beside_another_to_its_target(server):
+    web = await start_web(server)
+    await call(server, web, "a", "ProgramExternalConnectivity", 8080, 8081)
+    await server.settle()
+    await server.intent.published.unpublish("8081/tcp")
+    await server.settle()
+    server.docker.emit("container", "update", web.id)
+    await server.settle()
+    assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+
+
+def test_publishing_all_ports_gives_each_further_exposed_port_a_binding():
+    shown = {"Id": "c", "Name": "/web", "State": {"Running": True}, "NetworkSettings": {"Networks": {}}}
+    shown["Config"] = {"ExposedPorts": {"80/tcp": {}, "53/udp": {}}}
+    shown["HostConfig"] = {"PublishAllPorts": True, "PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
+    bindings = bindings_of(msgspec.convert(shown, Container))
+    assert [(at.proto, at.port, at.host_port) for at in bindings] == [(6, 80, 8080), (17, 53, 0)]
 
 
 def test_bindings_without_a_number_keep_one_each_and_take_none_of_a_fixed_binding():

@@ -11,7 +11,7 @@ from plait.model.docker import DockerNetwork
 from plait.model.external import FIRST_SHARED_PORT
 from plait.model.host_uplink import listen_addresses, version_of
 from plait.model.policy import Protocol
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import Binding, Container
 
 _PROTOCOLS = {6: Protocol.TCP, 17: Protocol.UDP, 132: Protocol.SCTP}
 _NUMBERS = {protocol.name.lower(): number for number, protocol in _PROTOCOLS.items()}
@@ -73,11 +73,13 @@ def _is_within(number: PortNumber, listen: tuple[str, ...]) -> bool:
 
 
 def bindings_of(container: Container) -> list[PortBinding]:
-    """Return the ports of `--publish`, as Docker names them to a plugin. It leaves out those not exposed."""
-    bindings = []
-    for port, host_ip, host_port in container.bindings:
+    """Return the ports of `-p` and `-P`, as Docker names them to a plugin, without those not exposed."""
+    bindings, given, exposed = [], container.bindings, container.config.exposed_ports or {}
+    if container.host_config.publish_all_ports:
+        given += [Binding(port, "", "") for port in sorted(exposed.keys() - {at.port for at in given})]
+    for port, host_ip, host_port in given:
         number, _, protocol = port.partition("/")
-        if port not in (container.config.exposed_ports or ()) or not number.isdecimal():
+        if port not in exposed or not number.isdecimal():
             continue
         numbers = [int(text) for text in host_port.split("-") if text.isdecimal()] or [0]
         bindings.append(

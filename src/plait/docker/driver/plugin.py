@@ -212,7 +212,7 @@ class DockerPlugin(Part):
         return await self._answer(self._calls, path, body)
 
     async def _answer(self, calls: Mapping[str, PluginCall], path: str, body: bytes) -> HttpResponse:
-        if path in FIXED and path not in calls:
+        if path in FIXED and not (body and path in calls):
             return encoded(FIXED[path])
         began, request = monotonic(), None
         try:

@@ -144,7 +144,7 @@ class PublishedPorts:
             return []
         for port in ports:
             sandbox, namespace = self._sandbox_of(port), port.namespace or ""
-        sandbox.bindings, problems = bindings_of(container), list[str]()
+        sandbox.bindings, problems = sandbox.bindings or bindings_of(container), list[str]()
         async with sandbox.lock:
             if not sandbox.bindings or any(map(self._endpoints.is_deleted, record.gateways)):
                 return []
@@ -178,7 +178,7 @@ class PublishedPorts:
         if not await has_router_egress(self._site, docker.project, docker.network, docker.external):
             return []  # The container's description has this problem.
         try:
-            if may_publish or not await self._missing(docker, port, versions):
+            if may_publish:
                 await self._put(docker, port, versions)
         except (IntentError, Invalid) as error:
             if missing := await self._missing(docker, port, versions):
