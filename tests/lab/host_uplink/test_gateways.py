@@ -82,7 +82,7 @@ def test_each_gateway_publishes_its_ip_version(ours: Stage, drivers, versions, p
         create(ours, *network)
     ours.start("web", "a", f"--publish={PORT}:80")
     alone = {4: "a", 6: "a"} if "4" in versions[0] else {6: "a"}
-    if major(ours) == 28 and "46" in versions:  # It prefers such a network to all priorities.
+    if major(ours) == 28 and "46" in versions:  # It prefers such a network to any priority.
         wanted = dict.fromkeys((4, 6), "ab"[versions.index("46")])
     for step, after in (
         (f"network connect --gw-priority={priority} b web", wanted),
@@ -102,7 +102,7 @@ def facts(stage: Stage) -> dict[str, object]:
     return {
         "published": {(at.public_number, at.port, listener) for at in published for listener in at.listeners},
         "ports": run(lambda intent: intent.ports.list()),
-        "networks": {name: at for name, at in joined.items() if at["EndpointID"]},
+        "networks": joined if major(stage) >= 29 else joined["b"],
         "routes": engine.docker("exec", "web", "ip", "route").replace("metric 2000", "").split(),
         "names": engine.docker("exec", "web", "cat", "/etc/resolv.conf"),
         "arrivals": arrivals(stage),
@@ -137,7 +137,16 @@ def test_a_refused_connect_changes_nothing(ours: Stage, refusing: str) -> None:
     refuse("(?i)address", "--ip=10.77.0.9")
     if refusing == "plait":
         refuse("missing", "--driver-opt=plait.groups=missing")
-    refuse("8104")
+    if refusing == "bridge" and major(ours) < 29:  # Docker leaves the refused interface in the container.
+        with pytest.raises(CommandError, match="8104"):
+            engine.docker("network", "connect", "a", "web")
+        wait_until(lambda: "lost its default route" in problems(ours.lab, "h1"), "the status has it")
+    else:
+        refuse("8104")
+    if major(ours) < 29:
+        for step in ("stop web", "network disconnect a web", "start web"):
+            engine.docker(*step.split())
+        expect(ours, {4: "b"}, "the remedy")
     engine.docker("rm", "--force", "rival")
     engine.docker("network", "connect", "a", "web")
     expect(ours, {4: "a"}, "a connect that succeeds")

@@ -157,15 +157,16 @@ async def test_a_revoked_gateway_gets_its_numbers_and_its_route_back_and_keeps_a
     assert (server.docker.routes[web.sandbox], server.status()) == ({4: A}, "ok")
 
 
+@pytest.mark.parametrize("left", [{}, {4: B}])
 @on_server
-async def test_the_status_names_a_container_whose_route_can_not_be_added_again(server):
+async def test_the_status_names_a_container_whose_route_can_not_be_added_again(server, left):
     web = await start_web(server)
     with patch.object(server.agent.links, "add_default_route", side_effect=PermissionError):
         async with web.lock:
             await call(server, web, "a", "RevokeExternalConnectivity")
             server.docker.routes[web.sandbox] = {4: B}
             await call(server, web, "a", "ProgramExternalConnectivity")
-            server.docker.routes[web.sandbox] = {}
+            server.docker.routes[web.sandbox] = left
         await server.settle()
     assert "'web' has lost its default route" in server.status()
 

@@ -108,7 +108,7 @@ class PublishedPorts:
                 versions, sandbox.joining = own | (_BOTH - routed.keys()), port.id
             else:  # The routes are still those of a network whose connect is being undone.
                 versions = _versions_of(sandbox.revoked.get(port.id, ())) or set(_BOTH)
-            sandbox.may_lack_route |= port.id in sandbox.revoked and bool(routed)
+                sandbox.may_lack_route |= port.id in sandbox.revoked
             await self._put(docker, port, versions)
 
     async def revoke(self, port: Port) -> None:
@@ -207,15 +207,23 @@ class PublishedPorts:
     async def _restore_routes(
         self, namespace: str, gateways: Iterable[_Gateway], routed: Mapping[int, str]
     ) -> list[str]:
-        """Add the default routes that a refused connect has taken, or return the problem."""
-        try:
-            for gateway, versions in gateways:
-                for hop in filter(None, (gateway.gateway, gateway.gateway_v6)):
-                    if version_of(hop) in versions - routed.keys():
-                        await self._site.links.add_default_route(namespace, hop)
-        except OSError:
-            return [Message("has lost its default route in a refused 'docker network connect'", "restart it")]
-        return []
+        """Add the default routes that a refused connect has taken, or return the problem.
+
+        A refused bridge keeps the route, because Docker before version 29 leaves its interface there.
+        """
+        hops = {
+            version_of(hop): hop
+            for gateway, versions in gateways
+            for hop in (gateway.gateway, gateway.gateway_v6)
+            if hop and version_of(hop) in versions
+        }
+        with suppress(OSError):
+            for version in hops.keys() - routed.keys():
+                await self._site.links.add_default_route(namespace, hops[version])
+            if all(routed.get(version, hop) == hop for version, hop in hops.items()):
+                return []
+        remedy = "stop it, disconnect that network, and start it"
+        return [Message("has lost its default route in a refused 'docker network connect'", remedy)]
 
     # -- changes
 
