@@ -206,10 +206,10 @@ def test_an_internal_network_has_only_servers_of_its_own(side):
     yield "D145", [leaves(plain, "internal")[1], leaves(outside, "unreachable")[1]]
     dotted = Stub(run(side, "dotted", "vault", DnsOptions=["ndots:1"]))
     with host_has(side, "options ndots:2\n"):
-        by_host = Stub(run(side, "by-host", "vault"))
+        by_host = Stub(run(side, "by-host", "vault"))("printer")
     yield (
         "D146",
-        [plain("www.test"), plain("printer"), dotted("www.test"), dotted("printer"), by_host("printer")],
+        [plain("www.test"), plain("printer"), dotted("www.test"), dotted("printer"), by_host],
     )
 
 
