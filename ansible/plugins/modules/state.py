@@ -1,31 +1,12 @@
 """Reads a host's place in its cluster, for the plans in `filter/plans.py`. It changes nothing."""
 
-import hashlib
 import json
-import re
 import socket
-import ssl
 import sys
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils import host, options_file
-
-_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----", re.DOTALL)
-_COMMON_NAME = re.compile(rb"\x06\x03\x55\x04\x03\x0c(.)(?=(.*))", re.DOTALL)
-"""A common name in DER: the attribute 2.5.4.3, and a UTF8String with its length (RFC 5280, 4.1.2.4)."""
-
-
-def certificates(name: str) -> list[bytes]:
-    texts = _CERTIFICATE.findall(host.text_of(host.FOLDER / "pki" / name))
-    return [ssl.PEM_cert_to_DER_cert(text) for text in texts]
-
-
-def certified_name() -> str:
-    """Return the host of the subject `NAME@KEY` or `host:NAME`, which follows the issuer."""
-    names = _COMMON_NAME.findall(b"".join(certificates("host.crt")))
-    subject = names[1][1][: ord(names[1][0])].decode() if names[1:] else ""
-    return subject.removeprefix("host:").partition("@")[0]
+from ..module_utils import certificates, host, options_file
 
 
 def options_in(module: AnsibleModule, name: str) -> dict[str, object]:
@@ -49,8 +30,8 @@ def main() -> None:
         architecture=host.output_of(module, "dpkg", "--print-architecture"),
         hostname=socket.gethostname().partition(".")[0],
         name=options_in(module, "cluster.toml").get("host", ""),
-        certified_name=certified_name(),
-        authorities=[hashlib.sha256(ca).hexdigest() for ca in certificates("ca.crt")],
+        certified_name=certificates.certified_name(host.text_of(host.FOLDER / "pki/host.crt")),
+        authorities=certificates.authorities(host.text_of(host.FOLDER / "pki/ca.crt")),
         is_member=is_member,
         is_manager=is_manager,
         unfinished=host.text_of(host.FOLDER / "unfinished").strip(),

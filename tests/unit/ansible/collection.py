@@ -13,6 +13,7 @@ _package.__path__ = [str(ROOT / "ansible/plugins")]
 plans = importlib.import_module("plait_collection.filter.plans")
 variables = importlib.import_module("plait_collection.filter.variables")
 release = importlib.import_module("plait_collection.module_utils.release")
+certificates = importlib.import_module("plait_collection.module_utils.certificates")
 env_files = importlib.import_module("plait_collection.module_utils.env_files")
 options_file = importlib.import_module("plait_collection.module_utils.options_file")
 project_folder = importlib.import_module("plait_collection.module_utils.project_folder")
