@@ -35,10 +35,14 @@ def restart_agent(module: AnsibleModule) -> bool:
 
 
 def main() -> None:
-    module = host.start({"options": {"type": "dict", "required": True, "no_log": True}})
-    options = module.params["options"]
-    # The journal has got none of the values. Messages and --diff may have those that are no secret.
-    module.no_log_values = {str(options[name]) for name in options_file.SECRETS if options.get(name)}
+    module = host.start(
+        {
+            "options": {"type": "dict", "required": True},
+            "secrets": {"type": "dict", "required": True, "no_log": True},
+        }
+    )
+    # They come apart, because Ansible masks each value of `secrets` in all that it prints.
+    options = module.params["options"] | module.params["secrets"]
     before = host.text_of(options_file.PATH)
     of_cluster = options_file.parsed(host.text_of(host.FOLDER / "cluster.toml"))
     try:

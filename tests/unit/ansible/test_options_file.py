@@ -1,9 +1,10 @@
 """Ansible's block in plait.toml."""
 
+import re
 import tomllib
 
 import pytest
-from tests.unit.ansible.collection import options_file
+from tests.unit.ansible.collection import ROOT, options_file
 
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
@@ -38,6 +39,13 @@ def test_a_host_refuses_the_labels_of_images_until_that_is_its_default() -> None
 def test_an_option_with_another_owner_or_form_is_refused(options: dict, refusal: str) -> None:
     with pytest.raises(ValueError, match=refusal):
         options_file.with_options(BY_HAND, options, of_cluster=["docker"])
+
+
+def test_the_role_passes_only_the_secrets_as_values_that_ansible_masks() -> None:
+    tasks = (ROOT / "ansible/roles/plait/tasks/main.yml").read_text()
+    (pattern,) = set(re.findall(r"(?:reject|select)attr\('key', 'search', '(.*?)'\)", tasks))
+    masked = {entry.name for entry in declared(Config) if re.search(pattern, entry.name)}
+    assert masked == set(options_file.SECRETS)
 
 
 def test_the_diff_has_none_of_the_agent_s_secrets() -> None:
