@@ -45,33 +45,69 @@ class Changes(NamedTuple):
     kept: list[str]
 
 
+def workloads(config: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the services and the jobs in the JSON of `docker compose config`."""
+    return {**(config.get("services") or {}), **config.get("jobs", {})}
+
+
+def _containers(workload: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """A service's hooks are containers of their own, and a provider has none."""
+    return [] if "provider" in workload else [workload, *workload.get("pre_start", ())]
+
+
 def mounts_in(config: Mapping[str, Any], folder: str) -> Iterator[Mount]:
     """Yield the mounts in the JSON of `docker compose config`, with the volumes that bind a folder."""
-    for service in config["services"].values():
+    for service in workloads(config).values():
         entries = _SEPARATOR.split(service.get("labels", {}).get("plait.no-data", ""))
         paths = [
             re.sub(r"^[^:]*:(/[^:]*)(:\w+)?$", r"\1", entry.strip()) for entry in entries if entry.strip()
         ]
         declared = {os.path.normpath(os.path.join(folder, path)) for path in paths}
-        for mount in service.get("volumes", ()):
+        for user, mount in ((one, mount) for one in _containers(service) for mount in one.get("volumes", ())):
             source = name = mount.get("source", "")
             if mount["type"] != "bind":
                 source = (config.get("volumes", {}).get(name) or {}).get("driver_opts", {}).get("device", "")
             if source.startswith("/"):
-                names = {
-                    os.path.normpath(os.path.join(folder, key)) for key in (name, source, mount["target"])
-                }
+                keys = [name, source, mount["target"]]
+                if user is not service:  # A path that the service mounts, too, means the service's mount.
+                    is_shared = any(own["target"] == mount["target"] for own in service.get("volumes", ()))
+                    keys = [*keys[: 2 if is_shared else 3], f"pre_start{mount['target']}"]
+                names = {os.path.normpath(os.path.join(folder, key)) for key in keys}
                 yield Mount(source.replace("$$", "$"), not mount.get("read_only"), bool(names & declared))
 
 
 def paths_of(config: Mapping[str, Any], services: Collection[str], folder: str) -> set[str]:
     """Return the paths that these services mount, also as a secret or a config."""
-    chosen = {name: service for name, service in config["services"].items() if name in services}
-    paths = {mount.source for mount in mounts_in({**config, "services": chosen}, folder)}
+    chosen = {name: service for name, service in workloads(config).items() if name in services}
+    paths = {mount.source for mount in mounts_in({**config, "services": chosen, "jobs": {}}, folder)}
+    users = [user for service in chosen.values() for user in _containers(service)]
     for kind in ("secrets", "configs"):
-        used = (entry["source"] for service in chosen.values() for entry in service.get(kind, ()))
-        paths |= {config[kind][name].get("file", "") for name in used}
+        used = (entry["source"] for user in users for entry in user.get(kind, ()))
+        paths |= {config.get(kind, {}).get(name, {}).get("file", "") for name in used}
     return {os.path.normpath(path) for path in paths if path}
+
+
+def unplaced(config: Mapping[str, Any], placed: Collection[str], folder: str) -> list[str]:
+    """Return the services and jobs that need a host. A manual job without data runs on any."""
+    written = [mount.source for mount in mounts_in(config, folder) if mount.is_writable]
+    written = [path for path in written if not path.endswith(".sock")]
+
+    def needs_host(name: str, workload: Mapping[str, Any]) -> bool:
+        if "triggers" not in workload or workload["triggers"].get("schedule"):
+            return True
+        mounts = mounts_in({**config, "services": {name: workload}, "jobs": {}}, folder)
+        has_volume = any(one["type"] == "volume" and one.get("source") for one in workload.get("volumes", ()))
+        return has_volume or any(
+            is_within(mount.source, path) or is_within(path, mount.source)
+            for mount in mounts
+            for path in written
+        )
+
+    return [
+        name
+        for name, workload in workloads(config).items()
+        if name not in placed and not workload.get("profiles") and needs_host(name, workload)
+    ]
 
 
 def lacking_targets(folder: Path, new: Mapping[str, str], mounted: Iterable[str]) -> dict[str, str]:

@@ -83,7 +83,7 @@ def read_config(module: AnsibleModule, root: Path, folder: Path, old: Collection
 
 def check_services(config: Mapping[str, Any], params: Mapping[str, Any]) -> None:
     """Raise ValueError unless the plan fits the project."""
-    services = config["services"]
+    services = project_folder.workloads(config)
     if config["name"] != params["name"]:
         raise ValueError(
             f"in {params['path']}, Compose calls the project {config['name']!r}, not {params['name']!r}: "
@@ -92,9 +92,7 @@ def check_services(config: Mapping[str, Any], params: Mapping[str, Any]) -> None
         )
     for name in set(params["named"]) - services.keys():
         raise ValueError(f"plait_placement has no valid service {name!r}: choose from {', '.join(services)}")
-    if lacking := [
-        name for name in services if name not in params["placed"] and not services[name].get("profiles")
-    ]:
+    if lacking := project_folder.unplaced(config, params["placed"], params["path"]):
         raise ValueError(f"no host would run {', '.join(lacking)}: add that to plait_placement")
 
 
@@ -196,7 +194,9 @@ def run(module: AnsibleModule, folder: Path, root: Path) -> dict[str, Any]:
         sent = {name: digest for name, digest in project_folder.digests(stage).items() if not has.get(name)}
         return {"data": has, "lacking_targets": project_folder.lacking_targets(folder, sent, mounted)}
 
-    contexts = [service["build"]["context"] for service in config["services"].values() if "build" in service]
+    contexts = [
+        one["build"]["context"] for one in project_folder.workloads(config).values() if "build" in one
+    ]
     readable = project_folder.protect_env_files(stage, folder, params["env_file"], mounted, contexts)
     new = project_folder.digests(stage)
     changes = project_folder.changes(folder, new, record["files"], data)

@@ -63,6 +63,41 @@ def test_the_label_declares_a_path_as_no_data(label: str) -> None:
     assert data_of({"volumes": [bind("/srv/shop/logs")], "labels": {"plait.no-data": label}}) == []
 
 
+def test_a_job_and_a_hook_make_a_path_data() -> None:
+    web = {"volumes": [bind("/srv/shop/certs", read_only=True)]}
+    assert data_of(web, jobs={"renew": {"volumes": [bind("/srv/shop/certs")]}}) == ["certs"]
+    assert data_of(web | {"pre_start": [{"volumes": [bind("/srv/shop/certs")]}]}) == ["certs"]
+
+
+@pytest.mark.parametrize(
+    ("label", "data"), [("/target", ["seed"]), ("pre_start/target", ["logs"]), ("./seed", ["logs"])]
+)
+def test_the_label_tells_a_hook_s_mount_from_its_service_s(label: str, data: list[str]) -> None:
+    service = {"volumes": [bind("/srv/shop/logs")], "pre_start": [{"volumes": [bind("/srv/shop/seed")]}]}
+    assert data_of(service | {"labels": {"plait.no-data": label}}) == data
+
+
+def test_a_host_needs_the_paths_of_its_own_jobs_and_hooks() -> None:
+    jobs = {name: {"volumes": [bind(f"/{name}")]} for name in ("own", "other")}
+    services = {"web": {"pre_start": [{"secrets": [{"source": "key"}]}]}}
+    config = {"services": services, "jobs": jobs, "secrets": {"key": {"file": "/key"}}}
+    assert project_folder.paths_of(config, ["web", "own"], "/srv/shop") == {"/key", "/own"}
+
+
+def test_only_a_job_with_a_schedule_or_data_needs_a_host() -> None:
+    manual = {"triggers": {"manual": True}}
+    jobs = {
+        "migrate": manual | {"volumes": [bind("/srv/shop/sql", read_only=True)]},
+        "report": {"triggers": {"schedule": [{"cron": "0 3 * * *"}]}},
+        "renew": manual | {"volumes": [bind("/srv/shop/certs")]},
+        "check": manual | {"volumes": [bind("/srv/shop/certs/live", read_only=True)]},
+        "dump": manual
+        | {"volumes": [{"type": "volume", "source": "db", "target": "/db", "read_only": True}]},
+    }
+    config = {"services": {"web": {}, "db": {}}, "jobs": jobs}
+    assert project_folder.unplaced(config, ["web"], "/srv/shop") == ["db", "report", "renew", "check", "dump"]
+
+
 def test_a_path_stays_data_until_the_files_say_otherwise() -> None:
     former = ["/srv/shop/db", "/srv/shop/site", "/"]
     assert data_of({"volumes": [bind("/srv/shop/site", read_only=True)]}, former=former) == ["db"]
