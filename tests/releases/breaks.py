@@ -24,6 +24,8 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Declare or accept the separate copies that `plait status` reports": (),
     "Add `--accept-data SERVICE:PATH` to a deployment that gives a path another volume or folder": (),
     "Name the services in a first move that joins a project which runs on this host already": (),
+    "Name a Compose `provider` on each host of its dependents": (),
+    "Give a host to each of Compose's `jobs` that has a schedule or data": (),
     "Swap a host's services by `--remove` and then `--add`": (),
     "Run `docker compose up -d` after `plait docker move --undo`": (),
     "Give a new Compose service its security groups first": (),

@@ -1,6 +1,7 @@
 """The Compose that Plait's commands find in tests. PLAIT_COMPOSE chooses another one."""
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,8 @@ import pytest
 from plait.lab.engine import COMPOSE
 
 PROGRAM = Path(os.environ.get("PLAIT_COMPOSE", COMPOSE))
+NEWEST = Path(os.environ.get("PLAIT_COMPOSE", Path(sys.prefix, "machines/compose/bin/docker-compose")))
+"""A Compose 5, if `make gate` has fetched it."""
 WITH_COMPOSE = ("env", f"PATH={PROGRAM.parent}:{os.environ['PATH']}")
 """The prefix of a command that needs Compose."""
 needs_compose = pytest.mark.skipif(not PROGRAM.exists(), reason=f"{PROGRAM} is missing: make setup")

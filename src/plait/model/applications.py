@@ -18,6 +18,8 @@ from plait.model.grants import Grant
 from plait.model.policy import Action, Group
 
 MAX_SERVICES = 500
+HOOK = "pre_start"
+"""It precedes the path of a mount that only a service's hook has, as in `pre_start/cache`."""
 _LAST_DATE_S = 2**37
 
 
@@ -108,6 +110,10 @@ class DataMount(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaul
     path: str
     source: str = ""
     contents: DataContents | None = None
+
+    @property
+    def is_of_hook(self) -> bool:
+        return self.path.startswith(HOOK)
 
     def __str__(self) -> str:
         return repr(f"{self.source}:{self.path}" if self.source else self.path)

@@ -14,6 +14,7 @@ forgets the handover if the operator gives up the recovery that came before it.
 Rule 6: a new service on the volumes of one that has left the files gets that one's copies. While both names
 are stored, a handover counts for both.
 Rule 7: recorded contents hold until the service starts on that machine again.
+Rule 8: a move records the mounts of jobs and hooks, because their containers may be gone within a moment.
 
 `docs/design/applications.md` has the reasons.
 """
@@ -21,6 +22,7 @@ Rule 7: recorded contents hold until the service starts on that machine again.
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
+from math import inf
 from pathlib import PurePosixPath
 
 from msgspec.structs import replace
@@ -99,6 +101,14 @@ class ServiceData:
     def copy_on(self, machine: Machine) -> DataCopy | None:
         of_host = (copy for copy in self.copies if copy.host == machine.host)
         return next((copy for copy in of_host if copy.machine_id in (machine.id, "")), None)
+
+    def mounts_on(self, machine: Machine) -> list[DataMount]:
+        """Return the mounts of a machine's copy, without their contents."""
+        own = self.copy_on(machine)
+        return [*map(own.without_contents().mount_at, own.paths)] if own else []
+
+    def of_hooks(self, machine: Machine) -> list[DataMount]:
+        return [mount for mount in self.mounts_on(machine) if mount.is_of_hook]
 
     def whereabouts(self, machine: Machine) -> str:
         """Return where the data is, for a message on a machine that lacks it."""
@@ -213,6 +223,13 @@ class ServiceData:
             if mount.contents and mount.contents.read_at > started_at
         }
         return self._with_copy(own.with_mounts(by_path.values()), staying=self.hosts)
+
+    def with_passing(self, machine: Machine, mounts: Collection[DataMount]) -> "ServiceData":
+        """Apply rule 8: record these mounts as if a container ran with them."""
+        if {*mounts} == {*self.mounts_on(machine)}:
+            return self
+        data = self.observed(machine, [mount.path for mount in mounts], runs=True)
+        return data.mounted(machine, mounts, started_at=inf)
 
     def remembering(self, own: DataCopy) -> "ServiceData":
         """Apply rule 5."""

@@ -68,6 +68,18 @@ async def test_a_new_placement_leaves_the_service_with_its_data_until_a_handover
 
 
 @on_servers
+async def test_an_agent_keeps_the_mounts_of_hooks_and_guards_them(cluster, h1, h2):
+    await cluster.place("h1")
+    of_hook = [DataMount(path="pre_start/seed", source="seed")]
+    await cluster.intent.applications.change_data("shop", "db", lambda d: d.with_passing(h1.machine, of_hook))
+    for mounts, paths in (((VOLUME,), ("/data", "pre_start/seed")), ((), ("pre_start/seed",))):
+        await h1.deploy(mounts=mounts)
+        assert [copy.paths for copy in (await cluster.intent.applications.get("shop")).data_copies] == [paths]
+    await cluster.place("h2")
+    assert "the data of service shop/db is on h1" in await h2.deploy(mounts=())
+
+
+@on_servers
 async def test_a_reinstalled_host_starts_no_empty_database(cluster, h1, h2):
     await cluster.place("h1")
     await h1.deploy()

@@ -7,7 +7,7 @@ import pytest
 from tests.histories.test_containers import Link
 from tests.unit.docker.server import Server, on_server
 
-from plait.model.applications import ApplicationService
+from plait.model.applications import ApplicationService, Mode
 from plait.model.docker import OVERRIDE_FILE
 from plait.model.entities import Host
 from plait.store import keys
@@ -72,6 +72,26 @@ async def test_all_other_containers_start_beside_a_refused_one(server, labels):
     server.docker.create("db", of_service("db"), ("back",))
     assert (await server.run("other", "back", labels=labels)).state == "running"
     assert server.status() == "ok"
+
+
+@pytest.mark.parametrize(
+    ("mode", "more", "state"),
+    [
+        (Mode.JOB, {}, "created"),
+        (Mode.OPTIONAL, {}, "running"),
+        (Mode.OPTIONAL, {"com.docker.compose.image": "a service's image has Docker's label"}, "created"),
+    ],
+)
+@on_server
+async def test_docker_runs_another_hosts_job_only_if_that_needs_no_host(server, mode, more, state):
+    await server.add_network("back", "10.1.0.0/27")
+    await place(server, "h2")
+    job = ApplicationService(name="db", hosts=("h2",), mode=mode)
+    await server.intent.applications.change("shop", lambda before: before.with_services([job]))
+    await server.settle()
+    run = await server.run("run", "back", labels=of_service("db") | {"com.docker.job.id": "1"} | more)
+    assert run.state == state
+    assert state == "created" or server.status() == "ok"
 
 
 @pytest.mark.parametrize("version", [28, 29])

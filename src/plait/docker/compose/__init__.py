@@ -26,6 +26,8 @@ steps      the kinds of steps
 executor   takes the steps
 
 client     Compose's command, and the project as it prints it
+known_keys  the keys of Compose's model, and the search for unknown ones
+schedules  the jobs that Compose has registered with Docker
 folder     the files that a move writes
 override   the contents of override files
 sources    the files and variables that Compose takes for a project

@@ -70,6 +70,7 @@ def plan_move(
 
     planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
+    planned += planner.unschedule(project, cluster, decision, texts)
     planned += planner.place(project, cluster, decision)
     planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
     planned += steps.retire(project.containers_of(decision.elsewhere if bridges else decision.leaving))
@@ -87,6 +88,7 @@ def plan_move(
             # An interrupted move has recreated those that have never run.
             recreated = [container for container in recreated if container in stale or not container.has_run]
         planned += planner.start(project, decision, scales=steps.scales(project, recreated))
+    planned += planner.schedule(project, decision, request, planned)
     if noted:
         planned.append(steps.WriteFiles(texts))
     planned = planner.noting_first_move(project, decision, planned, texts)

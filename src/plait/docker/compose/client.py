@@ -7,26 +7,37 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
+from plait.docker.compose.known_keys import unknown_parts
+from plait.model.applications import HOOK
 from plait.model.checks import Invalid
 from plait.model.docker import BRIDGE, DRIVER, AddressPool, NetworkDefinition
+from plait.model.service_data import is_data
 from plait.net import programs
 
 OLDEST = (2, 24, 4)
 """The first version of Compose that has the tag `!override`."""
+SCHEDULES = (5, 8)
+"""The first version that registers scheduled jobs with Docker."""
+LAST_PRUNING = (5, 8, 1)
+"""Up to this version, a job or a hook gets only the networks and volumes that a selected service has, too.
+
+In place of another volume, it gets one that is named by the bare key.
+Source: compose-go 2.17, types/project.go (`WithoutUnnecessaryResources`).
+"""
 RESET, OVERRIDE = "!reset", "!override"
 _LABEL = "com.docker.compose."
 
 _WARNING = re.compile(r'level=warning msg=(?:"((?:\\.|[^"\\])*)"|(\S+))|^WARN\[\d+\] (.*)', re.MULTILINE)
 _EXPLAINED = re.compile(
     r"Found orphan containers|a network with name \S+ exists but was not created by compose"
+    r"|jobs are not started by up"
 )
-"""The move has its own warning of orphans, and an adopted network lacks Compose's label on purpose."""
+"""The move has its own warning of orphans, starts no job, and adopts networks without Compose's label."""
 
-T = TypeVar("T")
 _TIMEOUT_S = 24 * 3600
 """Compose may build images, or wait for a migration."""
 
@@ -44,7 +55,14 @@ class Volume(msgspec.Struct, frozen=True):
     driver_opts: dict[str, Any] = {}
 
 
+class Triggers(msgspec.Struct, frozen=True):
+    manual: bool | None = None
+    schedule: tuple[object, ...] = ()
+
+
 class Service(msgspec.Struct, frozen=True):
+    """A service, a job, which has `triggers`, or a hook. A service with a `provider` has no container."""
+
     image: str = ""
     container_name: str = ""
     hostname: str = ""
@@ -70,6 +88,61 @@ class Service(msgspec.Struct, frozen=True):
     scale: int | None = None
     deploy: dict[str, Any] = {}
     healthcheck: object = None
+    pre_start: tuple["Service", ...] = ()
+    provider: dict[str, Any] | None = None
+    triggers: Triggers | None = None
+
+    @property
+    def is_job(self) -> bool:
+        return self.triggers is not None
+
+    @property
+    def is_scheduled(self) -> bool:
+        return self.triggers is not None and bool(self.triggers.schedule)
+
+    @property
+    def has_containers(self) -> bool:
+        """Whether `docker compose up` creates them."""
+        return not self.is_job and self.provider is None
+
+    @property
+    def resources(self) -> set[tuple[str, str]]:
+        """The kinds and keys of its own networks and named volumes."""
+        named = (mount.source for mount in self.volumes if mount.type == "volume" and mount.source)
+        return {*(("network", key) for key in self.networks), *(("volume", key) for key in named)}
+
+    @property
+    def mounts(self) -> list[Mount]:
+        """All that outlast a start. Compose removes the anonymous volumes of a job or a hook with it.
+
+        The target of a hook's own mount begins with `HOOK`, because its service may use that path, too.
+        """
+        if self.provider is not None:
+            return []
+        mounts = [mount for mount in self.volumes if mount.source or not self.is_job]
+        for number, hook in enumerate(self.pre_start):
+            for mount in (mount for mount in hook.volumes if mount.source):
+                if any(m.source == mount.source and m.read_only <= mount.read_only for m in mounts):
+                    continue
+                is_taken = any(other.target == HOOK + mount.target for other in mounts)
+                prefix = f"{HOOK}.{number}" if is_taken else HOOK
+                mounts.append(msgspec.structs.replace(mount, target=prefix + mount.target))
+        return mounts
+
+    @property
+    def ties(self) -> list[tuple[str, str]]:
+        """The keys by which it needs other services on its own host, each with that service."""
+        modes = {"network_mode": self.network_mode, "ipc": self.ipc, "pid": self.pid}
+        tied = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
+        tied += [("volumes_from", each.partition(":")[0]) for each in self.volumes_from]
+        tied += [("links", each.partition(":")[0]) for each in self.links]
+        contexts = (self.build or {}).get("additional_contexts", {}).values()
+        tied += [
+            ("additional_contexts", each.partition(":")[2])
+            for each in contexts
+            if each.startswith("service:")
+        ]
+        return tied + [(f"hook's {key}", other) for hook in self.pre_start for key, other in hook.ties]
 
     @property
     def replicas(self) -> int:
@@ -128,16 +201,69 @@ class Network(msgspec.Struct, frozen=True):
 
 
 class Config(msgspec.Struct, frozen=True):
-    """A project as `docker compose config` prints it."""
+    """A project as `docker compose config` prints it. Its jobs, whose names differ, are among the `services`.
+
+    `unknown`: the parts that Plait does not know, and that may start a container or mount something.
+    """
 
     name: str
     services: dict[str, Service] = {}
     networks: dict[str, Network] = {}
     volumes: dict[str, Volume] = {}
+    unknown: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, printed: Mapping[str, Any]) -> "Config":
+        """Raises msgspec.ValidationError."""
+        services = {**(printed.get("services") or {}), **printed.get("jobs", {})}
+        config = msgspec.convert({**printed, "services": services, "unknown": unknown_parts(printed)}, cls)
+
+        def loaded(one: Service) -> Service:
+            """See `LAST_PRUNING`."""
+            networks = {key: end for key, end in one.networks.items() if key in config.networks}
+            return msgspec.structs.replace(one, networks=networks, pre_start=(*map(loaded, one.pre_start),))
+
+        return msgspec.structs.replace(config, services={n: loaded(s) for n, s in config.services.items()})
+
+    @property
+    def jobs(self) -> set[str]:
+        return {name for name, service in self.services.items() if service.is_job}
+
+    @property
+    def scheduled(self) -> set[str]:
+        return {name for name, service in self.services.items() if service.is_scheduled}
+
+    def providers_of(self, *services: str) -> list[str]:
+        """Return the providers that give services variables. Compose passes these only within one `up`."""
+        needed = {
+            other for name, one in self.services.items() if name in services for other in one.depends_on
+        }
+        return [name for name, one in self.services.items() if name in needed and one.provider is not None]
+
+    def users_of(self, resource: tuple[str, str]) -> list[str]:
+        """Return the services, but not the jobs, that have one of the `Service.resources`."""
+        return [name for name, one in self.services.items() if not one.is_job and resource in one.resources]
+
+    def is_portable(self, name: str) -> bool:
+        """Whether it is a manual job that does the same on every host, because it mounts no data."""
+        job = self.services[name]
+        if not job.is_job or job.is_scheduled or job.ties or self.providers_of(name):
+            return False
+        mounts = (mount for service in self.services.values() for mount in service.mounts)
+        written = [mount.source for mount in mounts if mount.source and not mount.read_only]
+        return not any(
+            mount.type == "volume"
+            or any(
+                Path(mount.source).is_relative_to(w) or Path(w).is_relative_to(mount.source) for w in written
+            )
+            for mount in job.mounts
+            if is_data(mount.type, mount.source)
+        )
 
     @property
     def used_networks(self) -> dict[str, Network]:
-        used = {key for service in self.services.values() for key in service.networks}
+        users = (user for service in self.services.values() for user in (service, *service.pre_start))
+        used = {key for user in users for key in user.networks}
         return {key: network for key, network in self.networks.items() if key in used}
 
     @property
@@ -161,12 +287,21 @@ class Compose:
     stdin: str = ""
     """The text of `--file=-`."""
 
+    @property
+    def program(self) -> tuple[str, ...]:
+        """The command without the project's options."""
+        return tuple(takewhile(lambda word: not word.startswith("-"), self.command))
+
     def with_options(self, *options: str) -> "Compose":
         return replace(self, command=(*self.command, *options))
 
     def active_config(self) -> Config:
         """Return the project with the services of its active profiles."""
-        return _decoded(self.run("config", "--format=json"), Config)
+        try:
+            return Config.of(msgspec.json.decode(self.run("config", "--format=json"), type=dict[str, Any]))
+        except msgspec.DecodeError as error:
+            problem = f"Compose's answer can't be read ({error})"
+            raise Invalid(problem, "try another version of Compose") from None
 
     def config(self) -> Config:
         """Return the project with the services of all profiles, but for those that Compose can't load."""
@@ -182,6 +317,7 @@ class Compose:
                     config.services | more.services,
                     config.networks | more.networks,
                     config.volumes | more.volumes,
+                    tuple(dict.fromkeys((*config.unknown, *more.unknown))),
                 )
         return config
 
@@ -190,8 +326,7 @@ class Compose:
 
         Most versions ignore `env_file` for `--hash`, unlike for `up`. So they get the resolved project.
         """
-        program = takewhile(lambda word: not word.startswith("-"), self.command)
-        command = (*program, "--file=-", "--profile=*", "config", "--hash=*")
+        command = (*self.program, "--file=-", "--profile=*", "config", "--hash=*")
         printed = _run(command, self.folder, self.environment, stdin=self.run("config"))
         return dict(line.partition(" ")[::2] for line in printed.splitlines())
 
@@ -229,13 +364,6 @@ def warnings_in(output: str) -> Iterator[str]:
         )
         if not _EXPLAINED.match(text):
             yield text.strip()
-
-
-def _decoded(text: str, kind: type[T]) -> T:
-    try:
-        return msgspec.json.decode(text, type=kind)
-    except msgspec.DecodeError as error:
-        raise Invalid(f"Compose's answer can't be read ({error})", "try another version of Compose") from None
 
 
 def _run(

@@ -48,11 +48,13 @@ class Decision:
     """The services of the files that belong to this host afterwards."""
     elsewhere: set[str]
     on_demand: set[str]
-    """Those of them that have no host, and that a profile may start here."""
+    """Those of them that have no host, and that a profile may start here, and the portable jobs."""
     wanted: set[str]
     """Those of this host that are to run."""
+    checked: set[str]
+    """Those whose data the move has found in order here."""
     started: set[str]
-    """Those of them that Compose is to start or to deploy."""
+    """Those that Compose is to start or to deploy."""
     touched: set[str]
     """Those of this host whose containers may change."""
     left_out: set[str]
@@ -84,6 +86,7 @@ class Decision:
 def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, request: Request) -> Decision:
     """Run the checks of every move. Raises Invalid."""
     config, host, stored, before = project.config, cluster.host, cluster.stored, project.files.before
+    obstacles.check_model(config)
     obstacles.check_names(config, sorted(request.named | request.accepted_services))
     networks.check()
     _check_composes_networks(project, networks)
@@ -95,7 +98,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         named=request.named,
         networks=_plait_networks(project, networks),
         runs_on=cluster.runs_on,
-        present=frozenset(services_of([*project.own, *(() if request.removes_orphans else project.orphans)])),
+        present=frozenset(_present(project, request)),
         in_folder=before.services if before.project else None,
         retired=frozenset(() if has_bridge else _retired(project)),
         volumes=declarations.volume_facts(project, cluster, request),
@@ -119,7 +122,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         _refuse_copies(project, cluster, placed, request, has_bridge=has_bridge)
     if request.choice is Choice.EXACTLY:
         _refuse_swap(project, cluster, placed, request)
-    obstacles.check_split(config, here)
+    obstacles.check_split(config, here, project.active)
     restrictions.check_options(project, placement.networks, here)
     restrictions.check_renames(project, cluster, placed)
     if strays := sorted(request.accepted_services - here):
@@ -129,7 +132,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
 
     unfinished = before.first_starts(host)
     is_first = has_bridge or unfinished is not None or not (host in stored.hosts or before.project)
-    wanted = here & (project.wanted | request.named)
+    wanted = here & (project.wanted | request.named | config.jobs)
     elsewhere = config.services.keys() - here
     chosen, leaving = wanted, elsewhere
     if request.is_only:
@@ -154,11 +157,12 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         name for name in leaving & (former | request.named | project.running) if not cluster.live_hosts(name)
     }
     skipped = set() if is_first else _jobs_without(project, chosen, taken_away)
-    started = chosen - skipped if request.starts else set()
+    started = chosen - skipped - config.jobs if request.starts else set()
     if is_first and here & project.running.union(unfinished or ()):
         # The user has stopped the others on purpose. Only one that has never managed to start is tried again.
         spared = services_of(c for c in project.own if c.has_run or not c.state.error)
         started -= set(spared).difference(unfinished or ())
+    obstacles.check_pruning(project, here, started)
     obstacles.check_images(project, placement.networks, started)
     warnings = [*networks.warnings, *of_labels, *_warnings(project, cluster, placed, here)]
     warnings += declarations.warnings(project)
@@ -178,6 +182,7 @@ def decide(project: Project, cluster: ClusterFacts, networks: NetworkPlan, reque
         elsewhere=elsewhere,
         on_demand=_on_demand(project, placed, here),
         wanted=wanted,
+        checked=arriving,
         started=started,
         touched=started if is_first else chosen if request.is_only else here,
         left_out=here - started if request.is_only else skipped,
@@ -201,12 +206,23 @@ def _jobs_without(project: Project, wanted: set[str], absent: set[str]) -> set[s
 
 
 def _on_demand(project: Project, placed: Application, here: set[str]) -> set[str]:
-    services = project.config.services
+    config, services = project.config, project.config.services
     unplaced = {service.name for service in placed.services if not service.hosts} & services.keys()
     inactive, absent = unplaced - project.active, services.keys() - here
     return {
-        name for name in inactive if absent.isdisjoint(other for _, other in obstacles.ties(services[name]))
-    }
+        name
+        for name in inactive - config.jobs
+        if absent.isdisjoint((*(other for _, other in services[name].ties), *config.providers_of(name)))
+    } | set(filter(config.is_portable, absent))
+
+
+def _present(project: Project, request: Request) -> set[str]:
+    """Return the services that have containers here. Jobs and providers are where the project has run."""
+    present = set(services_of([*project.own, *(() if request.removes_orphans else project.orphans)]))
+    if project.own and not project.files.before.project:
+        services = project.config.services
+        present.update(name for name in project.active & services.keys() if not services[name].has_containers)
+    return present
 
 
 def _retired(project: Project) -> list[str]:
@@ -299,6 +315,12 @@ def _warnings(project: Project, cluster: ClusterFacts, placed: Application, here
         if name not in here and has_other_copy and project.has_data(retiring):
             where = ", ".join(str(mount.recorded) for mount in retiring)
             yield f"the data of service {name!r} stays on this host, and no other host uses it ({where})"
+    for name in sorted(name for name in here - former if config.services[name].provider is not None):
+        if hosts := ", ".join(sorted({*ServiceData(cluster.stored, name).service.hosts} - {cluster.host})):
+            yield f"the provider of {name!r} also runs on {hosts}: make sure that both give the same resource"
+    for name in sorted((former - here) & config.services.keys()):
+        if config.services[name].provider is not None:
+            yield f"the resource of the provider {name!r} stays: copy any data that it has on this host"
     leaving = project.running - here
     for name in sorted(project.running & here):
         if left := ", ".join(sorted(config.services[name].depends_on.keys() & leaving)):

@@ -38,7 +38,8 @@ def _declared(project: Project, service: str) -> list[str]:
     config, paths = project.config, dict[str, str]()
     keys = {volume.name: key for key, volume in config.volumes.items()}
     for mount in project.mounts(service):
-        for name in (normpath(mount.source), mount.location, keys.get(mount.location, "")):
+        target = mount.path[mount.path.find("/") :]  # That of a hook has a prefix.
+        for name in (normpath(mount.source), mount.location, keys.get(mount.location, ""), target):
             paths.setdefault(name, mount.path)
         paths[mount.path] = mount.path
     text = config.services[service].labels.get(NO_DATA, "").replace("$$", "$")
@@ -51,7 +52,7 @@ def warnings(project: Project) -> Iterator[str]:
     texts = {name: service.labels[NO_DATA] for name, service in services.items() if NO_DATA in service.labels}
     for text in sorted({*texts.values()}):
         names = sorted(name for name in texts if texts[name] == text)
-        known = {normpath(mount.target) for name in names for mount in services[name].volumes}
+        known = {normpath(mount.target) for name in names for mount in services[name].mounts}
         known.update(*map(project.image_volumes, names))
         for entry, *others in list(zip(*(_declared(project, name) for name in names), strict=True)) or [
             ("",)
@@ -66,7 +67,7 @@ def _mounts(project: Project, service: str) -> Iterator[MountInFiles]:
     declared, of_image = _declared(project, service), project.image_volumes(service)
     mounts = [mount.recorded for mount in project.mounts(service) if mount.is_writable]
     declared += (mount.path for mount in project.mounts(service) if mount.location in project.volatile)
-    in_files = {normpath(mount.target) for mount in project.config.services[service].volumes}
+    in_files = {normpath(mount.target) for mount in project.config.services[service].mounts}
     mounts += (DataMount(path=p) for p in sorted({*of_image, *declared} - in_files) if p.startswith("/"))
     for mount in mounts:
         is_of_image = mount.path in of_image if service in project.images else None

@@ -51,13 +51,21 @@ def departures(
         data = ServiceData(placed, name)
         if cluster.runs_on.get(name) or data.current not in ([], [data.copy_on(machine)]):
             continue
+        known = data.mounts_on(machine)
         mounts = project.mounts_in(project.containers_of([name, *data.other_names]))
         if project.containers_of(data.other_names) or not mounts:
             mounts = [_find(project, name, recorded, mounts) for recorded in data.mounts]
+        passing = (one for one in project.passing_mounts(name) if all(m.path != one.path for m in mounts))
+        mounts += [one for one in passing if one.recorded in known or _is_written(project, one)]
         if mounts and (name in project.running or in_use.isdisjoint(mount.location for mount in mounts)):
             departure = Departure(name, machine, mounts, project.watched)
             is_stopping = name in project.running and any(mount.location for mount in mounts)
             yield departure._replace(is_due=is_stopping or _is_due(project, data, departure))
+
+
+def _is_written(project: Project, mount: LocalMount) -> bool:
+    """Whether a job or a hook, which leaves no container, may have written to a mount here."""
+    return project.contents(mount.location) is not None and project.has_data([mount])
 
 
 def _find(project: Project, service: str, recorded: DataMount, used: Sequence[LocalMount]) -> LocalMount:
@@ -74,7 +82,8 @@ def _is_due(project: Project, data: ServiceData, departure: Departure) -> bool:
         known = {m.path: m.contents and replace(m.contents, read_at=0) for m in data.mounts}
         measured = departure.measured(project)
         return any(m.contents and replace(m.contents, read_at=0) != known.get(m.path) for m in measured)
-    return data.service.mode is Mode.SERVER and not data.service.hosts and project.has_data(departure.mounts)
+    is_needed = data.service.mode is Mode.SERVER or bool(project.passing_mounts(data.name))
+    return is_needed and not data.service.hosts and project.has_data(departure.mounts)
 
 
 def announcement(

@@ -13,9 +13,10 @@ import msgspec
 
 from plait.cluster.confinement.forwarding import for_member
 from plait.docker.adoption.facts import ask_agent
-from plait.docker.compose import reading, steps
+from plait.docker.compose import reading, schedules, steps
 from plait.docker.compose.departure import Departure
 from plait.docker.compose.facts import Project, running
+from plait.docker.compose.folder import LINK, is_override
 from plait.docker.compose.handover import Handover
 from plait.docker.compose.reading import Clients
 from plait.docker.compose.steps import Step
@@ -51,6 +52,9 @@ class Executor:
             case steps.RecordData(departures):
                 for departure in departures:
                     self._record_data(departure)
+            case steps.RecordMounts(service):
+                name = self.project.config.name
+                self._as_this_host(lambda to: to.applications.change_data(name, service, step.record))
             case steps.CompareCopies():
                 step.check(reading.with_contents(self.project, clients))
             case steps.Leave():
@@ -78,6 +82,10 @@ class Executor:
                 self._up(step, "--no-start", "--no-deps", "--force-recreate")
             case steps.Start():
                 self._start(step)
+            case steps.Unschedule(jobs):
+                schedules.unregister(clients.compose, self.project.config, jobs)
+            case steps.Schedule():
+                self._up(step, "--no-start", "--no-deps", "--no-recreate")
             case _:
                 assert_never(step)
 
@@ -133,7 +141,8 @@ class Executor:
             self._up(step, "--detach", *flags)
         except Invalid as error:
             up = sorted(reading.read_running(self.project, self.clients))
-            down = [service for service in step.services if service not in up]
+            services = self.project.config.services
+            down = [name for name in step.services if name not in up and services[name].has_containers]
             state = f"running here: {', '.join(up) or 'none'}; not running: {', '.join(down) or 'none'}"
             with suppress(Invalid):
                 self._show_last_lines()
@@ -153,10 +162,16 @@ class Executor:
             for line in text.replace("\x1b[2K", "").splitlines():  # Compose 2.26 clears each line.
                 self.clients.caller.remark(line.expandtabs())
 
-    def _up(self, step: steps.Start | steps.Recreate, *flags: str) -> None:
-        compose, folder = self.clients.compose, self.project.files.folder
+    def _up(self, step: steps.Start | steps.Recreate | steps.Schedule, *flags: str) -> None:
+        compose, folder, config = self.clients.compose, self.project.files.folder, self.project.config
         # Containers name their files in a label, and a move back removes this file.
         if folder.read().undo_starts is None:
-            compose = compose.with_options(f"--file={folder.override}")
+            # A job's settings include that label, so they must be those of the user's own `up`.
+            is_linked = bool(config.scheduled) and is_override(folder.path / LINK)
+            compose = compose.with_options(f"--file={folder.path / LINK if is_linked else folder.override}")
         scales = (f"--scale={service}={count}" for service, count in step.scales.items())
-        compose.run("up", *flags, *scales, *step.services)
+        up = partial(compose.run, "up", *flags, *scales, *steps.with_providers(self.project, step.services))
+        if isinstance(step, steps.Schedule):
+            schedules.replacing_changed(compose, config, up)
+        else:
+            schedules.ignoring_changed(up)

@@ -113,9 +113,9 @@ class Project:
         return [container for container in of_project if container.origin.service in services]
 
     def mounts(self, service: str) -> list[LocalMount]:
-        """Return the volumes and bind mounts that the files give a service."""
+        """Return the volumes and bind mounts that the files give a service and its hooks."""
         mounts, folder = [], self.files.folder
-        for mount in self.config.services[service].volumes:
+        for mount in self.config.services[service].mounts:
             volume = self.config.volumes.get(mount.source)
             location = volume.name if volume else mount.source and normpath(mount.source.replace("$$", "$"))
             if is_data(mount.type, location):
@@ -125,6 +125,11 @@ class Project:
 
     def data_mounts(self, service: str) -> list[LocalMount]:
         return [mount for mount in self.mounts(service) if self._is_data(service, mount)]
+
+    def passing_mounts(self, service: str) -> list[LocalMount]:
+        """Return the `data_mounts` that no container shows: all of a job, and those of a service's hooks."""
+        is_job = self.config.services[service].is_job
+        return [mount for mount in self.data_mounts(service) if is_job or mount.recorded.is_of_hook]
 
     def _is_data(self, service: str, mount: LocalMount) -> bool:
         return mount.is_writable and volume_name(service, mount.recorded) not in self.no_data
@@ -182,11 +187,14 @@ class Project:
         if not mount.location.startswith("/"):
             return WatchedFiles(source=mount.source, is_written=True)
         place, have_run = PurePath(mount.location), (c for c in self.containers if c.has_run)
-        users = (
+        users = [
             c
             for c in have_run
             if any(place.is_relative_to(m.location) for m in c.data_mounts if m.location != "/")
-        )
+        ]
+        passing = (m.location for name in self.config.services for m in self.passing_mounts(name))
+        if not self.files.before.project and any(map(place.is_relative_to, passing)):
+            users += self.own  # Before the first move, a job or a hook may have run at any time.
         known = self.watched.get(mount.source, WatchedFiles(source=mount.source))
         unused = 0 if mount.source in self.watched else inf  # A removed container may have written there.
         created_at = min((container.created_at_s for container in users), default=unused)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from plait.docker.adoption import adopting, updating
 from plait.docker.adoption.facts import Selection, read_kernel
 from plait.docker.adoption.plan import Plan as NetworkPlan
-from plait.docker.compose import agentless, planner, reading, steps, undoing
+from plait.docker.compose import agentless, planner, reading, schedules, steps, undoing
 from plait.docker.compose.departure import announcement
 from plait.docker.compose.executor import Executor
 from plait.docker.compose.facts import ClusterFacts, Project
@@ -63,6 +63,8 @@ class Mover:
             planning = partial(planner.plan_move, networks=networks, request=request)
         plan = planning(project, cluster)
         self.clients.compose.run_with(plan.override, "config", "--quiet")  # It reads the files as `up` will.
+        if jobs := project.config.scheduled & project.active & {*plan.here}:
+            schedules.check_engine(self.clients.compose, project.config, sorted(jobs))
         fetches = [step for step in plan.steps if isinstance(step, steps.FetchImages)]
         if fetches and not self.is_dry:  # The checks need the images' volumes and ports.
             self._carry_out(Plan(steps=fetches))

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from plait.agent.options.services import ImageLabels
-from plait.docker.compose.client import Config, Service
+from plait.docker.compose.client import LAST_PRUNING, Config
 from plait.docker.compose.facts import Project
 from plait.docker.driver.protocol import NAME_REMEDY, may_lose_name
 from plait.frontends.engines import identity, labels
@@ -26,25 +26,46 @@ def check_names(config: Config, named: Iterable[str]) -> None:
             )
 
 
-def ties(service: Service) -> list[tuple[str, str]]:
-    """Return the keys by which a service needs others on its own host, each with that other service."""
-    modes = {"network_mode": service.network_mode, "ipc": service.ipc, "pid": service.pid}
-    tied = [(key, mode.partition(":")[2]) for key, mode in modes.items() if mode.startswith("service:")]
-    tied += [("volumes_from", each.partition(":")[0]) for each in service.volumes_from]
-    tied += [("links", each.partition(":")[0]) for each in service.links]
-    contexts = (service.build or {}).get("additional_contexts", {}).values()
-    tied += [
-        ("additional_contexts", each.partition(":")[2]) for each in contexts if each.startswith("service:")
-    ]
-    return tied
+def check_model(config: Config) -> None:
+    """Refuse the parts of a later Compose whose containers or data a move would miss."""
+    if config.unknown:
+        raise Invalid(
+            f"Plait does not know {', '.join(config.unknown)}, which may start a container or mount data",
+            "upgrade Plait, or take that out of the project's files",
+        )
 
 
-def check_split(config: Config, here: Collection[str]) -> None:
+def check_split(config: Config, here: Collection[str], active: Collection[str] = ()) -> None:
     """Refuse a split between services that work only on one host."""
-    for name, service in config.services.items():
-        for key, other in ties(service):
-            if name in here and other in config.services and other not in here:
+    for name, service in ((name, config.services[name]) for name in config.services if name in here):
+        for key, other in service.ties:
+            if other in config.services and other not in here:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
+        for other in config.providers_of(name):
+            if other not in here and (other in active or service.depends_on[other].get("required", True)):
+                raise Invalid(
+                    f"service {name!r} gets its variables from the provider {other!r} only on its own host",
+                    "name both, if that provider may run here; otherwise write the values into the files",
+                )
+
+
+def check_pruning(project: Project, here: Collection[str], started: Collection[str]) -> None:
+    """Refuse a job or a hook that this host's Compose would give an empty volume, or no network."""
+    config, version = project.config, project.compose_version
+    if not version or version > LAST_PRUNING:
+        return
+    for name in sorted(name for name in here if not config.is_portable(name)):
+        service = config.services[name]
+        of_hooks = {one for hook in service.pre_start for one in hook.resources} if name in started else set()
+        beside = project.active.intersection(here) if service.is_job else {*started}
+        for kind, key in sorted(service.resources if service.is_job else of_hooks):
+            if (users := config.users_of((kind, key))) and beside.isdisjoint(users):
+                user = f"job {name!r}" if service.is_job else f"a hook of {name!r}"
+                raise Invalid(
+                    f"Compose {'.'.join(map(str, version))} gives {user} the {kind} {key!r} only beside "
+                    "a service that has it, too",
+                    f"also name one of {', '.join(users)}, or install a later Compose",
+                )
 
 
 def split_addresses(config: Config, here: Collection[str]) -> Iterator[str]:

@@ -100,12 +100,17 @@ def _network_lines(key: str, network: Network, gateway: str) -> Iterator[str]:
 
 def dns_lines(config: Config) -> list[str]:
     """Return the file for the services whose own DNS servers know no container of another host."""
-    lines: list[str] = []
-    for name, service in config.services.items():
-        if any(service.dns):
-            for line in _servers_lines(config, service):
-                lines += (f"  {_scalar(name)}:", f"    {line}")
-    return ["services:", *lines] if lines else []
+    with_dns = {name: service for name, service in config.services.items() if any(service.dns)}
+    return _sections(config, {name: _servers_lines(config, service) for name, service in with_dns.items()})
+
+
+def _sections(config: Config, fields: Mapping[str, Sequence[str]]) -> list[str]:
+    """Return the lines that give services and jobs these fields."""
+    lines: dict[str, list[str]] = {"services:": [], "jobs:": []}
+    for name in filter(fields.get, fields):
+        section = lines["jobs:" if config.services[name].is_job else "services:"]
+        section += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields[name]))
+    return [line for key, section in lines.items() if section for line in (key, *section)]
 
 
 def _servers_lines(config: Config, service: Service) -> list[str]:
@@ -129,37 +134,41 @@ def host_lines(
     The services get the `resolver` on a host where no agent answers them first. Those `on_demand` keep their
     own profiles.
     """
-    lines: list[str] = []
+    by_service = {}
     for name, service in config.services.items():
         own = [each for each in containers if each.origin.service == name]
         dns = _new_resolver_lines(config, service, resolver) if resolver else _resolver_lines(service, own)
-        fields = list(dns if name in here or name in on_demand else _elsewhere(own))
-        startable = {*here, *on_demand} if name in on_demand else here
+        fields = list(dns if name in here or name in on_demand else _elsewhere(service, own))
+        startable = {*here, *on_demand} if name in on_demand else {*here}
+        if service.is_job:  # It loads only with active dependencies, and no service's profile is.
+            startable = {*here, *config.jobs.intersection(on_demand)}
         local = {other: how for other, how in service.depends_on.items() if other in startable}
         if local != service.depends_on:
             # Before Compose 2.29, `!reset` of one key misses the items of a list.
             fields.append(
                 f"depends_on: {OVERRIDE} {json.dumps(local)}" if local else f"depends_on: {RESET} null"
             )
-        if fields:
-            lines += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields))
-    return ["services:", *lines] if lines else []
+        by_service[name] = fields
+    return _sections(config, by_service)
 
 
 def images_file(config: Config, counts: Mapping[str, int]) -> str:
-    """Return the file with which `up --no-recreate` creates no container, network or volume.
+    """Return the file with which `up --no-recreate` creates no container, network, volume or job.
 
     `counts`: the containers of each service.
     """
-    lines = ["services:"]
-    for name in config.services:
+    by_service = {}
+    for name, service in config.services.items():
         count = counts.get(name, 0)
         fields = [
             f"{key}: {RESET} null" for key in ("networks", "volumes", "volumes_from", "links", "ipc", "pid")
         ]
         fields += ("network_mode: none", f"scale: {count}", f"deploy: {OVERRIDE} {{replicas: {count}}}")
-        lines += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields))
-    return "\n".join(lines)
+        if service.pre_start:
+            images = [{"image": hook.image or config.image_of(name)} for hook in service.pre_start]
+            fields.append(f"pre_start: {OVERRIDE} {json.dumps(images)}")
+        by_service[name] = [] if service.is_job else fields
+    return "\n".join((*_sections(config, by_service), *([f"jobs: {RESET} null"] if config.jobs else ())))
 
 
 def has_added_resolver(service: Service, container: Container) -> bool:
@@ -188,10 +197,13 @@ def _new_resolver_lines(config: Config, service: Service, resolver: Resolver) ->
         yield _list_line("dns_search", zone, *(domain for domain in domains if domain not in (".", zone)))
 
 
-def _elsewhere(containers: Sequence[Container]) -> Iterator[str]:
-    """The profile keeps the image of another host's service away. The scale holds if a command names it."""
-    holders = sum(each.has_anonymous_volumes for each in containers)
+def _elsewhere(service: Service, containers: Sequence[Container]) -> Iterator[str]:
+    """The profile keeps the image of another host's service away. The rest holds if a command names it."""
     yield f"profiles: {OVERRIDE} [plait-elsewhere]"
+    if service.is_job:
+        yield f"triggers: {OVERRIDE} {{manual: false}}  # It does not belong to this host."
+        return
+    holders = sum(each.has_anonymous_volumes for each in containers)
     yield f"scale: {holders}"
     yield f"deploy: {OVERRIDE} {{replicas: {holders}}}"
 

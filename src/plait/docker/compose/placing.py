@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from plait.docker.compose import grants
-from plait.docker.compose.client import Config
+from plait.docker.compose.client import Config, Service
 from plait.docker.compose.request import Choice
 from plait.frontends.engines import labels
 from plait.model.applications import Application, ApplicationService, Mode
@@ -82,21 +82,27 @@ class Placement:
     def _described(self, stored: Application, name: str) -> ApplicationService:
         """Return a service as the files have it. A new one belongs where it runs."""
         service = self.config.services[name]
-        docker_names = (self.config.networks[key].name for key in service.networks)
-        networks = tuple(sorted(filter(None, map(self.networks.get, docker_names))))
+        networks = self._networks(service, *service.pre_start)
         hosts = self.runs_on.get(name) or (() if name in self.named else stored.default_hosts)
         return replace(
             stored.service_named(name) or ApplicationService(name=name).at(hosts),
-            mode=mode_of(self.config, name, has_port=bool(networks)),
+            mode=mode_of(self.config, name, has_port=bool(self._networks(service))),
             networks=networks,
             groups=labels.read_groups(service.labels) if networks else (),
             grant=grants.of_service(self.config, name) if networks else None,
         )
 
+    def _networks(self, *users: Service) -> tuple[str, ...]:
+        docker_names = {self.config.networks[key].name for user in users for key in user.networks}
+        return tuple(sorted(filter(None, map(self.networks.get, docker_names))))
+
 
 def mode_of(config: Config, name: str, *, has_port: bool) -> Mode:
-    """Compose has no word for a job. So a server is a service that restarts, or that has clients."""
+    """A service may be meant as a job, too. So a server is one that restarts, or that has clients."""
     service = config.services[name]
+    if not service.has_containers:
+        is_optional = service.provider is not None or service.profiles or config.is_portable(name)
+        return Mode.OPTIONAL if is_optional else Mode.JOB
     awaited = {
         each.depends_on[name].get("condition") for each in config.services.values() if name in each.depends_on
     }

@@ -14,12 +14,14 @@ from typing import NamedTuple
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import obstacles, steps
+from plait.docker.compose.client import SCHEDULES
 from plait.docker.compose.decision import Decision, decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.docker.compose.folder import Texts
 from plait.docker.compose.override import host_lines
 from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan, Step
+from plait.model.applications import Mode
 from plait.model.docker import (
     BRIDGE,
     COMPOSE_HASH,
@@ -68,6 +70,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
 
     planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
+    planned += unschedule(project, cluster, decision, texts)
     if joins:
         planned += steps.retire(leaving)
     swaps = [steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only]
@@ -89,6 +92,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
     planned += steps.restore_policies(project, decision.touched)
     if planned or not is_deployed(project, decision.started):
         planned += start(project, decision, scales={})
+    planned += schedule(project, decision, request, planned)
     planned = noting_first_move(project, decision, planned, texts)
 
     is_new_split = decision.here != cluster.stored.services_of(cluster.host)
@@ -137,6 +141,25 @@ def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterat
     if may_store and decision.placed != cluster.stored:
         yield steps.Place(decision.placement, sorted(decision.here))
     yield from map(steps.TakeData, decision.handovers)
+    if decision.placed.name == project.config.name:
+        yield from steps.record_mounts(project, decision.placed, cluster.host, decision.checked)
+
+
+def unschedule(project: Project, cluster: ClusterFacts, decision: Decision, texts: Texts) -> Iterator[Step]:
+    """End the schedules of jobs that leave this host or the files, while something shows them as here."""
+    has_changed = texts.override != project.files.before.override
+    jobs = project.config.scheduled & decision.elsewhere if has_changed else set()
+    if project.compose_version >= SCHEDULES:
+        gone = cluster.stored.services_of(cluster.host) - decision.placed.services_of(cluster.host)
+        gone -= project.config.services.keys()
+        jobs.update(s.name for s in cluster.stored.services if s.name in gone and s.mode is Mode.JOB)
+    return steps.unschedule(jobs)
+
+
+def schedule(project: Project, decision: Decision, request: Request, planned: Sequence[Step]) -> list[Step]:
+    """Also without a start, or the user's next `up` would refuse the jobs as changed by the override file."""
+    has_run = bool(project.containers_of(decision.here))
+    return list(steps.schedule(project, decision.here, planned)) if request.starts or has_run else []
 
 
 def _superseded(project: Project, cluster: ClusterFacts, decision: Decision) -> list[str]:

@@ -116,7 +116,7 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     project = Project(
         config=config,
         files=replace(folder, is_shared=bool(neighbours - {config.name})).state(),
-        active=frozenset(compose.run("config", "--services").split()),
+        active=frozenset(compose.active_config().services),
         containers=containers,
         networks=clients.docker(DockerEngine.networks_by_name),
         images=clients.docker(partial(_images, config)),
@@ -157,7 +157,7 @@ def with_images(project: Project, clients: Clients) -> Project:
 
 async def _images(config: Config, engine: DockerEngine) -> dict[str, Image]:
     images = {}
-    for service in config.services:
+    for service in (name for name in config.services if config.services[name].provider is None):
         with suppress(HttpError):  # Compose reports a malformed name, if this host needs the image.
             if image := await engine.image(config.image_of(service)):
                 images[service] = image
@@ -222,7 +222,7 @@ def with_contents(project: Project, clients: Clients) -> Project:
 
 
 def _volatile(config: Config) -> set[str]:
-    bound = (m.source for service in config.services.values() for m in service.volumes if m.type == "bind")
+    bound = (m.source for service in config.services.values() for m in service.mounts if m.type == "bind")
     in_memory = (v.name for v in config.volumes.values() if v.driver_opts.get("type") == "tmpfs")
     return {*filter(folders.is_special, bound), *in_memory}
 

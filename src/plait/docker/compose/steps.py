@@ -21,12 +21,13 @@ from plait.docker.compose.placing import Placement
 from plait.docker.compose.request import Request
 from plait.docker.compose.switches import Switch
 from plait.frontends.engines.labels import gives_rights
-from plait.model.applications import Application
+from plait.model.applications import Application, DataMount, Machine
 from plait.model.checks import Invalid
 from plait.model.docker import (
     OVERRIDE_FILE,
     MovedProject,
 )
+from plait.model.service_data import ServiceData
 from plait.net.docker.containers import Container
 
 
@@ -90,6 +91,24 @@ class RecordData:
 
     def __str__(self) -> str:
         return f"record the data of {', '.join(departure.service for departure in self.departures)}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecordMounts:
+    """Store that this machine has the data of a job, or of a service's hooks."""
+
+    service: str
+    machine: Machine
+    mounts: Sequence[DataMount]
+    is_job: bool
+
+    def __str__(self) -> str:
+        return f"record the mounts of {self.service}"
+
+    def record(self, data: ServiceData) -> ServiceData:
+        known = [] if self.is_job else data.mounts_on(self.machine)
+        of_containers = (mount for mount in known if not mount.is_of_hook)
+        return data.with_passing(self.machine, [*of_containers, *self.mounts])
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,6 +246,28 @@ class Start:
         return f"start {', '.join(self.services)}"
 
 
+@dataclass(frozen=True, slots=True)
+class Unschedule:
+    """Docker keeps a schedule until it is removed, whatever the files say."""
+
+    jobs: Sequence[str]
+
+    def __str__(self) -> str:
+        return f"unschedule {', '.join(self.jobs)}"
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """Compose registers jobs only by `up`, so that command names `services`, which it does not change."""
+
+    jobs: Sequence[str]
+    services: Sequence[str]
+    scales: Mapping[str, int]
+
+    def __str__(self) -> str:
+        return f"schedule {', '.join(self.jobs)}"
+
+
 Step = (
     FetchImages
     | SwapNetwork
@@ -234,6 +275,7 @@ Step = (
     | Place
     | TakeData
     | RecordData
+    | RecordMounts
     | CompareCopies
     | Leave
     | Guard
@@ -247,6 +289,8 @@ Step = (
     | SetRestart
     | Recreate
     | Start
+    | Unschedule
+    | Schedule
 )
 
 
@@ -266,13 +310,12 @@ class Plan:
 
 
 def fetch_images(project: Project, services: Iterable[str]) -> Iterator[Step]:
-    """Another host's service may have the `build` of an image."""
+    """Another host's service may have the `build` of an image. Compose gets a job's image at its use."""
     config = project.config
-    if missing := set(services).difference(project.images):
+    known = {name: service for name, service in config.services.items() if service.has_containers}
+    if missing := (known.keys() & services).difference(project.images):
         images = set(map(config.image_of, missing))
-        missing.update(
-            name for name, s in config.services.items() if s.build and config.image_of(name) in images
-        )
+        missing.update(name for name, s in known.items() if s.build and config.image_of(name) in images)
         yield FetchImages(
             sorted(missing), images_file(config, Counter(c.origin.service for c in project.own))
         )
@@ -346,6 +389,40 @@ def record_data(departures: Iterable[Departure]) -> Iterator[Step]:
         yield RecordData(due)
 
 
+def record_mounts(
+    project: Project, placed: Application, host: str, services: Iterable[str]
+) -> Iterator[Step]:
+    project = project.as_recorded_in(placed, host)
+    for name in sorted(services):
+        mounts = [mount.recorded for mount in project.passing_mounts(name)]
+        step = RecordMounts(name, project.machine(host), mounts, name in project.config.jobs)
+        if step.record(data := ServiceData(placed, name)) != data:
+            yield step
+
+
+def unschedule(jobs: Collection[str]) -> Iterator[Step]:
+    if jobs:
+        yield Unschedule(sorted(jobs))
+
+
+def schedule(project: Project, here: Collection[str], planned: Iterable[Step]) -> Iterator[Step]:
+    """Register this host's scheduled jobs. Compose shows none that is registered, so the step always comes.
+
+    It names a service for each of their networks and volumes (`LAST_PRUNING`), if possible one that exists.
+    """
+    config, active = project.config, project.active.intersection(here)
+    if not (jobs := sorted(config.scheduled & active)):
+        return
+    counts: dict[str, int | None] = dict(Counter(one.origin.service for one in project.own))
+    for start in (step for step in planned if isinstance(step, Start)):
+        counts |= {name: start.scales.get(name) for name in start.services}
+    services = sorted(active - config.jobs, key=lambda name: (name not in counts, name))
+    needed = (config.users_of(resource) for job in jobs for resource in config.services[job].resources)
+    named = {name for users in needed for name in [name for name in services if name in users][:1]}
+    chosen = sorted(named) or services[:1]
+    yield Schedule(jobs, chosen, {name: count for name in chosen if (count := counts.get(name))})
+
+
 def switch_sources(project: Project, switches: Sequence[Switch]) -> Iterator[Step]:
     if switches:
         yield from stop(project.containers_of([switch.service for switch in switches]))
@@ -358,6 +435,12 @@ def restore_policies(project: Project, services: Collection[str]) -> Iterator[St
         policy = project.config.services[container.origin.service].restart
         if is_retired(container) and policy not in ("", "no"):
             yield SetRestart(container, policy)
+
+
+def with_providers(project: Project, services: Sequence[str]) -> list[str]:
+    """Return the names for an `up`. With `--no-deps`, a service would lose its providers' variables."""
+    providers = project.active.intersection(project.config.providers_of(*services))
+    return [*services, *sorted(providers.difference(services))]
 
 
 def recreate(project: Project, containers: Sequence[Container]) -> Iterator[Step]:

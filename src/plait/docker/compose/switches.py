@@ -99,13 +99,14 @@ def _former_mounts(project: Project, cluster: ClusterFacts, data: ServiceData) -
     own = data.copy_on(machine)
     if data.current and own not in data.current:
         return []
+    named = (mount for mount in data.mounts_on(machine) if mount.source)
+    recorded = [LocalMount(m.path, m.source, project.former_location(m.source)) for m in named]
     # During a rolling update, the newest container counts.
     if ran := [container for container in project.containers_of([data.name]) if container.has_run]:
-        return project.mounts_in([max(ran, key=lambda container: container.created_at_s)])
+        of_hooks = (mount for mount in recorded if mount.recorded.is_of_hook)
+        return [*project.mounts_in([max(ran, key=lambda container: container.created_at_s)]), *of_hooks]
     if own is not None:
-        return [
-            LocalMount(m.path, m.source, project.former_location(m.source)) for m in own.mounts if m.source
-        ]
+        return recorded
     # The end of an application keeps its volumes' holders, but not their paths.
     unused = (v for v in data.application.volumes if not v.services and not cluster.stored.services)
     left = [

@@ -136,6 +136,8 @@ def plan_undo(
     if started:
         scales = steps.scales(project, project.containers_of(started))
         planned.append(steps.Start(started, scales, deploys=False, with_dependencies=False))
+    planned += list(steps.schedule(project, wanted, planned))
+    planned += steps.unschedule(config.scheduled - (wanted and wanted | here))  # Each `up` registers all.
     planned.append(steps.WriteFiles(files.unmoved, "remove"))
     return Plan(steps=planned, warnings=warnings, here=sorted(wanted))
 
@@ -247,7 +249,7 @@ def _started(project: Project, wanted: set[str], here: set[str], stale: Sequence
     interrupted = running(stale)
     untouched = here.intersection(services_of(c for c in project.own if c not in interrupted))
     unfinished = project.config.services.keys() & (project.files.before.undo_starts or ())
-    return sorted(wanted - untouched | unfinished)
+    return sorted((wanted - untouched | unfinished) - project.config.jobs)
 
 
 def _leave(project: Project, host: str, stored: Application | None) -> Iterator[Step]:

@@ -133,7 +133,7 @@ class DataKeeper:
             self.watch.wake()
         else:
             self.forget(container.id)
-        origin = ComposeOrigin.of({**container.labels, "com.docker.compose.oneoff": "False"})
+        origin = ComposeOrigin.of_any(container.labels)
         if container.is_one_off and container.has_run and (key := self._key(origin, projects)):
             self._one_off_at[key] = max(container.state.started_at_s, self._one_off_at.get(key, 0))
             self._record_later(key)
@@ -189,6 +189,7 @@ class DataKeeper:
             data = data.mounted(self.machine, own.without_contents().mounts, started_at=self._one_off_at[key])
         containers = sorted(self._containers.get(key, {}).values(), key=lambda c: c.state.started_at_s)
         mounts = [mount.recorded(c.origin.folder) for c in containers for mount in c.data_mounts]
+        mounts += data.of_hooks(self.machine) if containers else ()
         mounts = data_among(data.application, data.name, mounts)
         if not self.machine.id or not (mounts or data.copies):
             return data

@@ -4,7 +4,8 @@ Rule 1: the replica decides, so no manager is needed. It is read again before a 
 Rule 2: the driver refuses the start. A container that it could not judge, because Docker did not name it or
 did not ask, is stopped at its inspection.
 Rule 3: a changed record stops no container that runs already, because the record may be an old backup's.
-Rule 4: `docker compose run` works on every host. A hook is refused as its service is.
+Rule 4: `docker compose run` works on every host. A hook is refused as its service is, and so is a job
+that Docker runs, if it has a schedule or data.
 Rule 5: a service does not start without its data (`data.py`). A superseded container loses its ports, and so
 its names, backends, published ports and connections. It is stopped only if it can be reached without Plait.
 """
@@ -27,7 +28,7 @@ from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
-from plait.model.applications import Application, DataMount
+from plait.model.applications import Application, DataMount, Mode
 from plait.model.causes import application_scope
 from plait.model.checks import Invalid
 from plait.model.docker import MOVED_NOTES, OVERRIDE_FILE, DockerNetwork, MovedProject
@@ -35,7 +36,7 @@ from plait.model.fault_kinds import SERVICE_MISPLACED, SERVICE_SUPERSEDED
 from plait.model.faults import Fault
 from plait.model.service_data import GUIDE, ServiceData
 from plait.model.volumes import data_among
-from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer
+from plait.net.docker.containers import ComposeOrigin, Container, ListedContainer, is_job_run
 from plait.net.docker.engine import DockerEngine
 from plait.net.unix_http import HttpError
 from plait.store import keys
@@ -71,6 +72,8 @@ class PlacementGuard:
         """The projects of this host's Docker networks, by Docker's ids."""
         self._refusals: dict[tuple[str, str, str], _Refusal] = {}
         """By project, application and service."""
+        self._optional: set[tuple[str, str, str]] = set()
+        """Likewise, the services and jobs that need no host."""
         self._stopped: dict[str, list[str]] = {}
         """The containers of rule 2 by id, with the projects of their networks."""
         self._endpoints, self._identities = endpoints, identities
@@ -135,6 +138,9 @@ class PlacementGuard:
 
     def _start_error(self, container: ListedContainer, project: str) -> Invalid | None:
         origin = ComposeOrigin.of(container.labels)
+        if is_job_run(container.labels):
+            job = ComposeOrigin.of_any(container.labels)
+            origin = origin if (project, job.project, job.service) in self._optional else job
         mounts = [mount.recorded(origin.folder) for mount in container.mounts or () if mount.has_data]
         return self._error(origin, project, mounts)
 
@@ -279,8 +285,10 @@ class PlacementGuard:
         self._projects = {docker.id: docker.project for docker in dockers}
         projects = {*self._projects.values(), *(moved.placed_in for moved in self._moved.values())} - {""}
         self._site.own.replica.keep("applications", [keys.placement.prefix(name) for name in projects])
-        before, self._refusals = self._refusals, {}
+        before, self._refusals, self._optional = self._refusals, {}, set()
         for application in self._records.find_all(Application, keys.placement.prefix()):
+            optional = (service.name for service in application.services if service.mode is Mode.OPTIONAL)
+            self._optional.update((application.project, application.name, name) for name in optional)
             for service in (each for each in application.services if each.is_refused_on(self._host)):
                 key = application.project, application.name, service.name
                 since = before[key].since if key in before else time.time()

@@ -19,8 +19,19 @@ from plait.model.service_data import is_data, source_name
 from plait.net.docker.objects import EngineObject
 
 _GUEST = "container:"
+_ONE_OFF = "com.docker.compose.oneoff"
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _NEVER = "0001-01-01T00:00:00Z"
+
+
+def is_job_run(labels: Mapping[str, str] | None) -> bool:
+    """Whether Docker has created a container for one run of a job of Compose.
+
+    An image may have Docker's label, too. But Compose notes the image's id only in a service's container.
+    Source: docker/compose 5.8, pkg/compose/jobs.go (`buildJobSpec`).
+    """
+    given = labels or {}
+    return "com.docker.job.id" in given and _ONE_OFF in given and "com.docker.compose.image" not in given
 
 
 class ComposeOrigin(NamedTuple):
@@ -33,13 +44,17 @@ class ComposeOrigin(NamedTuple):
 
     @classmethod
     def of(cls, labels: Mapping[str, str] | None) -> "ComposeOrigin":
-        """All fields are empty for other containers, also for those of `docker compose run`."""
+        """All fields are empty for other containers, also for one-offs."""
+        is_lasting = (labels or {}).get(_ONE_OFF) == "False" and not is_job_run(labels)
+        return cls.of_any(labels) if is_lasting else cls()
+
+    @classmethod
+    def of_any(cls, labels: Mapping[str, str] | None) -> "ComposeOrigin":
+        """Return the service or the job of a one-off, too."""
 
         def label(suffix: str) -> str:
             return (labels or {}).get(f"com.docker.compose.{suffix}", "")
 
-        if label("oneoff") != "False":
-            return cls()
         files = tuple(filter(None, label("project.config_files").split(",")))
         return cls(label("project"), label("service"), files, label("project.working_dir"))
 
@@ -227,8 +242,8 @@ class Container(EngineObject, frozen=True, kw_only=True):
 
     @property
     def is_one_off(self) -> bool:
-        """Whether `docker compose run` has created it."""
-        return self.labels.get("com.docker.compose.oneoff") == "True"
+        """Whether `docker compose run` has created it, or the schedule of a job."""
+        return self.labels.get(_ONE_OFF) == "True" or is_job_run(self.labels)
 
     @property
     def created_at_s(self) -> float:

@@ -69,10 +69,10 @@ def mounting(*mounts: str) -> dict:
 
 def config_of(**services: dict) -> Config:
     usual = {"restart": "always", "networks": {"default": None}}
-    filled = {name: usual | settings for name, settings in services.items()}
-    return msgspec.convert(
-        {"name": "shop", "services": filled, "networks": {"default": {"name": NETWORK}}}, Config
-    )
+    filled = {
+        name: ({} if "provider" in settings else usual) | settings for name, settings in services.items()
+    }
+    return Config.of({"name": "shop", "services": filled, "networks": {"default": {"name": NETWORK}}})
 
 
 @dataclass
@@ -143,6 +143,7 @@ class Host:
     moved: dict = field(default_factory=dict)
     image_labels: str | None = "notice"
     """None: its agent is of version 0.4."""
+    compose_version: tuple[int, ...] = (5, 9)
     texts: Texts = field(default_factory=lambda: Texts("", ""))
     driver: str = ""
     network: str = ""
@@ -151,6 +152,8 @@ class Host:
     checkout: dict[str, DataContents] = field(default_factory=dict)
     """The contents that are older than all containers."""
     inodes: dict[str, int] = field(default_factory=dict)
+    schedules: set[str] = field(default_factory=set)
+    """The jobs that Docker has registered."""
 
     def running(self) -> list[str]:
         return sorted(
@@ -179,6 +182,7 @@ class Host:
             hashes=dict.fromkeys(config.services, "hash"),
             agent=agent if self.has_agent else None,
             disk=self._disk(),
+            compose_version=self.compose_version,
         )
 
     def _disk(self) -> Disk:
@@ -305,8 +309,8 @@ class Host:
         for instance in self.instances:
             if self.world.has_data and instance.status == "running" and self.driver == "plait":
                 mounts = [mount.recorded("/shop") for mount in instance.inspected().data_mounts]
-                mounts = data_among(self.world.stored, instance.service, mounts)
                 before = ServiceData(self.world.stored, instance.service)
+                mounts = data_among(self.world.stored, instance.service, mounts + before.of_hooks(machine))
                 data = before.observed(machine, [mount.path for mount in mounts], runs=True)
                 self.world.stored = after_inspection(before, data.mounted(machine, mounts, started_at=1))
         self.watch()
@@ -333,6 +337,12 @@ class Host:
                 for left in departures:
                     data = ServiceData(world.stored, left.service)
                     world.stored = left.record(self.project())(data).application
+            case steps.RecordMounts(service):
+                world.stored = step.record(ServiceData(world.stored, service)).application
+            case steps.Unschedule(jobs):
+                self.schedules.difference_update(jobs)
+            case steps.Schedule():
+                self._register_jobs()
             case steps.CompareCopies():
                 step.check(self.project())
             case steps.RemoveOrphans(containers):
@@ -366,6 +376,7 @@ class Host:
                     instance.status, instance.network = "created", ""
                     instance.policy = self.world.config.services[instance.service].restart
             case steps.Start():
+                self._register_jobs()
                 if step.with_dependencies:
                     step = dataclasses.replace(step, services=self._with_dependencies(step.services))
                 for instance in self._scaled(step):
@@ -379,6 +390,10 @@ class Host:
             case _:
                 raise NotImplementedError(step)
 
+    def _register_jobs(self) -> None:
+        hidden = re.findall(r"^  (\S+):\n    profiles: .*elsewhere", self.texts.override, re.MULTILINE)
+        self.schedules |= self.world.config.scheduled - {*hidden}
+
     def _with_dependencies(self, services) -> list[str]:
         """The override file hides those of other hosts."""
         needed = {other for name in services for other in self.world.config.services[name].depends_on}
@@ -388,7 +403,8 @@ class Host:
     def _scaled(self, step: steps.Start | steps.Recreate) -> list[Instance]:
         if not self.driver:
             self._create_network("plait" if "driver: plait" in self.texts.override else "bridge")
-        for name in step.services:
+        assert self.world.config.jobs.isdisjoint(step.services), "only 'run' takes the name of a job"
+        for name in (name for name in step.services if self.world.config.services[name].has_containers):
             assert name in self.images, "an image is fetched only after containers have stopped"
             service, present = self.world.config.services[name], self.of([name])
             wanted = step.scales.get(name, service.replicas)
