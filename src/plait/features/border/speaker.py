@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import aclosing
 from functools import partial
+from itertools import islice
 from time import CLOCK_BOOTTIME, clock_gettime, monotonic, process_time
 from typing import Any
 
@@ -28,13 +29,14 @@ from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
 from plait.model.border import ForeignPrefix
-from plait.model.entities import Endpoint, LiveHost, Network, Port
+from plait.model.entities import SAFE_DEFAULTS, Endpoint, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.model.route_targets import RETURNED, excess_targets, private_target
 from plait.model.routers import Router
 from plait.net.source_address import source_towards
 from plait.net.threads import to_its_end
+from plait.reach.api import all_members_have
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.routes import MacRoute, Segment
@@ -163,7 +165,13 @@ class Speaker:
         """Report the neighbours that have no session with their present settings, such as a new one."""
         if self._session is not None:  # Otherwise the host has a fault until GoBGP answers.
             down = (neighbour for neighbour in self._neighbours() if _peering(neighbour) not in self._up)
-            self._engine.faults.set(_SESSIONS, *first_faults(map(self._fault_of, down), _MAX_FAULTS))
+            self._engine.faults.set(_SESSIONS, *self._first(map(self._fault_of, down)))
+
+    def _first(self, found: Iterator[Fault]) -> list[Fault]:
+        """The count of the other faults is a new problem, so it waits until all hosts are upgraded."""
+        if all_members_have(SAFE_DEFAULTS, self._engine.view.all(LiveHost)):
+            return first_faults(found, _MAX_FAULTS)
+        return list(islice(found, _MAX_FAULTS))
 
     def _fault_of(self, neighbour: BgpNeighbour) -> Fault:
         ending, is_alone = (
@@ -237,7 +245,7 @@ class Speaker:
         underlay = Underlay(self._vtep, members, None if config.encryption is Encryption.OFF else config.mesh)
         self._names = {**known, **{router.id: router for router in view.all(Router)}}
         excess = (message for owner in self._names.values() for message in excess_targets(owner))
-        unsent = first_faults(map(faults.TOO_MANY_TARGETS.quoting, excess), _MAX_FAULTS)
+        unsent = self._first(map(faults.TOO_MANY_TARGETS.quoting, excess))
         self._engine.faults.set(_TARGETS, *open_by_derived_target(overlays, segments), *unsent)
         return Scope(networks, routers, underlay)
 
@@ -274,9 +282,7 @@ class Speaker:
             faults.small_mtus(view),
             iter(self._overlaps),
         )
-        self._engine.faults.set(
-            _ROUTES, *(fault for kind in kinds for fault in first_faults(kind, _MAX_FAULTS))
-        )
+        self._engine.faults.set(_ROUTES, *(fault for kind in kinds for fault in self._first(kind)))
 
     def _unused_routes(self) -> Iterator[Fault]:
         if self._imports.waiting:
