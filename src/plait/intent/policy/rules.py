@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypedDict, Unpack
 
+from msgspec import json
 from msgspec.structs import replace
 
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
@@ -24,9 +25,12 @@ from plait.model.codec import decode, encode
 from plait.model.entities import Port
 from plait.model.policy import PERSONAL, Action, AddressGroup, Direction, Group, Protocol, Rule
 from plait.store import keys
-from plait.store.api import Compare, KeyAt, Put, Revision, Store
+from plait.store.api import MAX_COMMIT_BYTES, MAX_COMMIT_OPS, Compare, KeyAt, Put, Revision, Store
 from plait.store.kinds import records_of_all
 from plait.store.reads import as_read, portions, read_below, read_item
+
+_RULE_BYTES = 4096
+"""Room in a commit for the keys of a rule, and for its fields besides `sources`."""
 
 MAX_AT_ONCE = 32
 """Rules that fit into one commit."""
@@ -236,7 +240,8 @@ async def record_sources(store: Store, sources: Mapping[str, tuple[str, ...]]) -
         ]
         return Plan(None, [as_read(found, key) for key in found], writes)
 
-    for portion in portions(list(sources)):
+    largest_bytes = _RULE_BYTES + max((len(json.encode(each)) for each in sources.values()), default=0)
+    for portion in portions(list(sources), min(MAX_COMMIT_OPS, max(1, MAX_COMMIT_BYTES // largest_bytes))):
         await carry_out(store, partial(make, portion), "the sources of rules")
 
 
