@@ -59,7 +59,7 @@ class PortFields:
     aliases: tuple[str, ...] = option(
         (),
         "Additional DNS names.",
-        spelling.domain,
+        spelling.alias,
         Flag(
             "--alias NAME",
             "Additional DNS name; repeatable.",

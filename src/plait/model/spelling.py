@@ -79,6 +79,11 @@ def domain(text: str) -> str:
     return checks.domain(text.strip().removesuffix("."))
 
 
+def alias(text: str) -> str:
+    """Return a port's alias, which is a domain name or a container's name."""
+    return text if checks.is_alias(text) else domain(text)
+
+
 # -- protocols and their ports
 
 

@@ -158,7 +158,7 @@ def check_aliases(aliases: tuple[str, ...]) -> tuple[str, ...]:
     """Each once, in their order. Raises Invalid for too many, or one that is no name in the DNS."""
     if len(aliases) > MAX_ALIASES:
         raise Invalid(f"{len(aliases)} aliases are too many for one port", f"{MAX_ALIASES} is the most")
-    return tuple(dict.fromkeys(name if checks.is_alias(name) else spelling.domain(name) for name in aliases))
+    return tuple(dict.fromkeys(map(spelling.alias, aliases)))
 
 
 def plain(settings: Mapping[str, Any]) -> dict[str, Any]:
