@@ -99,6 +99,8 @@ class NetworkGrant(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     def has_name(self, name: str) -> bool:
         """Whether an endpoint may have a DNS name. Every container has its own id as a name."""
         name = name.lower()
+        if name in self.names and checks.is_alias(name):
+            return True  # Hosts judge a proxy's hundreds of aliases again at each change of an endpoint.
         forms = {name, _NAMESAKE.sub("", _REPLACING.sub("", name))}
         return bool(_CONTAINER_ID.fullmatch(name)) or any(
             is_among(form, self.names) or any(_is_of_workload(form, workload) for workload in self.workloads)

@@ -68,3 +68,10 @@ async def test_a_wrong_option_is_refused_with_its_value(option, value):
     }
     with pytest.raises((NotFound, UsageError, Invalid), match=value):
         await read_grants(store, "default", **given | {option: [value]})
+
+
+def test_a_granted_alias_is_compared_with_no_pattern(monkeypatch):
+    granted = NetworkGrant(names=("db[12]", *(f"site{number}.example.com" for number in range(200))))
+    assert list(filter(granted.has_name, ["db1", "db[12]", "site200.example.com"])) == ["db1"]
+    monkeypatch.delattr("plait.model.grants.fnmatchcase")
+    assert all(map(granted.has_name, granted.names[1:]))
