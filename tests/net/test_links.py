@@ -124,3 +124,20 @@ def test_links_of_the_fast_path_are_made_together_and_fail_alone() -> None:
         assert int(timer) == FLUSH_AFTER_NS
     assert inside(HOST, lambda: make_links({last: 1300})) == {}
     assert inside(HOST, links.states)[last.to_switch] == states[last.to_switch], "a whole link stays as it is"
+
+
+def test_a_host_reports_all_addresses_of_a_small_block():
+    public = {f"198.51.100.{number}" for number in range(1, 15)}
+    link_local = {f"169.254.7.{number}" for number in range(1, 21)}
+    commands = [
+        "link add wan type veth peer wan-peer",
+        "link set wan up",
+        *(f"address add {address}/32 dev wan" for address in public),
+        *(f"address add {address}/32 dev wan-peer" for address in link_local),
+        "route add default dev wan",
+    ]
+    for command in commands:
+        run("ip", "-n", HOST, *command.split())
+    assert set(inside(HOST, uplink.public_addresses)) == public
+    assert set(inside(HOST, uplink.link_local_addresses)) == link_local
+    run("ip", "-n", HOST, "link", "delete", "wan")

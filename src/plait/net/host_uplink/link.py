@@ -42,8 +42,8 @@ _SMALLEST_MTU_BYTES = {4: 576, 6: 1280}
 _USUAL_METRIC = {4: 0, 6: 1024}
 _SUBNET_METRIC = 20_000
 """Another program can add a route to the same prefix, and that route wins."""
-MOST_ADDRESSES = 4
-MOST_LINK_LOCAL = 16
+MOST_ADDRESSES = 256
+"""Of each IP version, and of the link-local ones. All hosts hold them."""
 _LINKS_AND_ADDRESSES = 1, 5, 7, 9, 11, 24, 25
 """RTNLGRP_LINK, and IFADDR, ROUTE and NETCONF of both IP versions."""
 _OF_LINK, _OF_SETTINGS = (16, 17), (80, 81)
@@ -178,7 +178,7 @@ def public_addresses() -> tuple[str, ...]:
 def link_local_addresses() -> tuple[str, ...]:
     """Return the link-local IPv4 addresses of this host that endpoints may reach. Raises OSError."""
     found = (each for each in own_addresses() if each.startswith("169.254.") and each not in RESERVED)
-    return tuple(sorted(found))[:MOST_LINK_LOCAL]
+    return tuple(sorted(found))[:MOST_ADDRESSES]
 
 
 def own_addresses() -> set[str]:
