@@ -34,6 +34,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "If users other than root run `plait` on a host whose `plait.toml` has a": (),
     "If a host has the name of one that you revoked in the last 90 days": (),
     "After you roll the managers back to 0.5.0": (),
+    "Grant a confined host all aliases of its containers": (),
     "If a manager and confined hosts are all that you have": ("maintenance answers: problem list: ",),
     "Choose for each [device](devices.md#connect-to-a-device) without a security group": (),
     "In a Python program, replace `Application.ended_at_on(host)`": (

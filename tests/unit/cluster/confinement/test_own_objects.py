@@ -63,6 +63,7 @@ async def test_a_host_changes_no_foreign_port():
         ({"project": "bank"}, "use project 'bank'"),
         ({"workload": "shop/db"}, "--name shop/db"),
         ({"aliases": ("db",)}, "--name db"),
+        ({"aliases": (*(f"{number:012x}" for number in range(20)), "db")}, "--name db"),
         ({"groups": (DB_GROUP.id,)}, "--group db"),
         ({"addresses": at(*range(5, 14))}, "more than 8 addresses"),
     ],
