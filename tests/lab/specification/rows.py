@@ -19,7 +19,7 @@ Rule 3: for a row in that table, Plait shows the value `plait`, which is what th
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -59,12 +59,16 @@ class Row:
 
 @dataclass(frozen=True)
 class File:
-    """A file of the specification. `lines` has its rows, as in "33-36 42"; `not_applicable` is by reason."""
+    """A file of the specification. `lines` has its rows, as in "33-36 42"; `not_applicable` is by reason.
+
+    `elsewhere` has the rows that apply but need another kind of host, by the test that covers them.
+    """
 
     letter: str
     name: str
     lines: str
     not_applicable: Mapping[str, str]
+    elsewhere: Mapping[str, str] = field(default_factory=dict)
 
     def ids(self, lines: str) -> list[str]:
         ranges = (part.partition("-") for part in lines.split())

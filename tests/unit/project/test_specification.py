@@ -27,6 +27,10 @@ COVERED = [
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.name)
 def test_each_row_is_either_covered_or_listed_with_a_reason_once(file) -> None:
     covered = [id for id, _ in COVERED if id.startswith(file.letter)]
+    for test, lines in file.elsewhere.items():
+        path, _, name = test.partition("::")
+        assert f"def {name}(" in (Path(rows.__file__).parents[1] / path).read_text()
+        covered += file.ids(lines)
     assert Counter(covered + file.left_out) == Counter(file.ids(file.lines))
 
 
