@@ -83,6 +83,15 @@ async def test_hosts_meet_by_the_network_s_name_whatever_pool_they_were_given(cl
     assert await audit(cluster.store) == []
 
 
+async def test_a_host_without_ipv6_refuses_only_a_subnet_of_ipv6(cluster: Cluster) -> None:
+    h1 = cluster.host("h1")
+    with patch("plait.net.host_uplink.link.versions", return_value=(4,)):
+        with pytest.raises(Invalid, match="subnet fd00::/64 needs IPv6"):
+            await cluster.create(h1, subnet="fd00::/64", network="dual")
+        await cluster.create(h1, subnet="10.0.0.0/24", network="web")
+    assert await cluster.prefixes() == {"web": ["10.0.0.0/24"]}
+
+
 @pytest.mark.parametrize(
     "step", ["agent.replica.writer.plan_unused", "frontends.engines.provisioning.give_up"]
 )

@@ -56,6 +56,7 @@ from plait.model.entities import Network, Subnet
 from plait.model.view.records import RoutedSubnet
 from plait.model.view.screening import confined_hosts
 from plait.net.docker.networks import ListedNetwork
+from plait.net.host_uplink import link
 from plait.store import keys
 from plait.store.api import Store, StoreUnavailable
 from plait.store.transaction import Abandoned, in_one_commit
@@ -260,8 +261,12 @@ class DockerNetworks:
                 await self._create(request)
 
     async def _create(self, request: NetworkRequest) -> None:
+        is_of_swarm = is_swarm_id(request.network_id)
         for pool in request.pools:
-            _check_pool(pool, is_of_swarm=is_swarm_id(request.network_id))
+            _check_pool(pool, is_of_swarm=is_of_swarm)
+            # A swarm's network is that of all nodes, and a controller does not run on its hosts' kernels.
+            if not is_of_swarm and self._site.ask_docker is None:
+                _check_version(pool)
         requested = options.read(request.driver_options)
         await self._own.stored()  # The removal of a former network of this name comes first.
         try:
@@ -439,4 +444,13 @@ def _check_pool(pool: Pool, *, is_of_swarm: bool) -> None:
         raise Invalid(
             f"--aux-address {name}={address.partition('/')[0]} can't be reserved by Docker",
             f"leave it out, and 'plait port create {name} --network NETWORK --address ADDRESS' reserves it",
+        )
+
+
+def _check_version(pool: Pool) -> None:
+    """Raises Invalid for a pool of IPv6 if the kernel has no IPv6, as a bridge does."""
+    if checks.prefix(pool.pool).version not in link.versions():
+        raise Invalid(
+            f"subnet {pool.pool} needs IPv6, which this host's kernel lacks",
+            "create the network without IPv6 here, or boot the host without ipv6.disable=1",
         )
