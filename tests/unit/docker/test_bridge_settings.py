@@ -79,7 +79,7 @@ def test_a_default_that_changes_nothing_is_not_reported() -> None:
     assert reported({}, DaemonSettings(defaults=plain | {f"{DOCKERS}enable_ipv6": "false"})) == []
     closed = DaemonSettings(defaults={BINDING: "127.0.0.1"})
     assert reported({BINDING: "0.0.0.0"}, closed) == reported({"plait.listen": "10.0.0.1"}, closed) == []
-    assert reported({}, closed, is_internal=True) == []
+    assert reported({}, closed, is_internal=True) == reported({}, closed, has_docker_gateway=True) == []
 
 
 def daemon_with(file: Path, configuration: object, *arguments: str) -> DaemonSettings:

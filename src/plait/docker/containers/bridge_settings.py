@@ -33,17 +33,24 @@ def notices(
     for name, value in sorted(given.items()):
         if (remedy := options.instead_of(name, value)) and not (is_adopted and name == options.BRIDGE_NAME):
             yield fault_kinds.DOCKER_OPTION_IGNORED(option=name, network=listed.name).with_remedy(remedy)
-    if not docker.is_internal and not docker.has_docker_gateway:
+    if _publishes(docker):
         for name in daemon.direct_routing:
             fault = fault_kinds.DOCKER_SETTING_IGNORED(setting=name, network=listed.name)
             yield fault.with_remedy(options.WITHOUT_DIRECT_ROUTING)
     for name, value in () if is_adopted else sorted(daemon.defaults.items()):
-        if name not in given and (remedy := _instead_of_default(listed, name, value, mtu_bytes)):
+        if name not in given and (remedy := _instead_of_default(listed, docker, name, value, mtu_bytes)):
             setting = f"default-network-opts {name}={value}"
             yield fault_kinds.DOCKER_SETTING_IGNORED(setting=setting, network=listed.name).with_remedy(remedy)
 
 
-def _instead_of_default(listed: ListedNetwork, name: str, value: str, mtu_bytes: int | None) -> str:
+def _publishes(docker: DockerNetwork) -> bool:
+    """Whether Plait publishes the ports of a network's containers."""
+    return not docker.is_internal and not docker.has_docker_gateway
+
+
+def _instead_of_default(
+    listed: ListedNetwork, docker: DockerNetwork, name: str, value: str, mtu_bytes: int | None
+) -> str:
     """Return the remedy for a default of bridges; "" if the network is like such a bridge."""
     if remedy := options.instead_of(name, value):
         return remedy
@@ -54,7 +61,7 @@ def _instead_of_default(listed: ListedNetwork, name: str, value: str, mtu_bytes:
         return "create the network with --ipv4=false" if listed.has_ipv4 and not is_on else ""
     with suppress(Invalid):  # Docker creates no bridge with such a value either.
         wanted = options.read({name: value})
-        is_open = wanted.listen and not listed.internal and options.LISTEN not in (listed.options or {})
+        is_open = wanted.listen and _publishes(docker) and options.LISTEN not in (listed.options or {})
         if is_open or (wanted.mtu_bytes and mtu_bytes and wanted.mtu_bytes < mtu_bytes):
             return f"create the network with '-o {name}={value}'"
     return ""
