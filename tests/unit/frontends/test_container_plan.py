@@ -96,11 +96,11 @@ def test_a_container_has_all_its_aliases_or_a_notice_with_those_that_it_lacks(co
         assert notice.text.startswith(f"container 'proxy' lacks {text}")
 
 
-def test_a_task_lists_its_lowest_exposed_ports_and_has_a_notice_for_the_others():
+def test_a_task_lists_the_same_ports_as_the_last_release_and_has_a_notice_for_the_others():
     exposed = {"80/tcp": {}, **{f"{number}/udp": {} for number in range(10_000, 10_200)}}
     task = SimpleNamespace(labels={SWARM_SERVICE: "pbx"}, config=SimpleNamespace(exposed_ports=exposed))
     service, unlisted = _swarm_service(task)
-    assert {port.number for port in service.ports} == {80, *range(10_000, 10_127)}
+    assert {port.number for port in service.ports} == set(range(10_000, 10_128))
     container = Container(id="c", members=(Member(name="pbx.1", unlisted_ports=unlisted),))
     (notice,) = limits(container, plan(container, {}))
-    assert "its 73 highest exposed ports" in notice.text
+    assert "73 of its exposed ports" in notice.text

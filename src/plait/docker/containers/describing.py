@@ -68,13 +68,13 @@ def _swarm_service(task: Inspected) -> tuple[ContainerSettings | None, int]:
     """
     if labels.SWARM_SERVICE not in task.labels:
         return None, 0
-    ports = []
-    for exposed in sorted(task.config.exposed_ports or ()):
+    ports, exposed = [], sorted(task.config.exposed_ports or ())
+    # Hosts of all versions must choose the same ports, because the service gets those of all its tasks.
+    for port in exposed[:MAX_PORTS]:
         with suppress(Invalid):
-            ports.append(parse_port(exposed))
-    highest = set(sorted(ports, key=lambda port: port.number)[MAX_PORTS:])
-    listed = tuple(port for port in ports if port not in highest)
-    return ContainerSettings(service=task.labels[labels.SWARM_SERVICE], ports=listed), len(highest)
+            ports.append(parse_port(port))
+    service = ContainerSettings(service=task.labels[labels.SWARM_SERVICE], ports=tuple(ports))
+    return service, len(exposed[MAX_PORTS:])
 
 
 @dataclass(frozen=True, slots=True)

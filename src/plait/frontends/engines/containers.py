@@ -302,7 +302,7 @@ def limits(container: Container, wanted: ContainerPlan) -> Iterator[Fault]:
     if owner.unlisted_ports:
         yield CONTAINER_LIMIT(
             container=owner.name,
-            lacks=f"SRV records and 'plait publish' for its {owner.unlisted_ports} highest exposed ports",
+            lacks=f"SRV records and 'plait publish' for {owner.unlisted_ports} of its exposed ports",
             remedy=f"expose at most {MAX_PORTS}, because the others are reachable anyway",
         )
 
