@@ -27,8 +27,8 @@ from plait.model.docker import DRIVER
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
 from plait.net import dns_redirect, dockerd, host_dns, nftables
 from plait.net.docker.engine import TROUBLE, DockerEngine
+from plait.net.dockerd import DAEMON_JSON
 from plait.net.host_uplink.docker_dns import (
-    DAEMON_JSON,
     RELAYS_TABLE,
     chosen_servers,
     read_record,

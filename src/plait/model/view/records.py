@@ -48,6 +48,7 @@ _CoreKey = Literal[
     "routed subnet",
     "earlier addresses",
     "earlier publications",
+    "spared ports",
     "router",
     "rule",
     "service",
