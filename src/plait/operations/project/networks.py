@@ -5,7 +5,6 @@ from typing import TypedDict
 
 import click
 
-from plait.diagnose.mtus import capped_mtus
 from plait.fields.networks import NetworkFields, NetworkRow, network_row
 from plait.intent import Intent
 from plait.intent.errors import some
@@ -36,7 +35,11 @@ _PUBLIC_COLUMNS = Columns(("name", "subnets"))
 async def _rows(intent: Intent, networks: Sequence[Network], *, is_of_all: bool = False) -> list[NetworkRow]:
     """Return rows that name other projects' networks PROJECT/NAME, unless the list is of all projects."""
     prefixes = await listing.prefixes_of(intent.store, networks)
-    capped = await capped_mtus(intent.store, networks)
+    capped: dict[str, int] = {}
+    if any(each.mtu_bytes for each in networks):
+        from plait.diagnose.mtus import capped_mtus  # Other listings start faster without it.
+
+        capped = await capped_mtus(intent.store, networks)
     rows = [network_row(each, prefixes[each.id], capped_mtu=capped.get(each.id)) for each in networks]
     for row in rows:
         if row["project"] != intent.project and not is_of_all:
