@@ -52,7 +52,7 @@ class Links(HostLinks):
         return dict(self.docker.routes.get(sandbox, {}))
 
     async def add_default_route(self, sandbox, gateway):
-        self.docker.routes[sandbox][6 if ":" in gateway else 4] = gateway
+        self.docker.routes.setdefault(sandbox, {})[6 if ":" in gateway else 4] = gateway
 
     async def make_veth(self, device, interface, alias, namespace, offload, mtu_bytes):
         self.devices[device] = alias

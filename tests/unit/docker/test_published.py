@@ -157,6 +157,17 @@ async def test_a_revoked_gateway_gets_its_numbers_and_its_route_back_and_keeps_a
     assert (server.docker.routes[web.sandbox], server.status()) == ({4: A}, "ok")
 
 
+@on_server
+async def test_a_revoked_gateway_gets_its_ports_and_its_route_back_without_a_call(server):
+    web = await start_web(server)
+    async with web.lock:
+        await call(server, web, "a", "RevokeExternalConnectivity")
+        server.docker.routes[web.sandbox] = {}
+    await server.settle()
+    assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+    assert (server.docker.routes[web.sandbox], server.status()) == ({4: A}, "ok")
+
+
 @pytest.mark.parametrize("left", [{}, {4: B}])
 @on_server
 async def test_the_status_names_a_container_whose_route_can_not_be_added_again(server, left):

@@ -9,8 +9,8 @@ bridge without a call to revoke them, so they are free from the beginning of eac
 Rule 3: Docker may leave a call out, as version 29 does after a restart with `live-restore`. So an inspection
 publishes the ports when a container's gateways have changed, or its ports were revoked or freed. Otherwise an
 operator may have unpublished them, and missing ones are only reported.
-Rule 4: a refused connect changes nothing. Docker only names the ports to the former gateway again, so that
-gets its former numbers back, and the default route that Docker before version 29 leaves out.
+Rule 4: a refused connect changes nothing. The former gateway gets its numbers back, although Docker names
+none, or in version 20.10 makes no call. It also gets the default route, which only Docker 29 restores.
 
 Source: moby, libnetwork/endpoint.go, drivers/remote/driver.go and network.go (`getPortMapInfo`).
 """
@@ -59,7 +59,7 @@ class _Sandbox:
 
     `ports`: the ids of those that it has had. `revoked`: their last published ports before a revocation.
     `called_at`: when Docker last made a call about them. `joining`: the port whose connect has not ended.
-    `is_unsettled`: see rule 3. `may_lack_route`: see rule 4.
+    `is_unsettled`: see rule 3. `unrouted`: the ports whose default routes another network has taken (rule 4).
     """
 
     bindings: Sequence[PortBinding] | None = None
@@ -68,7 +68,7 @@ class _Sandbox:
     called_at: float = -inf
     joining: str = ""
     is_unsettled: bool = False
-    may_lack_route: bool = False
+    unrouted: set[str] = field(default_factory=set)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
@@ -106,9 +106,9 @@ class PublishedPorts:
             own = {version for version, hop in routed.items() if config and hop in config.gateways}
             if own or not routed:
                 versions, sandbox.joining = own | (_BOTH - routed.keys()), port.id
+                sandbox.unrouted.discard(port.id)
             else:  # The routes are still those of a network whose connect is being undone.
                 versions = _versions_of(sandbox.revoked.get(port.id, ())) or set(_BOTH)
-                sandbox.may_lack_route |= port.id in sandbox.revoked
             await self._put(docker, port, versions)
 
     async def revoke(self, port: Port) -> None:
@@ -117,6 +117,7 @@ class PublishedPorts:
         async with sandbox.lock:
             if present := await self._present(port):
                 sandbox.revoked[port.id] = list(present.values())
+                sandbox.unrouted.add(port.id)
                 await self._replace(port, present, ())
 
     async def prepare_connect(self, endpoint: str) -> None:
@@ -155,17 +156,18 @@ class PublishedPorts:
                 former and former.gateways not in ((), record.gateways)
             )
             ends = [end for end in container.joined if end.endpoint_id in record.gateways]
-            needs_routes = len(ends) > 1 or sandbox.may_lack_route
+            needs_routes = len(ends) > 1 or sandbox.unrouted
             routed = await self._site.links.default_gateways(namespace) if needs_routes else {}
             gateways = _gateways(ends, routed)
             for gateway, versions in gateways:
                 problems += await self._follow_gateway(gateway, versions, may_publish=may_publish)
             sandbox.is_unsettled, sandbox.joining = may_publish and bool(problems), ""
-            if sandbox.may_lack_route:
-                lacking = await self._restore_routes(namespace, gateways, routed)
-                sandbox.may_lack_route, problems = bool(lacking), problems + lacking
+            if sandbox.unrouted.intersection(
+                self._endpoints.id_of_port(end.endpoint_id) for end, _ in gateways
+            ):
+                problems += await self._restore_routes(namespace, gateways, routed)
             if not problems:
-                sandbox.revoked.clear()
+                sandbox.revoked, sandbox.unrouted = {}, set()
         return problems
 
     async def _follow_gateway(
