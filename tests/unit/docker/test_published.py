@@ -126,6 +126,16 @@ async def test_the_other_version_is_free_during_a_connect_if_a_bridge_may_need_i
 
 
 @on_server
+async def test_a_docker_that_starts_beside_running_containers_frees_no_port(server):
+    web = await start_web(server)
+    server.docker.has_booted.clear()
+    await server.docker.restart_live()
+    await server.settle()
+    await call(server, web, "a", "EndpointOperInfo")
+    assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+
+
+@on_server
 async def test_an_inspection_from_before_a_connect_takes_no_port_that_was_freed_for_it(server):
     web = await start_web(server)
     server.docker.delay_s = 1

@@ -104,7 +104,7 @@ class PublishedPorts:
             routed = await self._site.links.default_gateways(port.namespace or "")
             config = interface_config(Lens(self._site.engine.view), port)
             own = {version for version, hop in routed.items() if config and hop in config.gateways}
-            if own or not routed:
+            if own or not routed:  # Before Docker 28, a container that starts has no routes yet.
                 versions, sandbox.joining = own | (_BOTH - routed.keys()), port.id
                 sandbox.unrouted.discard(port.id)
             else:  # The routes are still those of a network whose connect is being undone.
@@ -152,9 +152,8 @@ class PublishedPorts:
             if sandbox.called_at > inspected_at:
                 self.on_doubt(container.id)
                 return []
-            may_publish = sandbox.is_unsettled or bool(
-                former and former.gateways not in ((), record.gateways)
-            )
+            has_moved = former is not None and former.gateways not in ((), record.gateways)
+            may_publish = has_moved or sandbox.is_unsettled
             ends = [end for end in container.joined if end.endpoint_id in record.gateways]
             needs_routes = len(ends) > 1 or sandbox.unrouted
             routed = await self._site.links.default_gateways(namespace) if needs_routes else {}
@@ -162,9 +161,7 @@ class PublishedPorts:
             for gateway, versions in gateways:
                 problems += await self._follow_gateway(gateway, versions, may_publish=may_publish)
             sandbox.is_unsettled, sandbox.joining = may_publish and bool(problems), ""
-            if sandbox.unrouted.intersection(
-                self._endpoints.id_of_port(end.endpoint_id) for end, _ in gateways
-            ):
+            if any(self._endpoints.id_of_port(end.endpoint_id) in sandbox.unrouted for end, _ in gateways):
                 problems += await self._restore_routes(namespace, gateways, routed)
             if not problems:
                 sandbox.revoked, sandbox.unrouted = {}, set()
@@ -198,11 +195,8 @@ class PublishedPorts:
         asked = (numbers[0] for numbers in candidates(docker, self._sandbox_of(port).bindings or ()))
         for number in of_versions(asked, versions):
             for listener in number.listeners:
-                if (
-                    number.inside,
-                    listener.protocol,
-                    version := version_of(listener.address),
-                ) not in in_force:
+                version = version_of(listener.address)
+                if (number.inside, listener.protocol, version) not in in_force:
                     return f"{number.inside}/{listener.protocol} of IPv{version}"
         return ""
 
@@ -250,7 +244,7 @@ class PublishedPorts:
         self, docker: DockerNetwork, port: Port, versions: AbstractSet[int], in_force: Sequence[PortNumber]
     ) -> None:
         """`in_force`: the container's published ports, whose numbers stay."""
-        sandbox, exact, open_choices = self._sandbox_of(port), [], []
+        sandbox, exact, open_choices = self._sandbox_of(port), list[PortNumber](), list[list[PortNumber]]()
         outside = await outside_of(self._site, docker.project, docker.network, docker.external)
         revoked = (number for numbers in sandbox.revoked.values() for number in numbers)
         kept = {(number.protocol, number.number) for number in in_force}
