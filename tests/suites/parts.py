@@ -99,6 +99,8 @@ def gate() -> Iterator[Part]:
     for name, tests in GATE.items():
         labs = (f"tests/lab/{test}" for test in tests)
         yield Part(name, ("env", path, "scripts/kernel", "--strict-skips", *labs))
+    without_ipv6 = ("BOOT=ipv6.disable=1", "scripts/kernel", "tests/lab/docker/test_without_ipv6.py")
+    yield Part("without_ipv6", ("env", path, *without_ipv6))
 
 
 def ci() -> Iterator[Part]:
