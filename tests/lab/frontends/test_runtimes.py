@@ -11,8 +11,10 @@ from tests.lab.frontends.runtimes import Podman, configure, containerd, ctr, roo
 from tests.lab.frontends.test_plugging import nothing_is_left
 
 from plait.diagnose.status import overview
+from plait.frontends.engines import labels
 from plait.intent.cluster.containers import read_containers
 from plait.lab.host import plait_command
+from plait.lab.image import write_image
 from plait.lab.lab import Lab
 from plait.lab.waiting import wait_until
 from plait.model.policy import Action
@@ -115,6 +117,24 @@ def test_podman_s_container_keeps_its_group_through_a_restart_and_a_rename(
         assert not podman("rm", "--force", "--time", "0", "postgres").returncode
         wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
     lab.frontend.run(lambda intent: intent.groups.delete("vault"))
+
+
+@pytest.mark.slow
+def test_podman_s_container_is_refused_only_for_the_labels_of_its_image(
+    lab: Lab, network: MakeNetwork, root: Path, folder: Path
+) -> None:
+    net, archive = network().id, str(write_image(folder))
+    every = [f"--change=LABEL={label}=80" for label in (*labels.ALL, "traefik.enable")]
+    with Podman(
+        lab.host("h1"), folder / "h1", root, {"blue": [{"type": "plait-cni", "network": net}]}
+    ) as podman:
+        for name, changes in (("evil", every), ("plain", ["--change=LABEL=traefik.enable=true"])):
+            assert not podman("import", *changes, archive, name).returncode
+        run = ("run", "--rm", "--network=blue", "--label=plait.routes=10.8.0.0/24")
+        assert "image 'localhost/evil:latest' sets the label" in podman(*run, "evil", "sh").stderr
+        assert podman(*run, "plain", "sh", "-c", "echo ran").stdout == "ran\n"
+        assert not podman("rmi", "evil", "plain").returncode
+        wait_until(lambda: nothing_is_left(lab, net), "nothing is left")
 
 
 def listed(lab: Lab) -> list[tuple[str, str, str, int]]:

@@ -5,6 +5,7 @@ import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from signal import SIGTERM
 from tempfile import TemporaryDirectory
 
 import pytest
@@ -12,7 +13,7 @@ from tests.lab.host_uplink.edge import rules
 from tests.lab.reference.folders import NOTES, SERVER, Folder, paste
 from tests.lab.reference.images import EXAMPLE
 from tests.lab.reference.judge import observe, observe_the_bridge
-from tests.lab.reference.shop import PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
+from tests.lab.reference.shop import AGENT_OPTIONS, PAYMENT_NAME, SPREAD, TOGETHER, Shop, rented_servers
 from tests.support.guide_blocks import blocks_below
 
 from plait.lab.host import plait_command
@@ -598,6 +599,23 @@ def test_a_peered_network_keeps_its_egress_and_its_peer_over_down_and_up(servers
     h1.compose("down")
     servers.plait(*re.search("run 'plait (.*)'", up(", plait.vni: 77", code=1))[1].split())
     up(", plait.vni: 77")
+
+
+def test_a_project_moves_that_was_built_twice_before_an_agent_ran(servers, folders):
+    h1 = folders[0]
+    app = "app: {build: ., command: [httpd, -f], stop_signal: SIGKILL, labels: [traefik.enable=true]}"
+    h1.write({"compose.yaml": f"services: {{{app}}}", "Dockerfile": "FROM lab\nLABEL build=1"})
+    servers.lab.host("h1").kill_agent(SIGTERM)
+    try:
+        for _ in range(2):
+            h1.compose("up", "-d", "--build")
+    finally:
+        servers.lab.start_agents(timeout_s=120, **AGENT_OPTIONS)
+    before = h1.running()
+    h1.move()
+    assert (h1.drivers(), h1.running()) == ({"plait"}, before)
+    servers.wait_until_well()
+    assert "can't be read" not in servers.plait("status")
 
 
 def test_a_label_of_both_the_image_and_the_file_moves_although_images_labels_are_refused(servers, folders):
