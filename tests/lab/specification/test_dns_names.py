@@ -1,8 +1,6 @@
 """The names of containers, and the answers for them. Clients run on host 0, and most others on host 1."""
 
-import signal
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import dns.edns
 import dns.flags
@@ -113,19 +111,6 @@ def test_names_and_addresses_resolve_in_shared_networks(side):
     yield "D138", near("client")
 
 
-@contextmanager
-def agent_stopped(side):
-    """Keep the agent of host 0 from learning anything, so that no answer depends on its speed."""
-    agents = [side.engines[0].host.agent.id] if side.is_plait else []
-    for agent in agents:
-        agent.signal(signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for agent in agents:
-            agent.signal(signal.SIGCONT)
-
-
 @scenario(
     D110=Row([["new", "app"], ["new", "api"]], since="25"),
     D115=Row([[[WEB], [WEB]]] * 2),
@@ -135,18 +120,17 @@ def agent_stopped(side):
     D119=Row([[[WEB], FORWARDED, [WEB_BACK], FORWARDED, ["new.front."]]] * 2),
 )
 def test_names_follow_a_container(side):
-    """Its own host has each change at once, and the other one a moment later."""
+    """Its own host has each change but a rename at once, and the other one a moment later."""
     side.network("front", FRONT)
     side.network("back", BACK)
     near, far = (Stub(side.run(f"client{host}", ["front", "back"], host=host)) for host in (0, 1))
 
-    def elsewhere(questions, answers):
-        pairs = zip(questions, answers, strict=True)
-        return [far.settled(name, answer, *type) for (name, *type), answer in pairs]
-
     def seen(*questions):
         here = [near(*question) for question in questions]
-        return [here, elsewhere(questions, here)]
+        return [
+            here,
+            [far.settled(name, answer, *type) for (name, *type), answer in zip(questions, here, strict=True)],
+        ]
 
     never_healthy = {"Test": ["CMD", "false"], "Interval": 10**12}
     web = side.run("web", {"front": at(WEB, "app")}, Healthcheck=never_healthy)
@@ -154,11 +138,9 @@ def test_names_follow_a_container(side):
     web.connect("back", **at(WEB_BACK, "api")).ok()
     yield "D116", seen(["web.back"], ["api"])
 
-    renamed = ["new.front"], ["web"], ["new.back"], ["web.back"], [reverse_name(WEB), "PTR"]
-    with agent_stopped(side):
-        web.post("rename?name=new").ok()
-        at_once = [near(*question) for question in renamed]
-    yield "D119", [at_once, elsewhere(renamed, at_once)]
+    web.post("rename?name=new").ok()
+    near.settled("web", FORWARDED)
+    yield "D119", seen(["new.front"], ["web"], ["new.back"], ["web.back"], [reverse_name(WEB), "PTR"])
     web = Container(side, "new")
     if side.has("D110"):
         yield "D110", [web.networks[network]["DNSNames"][:-1] for network in ("front", "back")]

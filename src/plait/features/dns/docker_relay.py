@@ -73,7 +73,7 @@ class DockerRelay:
             if not self._is_connected:
                 self._udp.connect(DOCKER)
                 self._is_connected = True
-            self._udp.send(id + self._waiting[id][0].data[2:])
+            self._udp.send(id + self._waiting[id][0].held.data[2:])
         except OSError:
             self._loop.call_soon(self._start_again)
 

@@ -147,10 +147,9 @@ class _Server:
         self._on_turn()
 
     def _relayed(self, asked: AskDocker, answer: bytes | None) -> None:
-        result = self._first.relayed(asked, answer, monotonic())
+        answer = self._first.relayed(asked, answer, monotonic())
         self._on_turn()
-        if isinstance(result, bytes):
-            reply(asked.held.token, result)
+        reply(asked.held.token, answer)
 
     async def _accept_all(self) -> None:
         clients: set[asyncio.Task[None]] = set()

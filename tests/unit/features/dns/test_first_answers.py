@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from tests.unit.features.dns.world import WEB, Desk, change, world
 
 from plait.features.dns.resolver.entries import Client, NamedEndpoint, Restriction, Sandbox
-from plait.features.dns.resolver.first_answers import AskDocker
 from plait.features.dns.resolver.forwarding import MAX_FLIGHTS
 from plait.features.dns.resolver.held_queries import EARLY_PATIENCE_S
 from plait.features.dns.resolver.resolver import BURST, Resolver, Settings
@@ -30,9 +29,6 @@ WWW = "10.0.0.2 10.0.0.3"
 class Container:
     def __init__(self, *joined: JoinedNetwork, default: Upstream = Upstream.HOST, **settings: Any) -> None:
         self.origin = Origin("box", default)
-        self.in_docker: list[str] | None = None
-        """The reverse names with which Docker answers a check; None: it is silent."""
-        self.checked: list[str] = []
         self.resolver = Resolver(random.Random(0).getrandbits, Settings(servers=("192.0.2.53",)))
         rules = Restriction(frozenset(), "g", frozenset({"allowed.example"}))
         self.resolver.replace(
@@ -61,20 +57,8 @@ class Container:
         self.relayed, outputs = self.resolver.first.take_output(), self.resolver.take_output()
         if replies := [output for output in outputs if isinstance(output, Reply)]:
             return shown(replies[0].data)
-        if self.relayed and self.relayed[0].check is not None:
-            return self._check(self.relayed[0], now)
         is_forwarded = any(isinstance(output, Open) for output in outputs)
         return "Docker" if self.relayed else "upstream" if is_forwarded else "waits"
-
-    def _check(self, asked: AskDocker, now: float) -> str:
-        response = dns.message.make_response(dns.message.from_wire(asked.data))
-        self.checked.append(name := response.question[0].name.to_text())
-        response.answer += [
-            dns.rrset.from_text(name, 600, "IN", "PTR", each) for each in self.in_docker or ()
-        ]
-        data = None if self.in_docker is None else response.to_wire()
-        answer = self.resolver.first.relayed(asked, data, now)
-        return shown(answer) if isinstance(answer, bytes) else self.after(now)
 
 
 def shown(answer: bytes) -> str:
@@ -206,39 +190,6 @@ def test_a_neighbour_s_reverse_name_is_its_newest_unless_a_load_balancer_has_tha
     joined = (JoinedNetwork("d1", "shop_front", "web", (name,), ("10.0.0.3",)),)
     container.resolver.apply([change("container", "c", ContainerDns("c", "new", joined))])
     assert container.ask("3.0.0.10.in-addr.arpa", "PTR") == reverse
-
-
-def beside_old(**settings: Any) -> Container:
-    container = Container(FRONT, **settings)
-    joined = (JoinedNetwork("d1", "shop_front", "web", ("old", "alias"), ("10.0.0.7",)),)
-    container.resolver.apply([change("container", "c", ContainerDns("c", "other", joined))])
-    return container
-
-
-@pytest.mark.parametrize("question", ["OLD A", "old.shop_front A", "7.0.0.10.in-addr.arpa PTR"])
-@pytest.mark.parametrize(
-    ("in_docker", "is_renamed"),
-    [
-        (["new.shop_front."], True),
-        (["very.old.shop_front."], True),
-        (["Old.shop_front."], False),
-        (["alias.shop_front."], False),  # Docker before 25, for a container without --name.
-        ([], False),
-        (None, False),
-    ],
-)
-def test_docker_answers_for_a_neighbour_that_it_has_just_renamed(question, in_docker, is_renamed) -> None:
-    container = beside_old()
-    container.in_docker = in_docker
-    known = "old.shop_front." if "PTR" in question else "10.0.0.7"
-    assert container.ask(*question.split()) == ("Docker" if is_renamed else known)
-    assert container.checked == ["7.0.0.10.in-addr.arpa."]
-
-
-@pytest.mark.parametrize(("name", "settings"), [("alias", {}), ("www", {}), ("old", {"is_internal": True})])
-def test_aliases_other_hosts_names_and_guarded_containers_cost_no_query_to_docker(name, settings) -> None:
-    container = beside_old(**settings)
-    assert (container.ask(name)[:7], container.checked) == ("10.0.0.", [])
 
 
 def test_the_names_of_other_hosts_are_the_same_where_docker_answers_first() -> None:

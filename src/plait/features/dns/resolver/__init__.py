@@ -6,5 +6,4 @@ query --> resolver.py --> answering.py --ours--> answer
                                        --not ours--> forwarding.py --> upstream.py
                                                      forwarding.py --> outside_answers.py --> answer
 query to Docker's resolver --> first_answers.py, with the names of sandboxes.py --> the same, or Docker
-                               first_answers.py --a name of this host's containers--> renames.py
 """

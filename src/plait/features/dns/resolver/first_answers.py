@@ -1,6 +1,6 @@
 """Queries that a container has sent to Docker's resolver, and that Plait answers first.
 
-    a name of Plait's, or of a container in Plait's networks   --> answered (`sandboxes.py`, `renames.py`)
+    a name of Plait's, or of a container in Plait's networks   --> answered (`sandboxes.py`)
     a name that a rule with a domain allows                    --> Plait's upstream servers
     any other name of a guarded container                      --> NXDOMAIN, or SERVFAIL in internal networks
     a name that Docker may know, or has other servers for      --> Docker
@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, NamedTuple
 from plait.features.dns.resolver.answering import Forward, read_query
 from plait.features.dns.resolver.held_queries import LATER, EarlyQueries, HeldQuery, Later
 from plait.features.dns.resolver.name_index import FoundName
-from plait.features.dns.resolver.renames import RenameCheck
 from plait.features.dns.resolver.sandboxes import Origin, SandboxScope
 from plait.model.container_dns import Upstream
 from plait.wire.dns import RD, Code, Query, refusal
@@ -33,21 +32,13 @@ ANY_NAME_WITHIN_S = 13.0
 
 
 class AskDocker(NamedTuple):
-    """A query for Docker, whose end is reported to `FirstAnswers.relayed`. `fallback`: Plait's answer.
-
-    With a `check`, Docker gets its query in place of the client's.
-    """
+    """A query for Docker, whose end is reported to `FirstAnswers.relayed`. `fallback`: Plait's answer."""
 
     origin: Origin
     held: HeldQuery
     query: Query
     by_tcp: bool
     fallback: bytes | None = None
-    check: RenameCheck | None = None
-
-    @property
-    def data(self) -> bytes:
-        return self.held.data if self.check is None else self.check.query(self.held.data[:2])
 
     @property
     def timeout_s(self) -> float:
@@ -118,13 +109,6 @@ class FirstAnswers:
             found = scope.find(query.labels)
             if not (isinstance(found, FoundName) and found.zone) and scope.passes_guard(query):
                 return self._relay(scope, held, query, answer)
-        if (
-            may_wait
-            and (check := scope.rename_check(held.data))
-            and isinstance(query := read_query(held.data), Query)
-        ):
-            self._output.append(AskDocker(_origin(held), held, query, False, answer, check))
-            return LATER
         self._resolver.counts.answered += 1
         return answer
 
@@ -177,13 +161,9 @@ class FirstAnswers:
         self._output.append(AskDocker(_origin(held), held, query, by_tcp, fallback))
         return LATER
 
-    def relayed(self, asked: AskDocker, answer: bytes | None, now: float) -> bytes | Later | None:
-        """As `answer`, given Docker's answer, which has a whole header; None: Docker gave none."""
+    def relayed(self, asked: AskDocker, answer: bytes | None, now: float) -> bytes:
+        """Return the client's answer, given Docker's, which has a whole header; None: Docker gave none."""
         scope, query = self.scope(asked.origin), asked.query
-        if asked.check is not None:
-            if asked.check.is_renamed(answer):
-                return self._relay(scope, asked.held, query)
-            return self.answer(scope, asked.held, now, may_wait=False)
         if asked.fallback is not None:
             if answer is None or not any(answer[6:8]):
                 return asked.fallback

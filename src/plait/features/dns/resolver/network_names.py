@@ -111,10 +111,6 @@ class NameTable:
         holders = sorted(self._names_by_address.get(address, {}).items())
         return list(dict.fromkeys(names[0] for _, names in holders if names))
 
-    def all_names_of(self, address: bytes) -> tuple[Labels, ...]:
-        """Return the names of an endpoint that has an address, its own first."""
-        return next(iter(self._names_by_address.get(address, {}).values()), ())
-
 
 def _names(named: NamedEndpoint | NamedService) -> tuple[Labels, ...]:
     """Return its names but those that are none in the DNS, such as one with two dots in a row."""

@@ -12,14 +12,12 @@ from ipaddress import ip_address
 from typing import NamedTuple
 
 from plait.features.dns.resolver.answer_addresses import addresses_in
-from plait.features.dns.resolver.answering import MAX_KEPT, read_query
 from plait.features.dns.resolver.entries import Client, Sandbox
 from plait.features.dns.resolver.name_index import ForeignName, FoundName, NameIndex, Scope
 from plait.features.dns.resolver.network_names import NOTHING
-from plait.features.dns.resolver.renames import RenameCheck, check_for
 from plait.model.container_dns import Upstream
 from plait.model.entities import OtherNames
-from plait.wire.dns import HEADER_BYTES, Code, Labels, Query, Type
+from plait.wire.dns import Code, Labels, Query, Type
 
 _TYPES_OF_DOCKER = frozenset({Type.A, Type.AAAA, Type.MX})
 
@@ -45,7 +43,6 @@ class SandboxScope(Scope):
         self.knows_all = sandbox.is_inspected and not any(joined.is_of_swarm for joined in sandbox.joined)
         """Whether the entries have all names that Docker has."""
         self._index = index
-        self._checks: dict[bytes, RenameCheck | None] = {}
         first, *others = [id for id in sandbox.networks if id in index.networks] or [""]
         routed = [id for other in others for id in index.networks[other].joined]
         super().__init__(Client(first, (*others, *routed), OtherNames.REFUSE, joined=sandbox.joined), index)
@@ -73,17 +70,6 @@ class SandboxScope(Scope):
         """Whether a name may be that of a container which the agent has not inspected."""
         ends_with_network = any(own != name for own, _ in self._search.readings(name))
         return not self.knows_all or len(name) == 1 or ends_with_network
-
-    def rename_check(self, data: bytes) -> RenameCheck | None:
-        """Return the check that Plait's answer to a message needs. A guard would drop it."""
-        key = data[HEADER_BYTES : data.find(0, HEADER_BYTES)].lower()
-        if key not in self._checks:
-            if len(self._checks) >= MAX_KEPT:
-                self._checks.clear()
-            if self.is_guarded or not isinstance(query := read_query(data), Query):
-                return None
-            self._checks[key] = check_for(query.labels, self.sandbox.joined, self._index.table)
-        return self._checks[key]
 
     def code_without_servers(self, query: Query) -> Code:
         """Return Docker's code for an unknown name in internal networks.
