@@ -19,11 +19,7 @@ from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, Network, Port
 from plait.model.view.kinds import view_kinds
-from plait.model.view.records import (
-    Change,
-    RemotePrefix,
-    ViewRecord,
-)
+from plait.model.view.records import Change, RemotePrefix, SparedPorts, ViewRecord
 from plait.model.view.view import ZONE, View
 from plait.reach.opening import Plane
 from plait.retry import LAST_RETRY_S, Retry
@@ -35,6 +31,8 @@ log = structlog.get_logger("plait.lastview")
 
 _KINDS = {kind.cached_as: type for type, kind in view_kinds().items() if kind.cached_as}
 _KNOWN_STORE = "known-store/"
+_MARK = "refuses_image_labels"
+"""A field of that record. Version 0.5.0 drops it with each save, but keeps the records that it skips."""
 
 
 def to_disk(changes: Iterable[Change]) -> Iterator[tuple[str, bytes | None]]:
@@ -67,7 +65,7 @@ def is_own(key: str) -> bool:
 def known_to_disk(known: FollowedStore | None) -> Iterator[tuple[str, bytes | None]]:
     """The record of the store that the view comes from."""
     if known is not None:
-        yield _KNOWN_STORE, msgspec.json.encode(known)
+        yield _KNOWN_STORE, msgspec.json.encode({**msgspec.structs.asdict(known), _MARK: True})
 
 
 def known_from_disk(records: Mapping[str, bytes]) -> FollowedStore | None:
@@ -152,6 +150,8 @@ class RecalledView(Part):
             changes = [change for change in changes if change.type is not RemotePrefix]
         self.engine.change(changes)
         self._is_recalled = True
+        if self.store.known is not None and _MARK.encode() not in records[_KNOWN_STORE]:
+            self.engine.change([Change(SparedPorts, "", None)])  # They are those of an earlier upgrade.
         self._is_whole = any(isinstance(change.value, Entity) for change in changes)
         if changes:
             log.info("state cache loaded", records=len(changes), ports=self.engine.view.count(Port))

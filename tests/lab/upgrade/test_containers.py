@@ -178,3 +178,42 @@ def test_a_replica_with_unstored_containers_passes_an_upgrade_and_back(lab, tmp_
 
     wait_until(lambda: addresses.items() <= stored().items(), "the store has them", timeout_s=PATIENCE_S)
     assert lab.frontend.run(lambda intent: audit(intent.store)) == []
+
+
+def test_a_controller_spares_the_containers_of_each_upgrade(tmp_path):
+    released = unpack(LAST_RELEASE.name, tmp_path)
+    with Lab.up(lab_name(), hosts=1) as lab, pytest.MonkeyPatch.context() as patched:
+
+        def replace_controller(version):
+            lab.pool.kill("c1", signal.SIGTERM)
+            patched.setenv("PYTHONPATH", str(version))
+            lab.pool.start_controller("c1")
+
+        def run(name):
+            h1.docker("create", f"--name={name}", "--network=web", "shop", *SERVE, "80")
+            wait_until(lambda: says(h1, "start", name), "a controller serves the host", timeout_s=60)
+            wait_until(lambda: name in taking(lab, "front"), "the label is in force")
+
+        def expect_spared(*names):
+            wait_until(
+                lambda: status(lab).count("from its next start on") == len(names),
+                "all are reported",
+                timeout_s=60,
+            )
+            assert set(taking(lab, "front")) == set(names)
+
+        patched.setenv("PYTHONPATH", str(released))
+        lab.pool.start(docker=True)
+        h1 = start_engines(lab.hosts.values())["h1"]
+        create_network("web", h1)
+        (folder := tmp_path / "image").mkdir()
+        rebuild(h1, folder, "shop", "LABEL plait.service=front:80")
+        run("first")
+        replace_controller(THIS)
+        expect_spared("first")
+        replace_controller(released)
+        run("second")
+        replace_controller(THIS)
+        expect_spared("first", "second")
+        with pytest.raises(CommandError, match="image 'shop' sets the label"):
+            h1.docker("restart", "-t0", "first")

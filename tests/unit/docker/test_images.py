@@ -1,5 +1,7 @@
 """Images that a rebuild has deleted, the default that refuses their labels, and the upgrade to it."""
 
+from contextlib import closing
+
 import msgspec
 import pytest
 from msgspec.structs import replace
@@ -7,6 +9,9 @@ from tests.unit.docker.server import on_server
 from tests.unit.docker.test_identities import EVIL, Host
 from tests.unit.frontends.test_identity import API, BUILT, NOTICE, REFUSE, compose
 
+from plait.agent.options.config import Config
+from plait.agent.state_cache import RecalledView, known_to_disk, to_disk
+from plait.agent.state_cache_journal import DiskView
 from plait.controller.options import ControllerOptions
 from plait.fields.containers import variants
 from plait.frontends.engines import labels
@@ -15,9 +20,11 @@ from plait.intent.cluster.containers import read_containers
 from plait.model.container_records import RUNNING, ContainerRecord
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.policy import CLOSED
-from plait.model.view.records import Change
+from plait.model.view.records import Change, SparedPorts
 from plait.net.docker.objects import Image
 from plait.net.unix_http import HttpError
+from plait.store.identity import FollowedStore
+from plait.store.memory import MemoryStore
 
 ROUTED = {"traefik.enable": "true", "traefik.http.routers.shop.rule": "Host(`shop.example.com`)"}
 OWN = API | ROUTED | {"plait.groups": "app"}
@@ -239,6 +246,35 @@ async def test_the_note_of_the_former_version_counts_for_an_image_that_is_gone(s
     await host.restart(is_upgrade=True)
     await host.docker.start(evil)
     assert "sets the label" in evil.error
+
+
+@on_server
+async def test_a_later_build_adds_only_the_routes_to_the_note_of_the_former_version(server):
+    host = await Host(server).set_up(NOTICE)
+    own = {"plait.groups": "app"}
+    await host.docker.stop(api := await host.run("api", host.docker.build_as("shop-api", ROUTED), own))
+    host.docker.build_as("shop-api", ROUTED | own, "other")
+    await host.restart(is_upgrade=True)
+    await host.docker.start(api)
+    await server.settle()
+    assert (api.error, host.problems()) == ("", ["image-routes-refused"])
+
+
+def test_the_spared_ports_outlast_a_restart_but_no_run_of_the_former_version(tmp_path) -> None:
+    spared, known = SparedPorts(frozenset("a")), FollowedStore(id="s", host="h1", boot="")
+
+    def recall(*records: tuple[str, bytes | None]) -> SparedPorts | None:
+        with closing(DiskView(tmp_path / "view")) as disk:
+            disk.load()
+            disk.save(records)
+        with closing(DiskView(tmp_path / "view")) as disk:
+            view = RecalledView(Config(host="h1"), MemoryStore(), disk, boot="", claim=None, on_closed=print)
+            view.recall()
+            view.engine.change([Change(LiveHost, "h2", LiveHost(name="h2", vtep="192.0.2.2"))])
+            return view.engine.view.get(SparedPorts, "")
+
+    assert recall(*to_disk([Change(SparedPorts, "", spared)]), *known_to_disk(known)) == recall() == spared
+    assert recall(("known-store/", msgspec.json.encode(known))) is recall() is None
 
 
 # -- plait ps

@@ -22,6 +22,7 @@ from plait.frontends.engines.identity import Labels, relevant
 from plait.frontends.engines.labels import is_ours
 from plait.model.docker import IMAGE_NOTES
 from plait.model.recent import Recent
+from plait.model.traefik import is_traefiks
 from plait.net.docker.containers import Container, ListedContainer
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.objects import Image
@@ -118,7 +119,7 @@ class Images:
             return stand_in
         labels = dict(noted)
         if not (content := labels.pop(_CONTENT, "")) and stand_in is not None:
-            labels = {**(stand_in.labels or {}), **labels}
+            labels |= {name: value for name, value in (stand_in.labels or {}).items() if is_traefiks(name)}
         return ImageFacts(labels, content)
 
     def _note_read(self, id: str, name: str, image: ImageFacts) -> None:

@@ -1,7 +1,7 @@
 """The containers that ran at the upgrade from 0.5.0, whose default left their images' labels in force.
 
-Rule 1: at its first start the host notes the open ports of its containers. A port lasts for one run, so the
-next start of such a container is refused. A port that 0.5.0 had closed stays closed.
+Rule 1: at each start after 0.5.0 the host notes the open ports of its containers. A port lasts for one run,
+so the next start of such a container is refused. A port that 0.5.0 had closed stays closed.
 Rule 2: a guest has no port of its own. It is spared with its owner, until it starts again.
 Rule 3: another value of `image_labels` empties the note, so a later `refuse` closes running containers.
 Rule 4: a spared container is a problem once all hosts are upgraded, and a notice before.
