@@ -1,5 +1,6 @@
 """Who a container is, by the labels of its operator and of its image; and the same from podman's files."""
 
+import json
 import random
 
 import pytest
@@ -233,6 +234,18 @@ def test_an_image_hides_no_label_that_podman_reads(tmp_path, configuration: byte
     write_image(tmp_path, "e" * 64, configuration)
     given = {"plait.groups": value, "plait.service": "own:80"}
     assert image_labels([tmp_path], "e" * 64, given) == {"plait.groups": value}
+
+
+def test_an_image_hides_no_label_by_its_format(tmp_path) -> None:
+    given, in_parts, of_schema_1 = {"plait.groups": "app", "plait.service": "own:80"}, "a" * 64, "b" * 64
+    write_image(tmp_path, "e" * 64, {"plait.groups": "app"})
+    (written,) = tmp_path.glob("*-images/*")
+    manifest = {"history": [{"v1Compatibility": next(written.iterdir()).read_text()}]}
+    written.rename(written.with_name(in_parts))
+    written.with_name(of_schema_1).mkdir()
+    (written.with_name(of_schema_1) / "manifest").write_text(json.dumps(manifest))
+    for id in in_parts, of_schema_1:
+        assert image_labels([tmp_path], id, given) == {"plait.groups": "app"}
 
 
 def test_an_image_can_t_make_itself_unread(tmp_path) -> None:

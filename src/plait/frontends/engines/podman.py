@@ -7,7 +7,6 @@ podman itself can't be asked: it holds the container's lock while it waits for t
 Source: github.com/containers/podman, libpod: sqlite_state.go, boltdb_state.go, container_config.go.
 """
 
-import base64
 import fcntl
 import json
 import mmap
@@ -40,6 +39,8 @@ _CONFIGURATIONS = (Path("/etc/containers/storage.conf"), Path("/usr/share/contai
 _CONTAINERS_CONF = (Path("/usr/share/containers"), Path("/etc/containers"))
 _OF_BUILDS = "buildah-"
 """Begins the id of the container of a `RUN`, which is in no database. Source: buildah, run_linux.go."""
+_CONFIGURATION_FILES = "=c2hhMjU2O*"
+"""Their names are "sha256:..." in base64. Source: containers/storage, store.go (`makeBigDataBaseName`)."""
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _WAY_OUT = "Set the agent's option podman_storage to the graphRoot of 'podman info'"
 
@@ -193,21 +194,24 @@ def _identify(
 def image_labels(folders: Iterable[Path], id: str, given: Mapping[str, str]) -> Mapping[str, str] | None:
     """Return those of a container's labels that its image has; None if it can't be read. Raises Invalid.
 
-    Its id is the digest of its configuration. Source: containers/storage, store.go (`makeBigDataBaseName`).
+    An image that podman has pulled in parts has another id than the digest of its configuration. One of
+    schema 1 has its configurations in its manifest. Source: containers/image, storage/storage_dest.go.
     """
     if not re.fullmatch("[0-9a-f]{64}", id):
         return None
-    name = "=" + base64.b64encode(f"sha256:{id}".encode()).decode()
-    for folder in folders:
-        for path in folder.glob(f"*-images/{id}/{name}"):
-            try:
-                pairs = _text_pairs(path.read_bytes())
-            except OSError:
-                continue
-            except (ValueError, RecursionError):
-                raise Invalid(
-                    f"the configuration of image {id[:12]} is malformed", "build it again"
-                ) from None
+    for image in (image for folder in folders for image in folder.glob(f"*-images/{id}")):
+        try:
+            configurations = [path.read_bytes() for path in image.glob(_CONFIGURATION_FILES)] or [
+                text.encode()
+                for key, text in _text_pairs((image / "manifest").read_bytes())
+                if key.lower() == "v1compatibility"
+            ]
+            pairs = {pair for configuration in configurations for pair in _text_pairs(configuration)}
+        except OSError:
+            continue
+        except (ValueError, RecursionError):
+            raise Invalid(f"the configuration of image {id[:12]} is malformed", "build it again") from None
+        if configurations:
             return {name: value for name, value in given.items() if (name, value) in pairs}
     return None
 
