@@ -47,6 +47,7 @@ class HostLinks:
         links.set_mtu(interface, mtu_bytes)
 
     async def peer_name(self, device: str) -> str | None:
+        """Raises NotImplementedError for a host whose relay is too old."""
         return await asyncio.to_thread(links.peer_name, device)
 
     async def remove(self, device: str) -> bool:

@@ -34,14 +34,15 @@ async def test_docker_gets_the_name_and_a_prefix_for_its_older_versions(server, 
         ("eth7", None, "ok"),
         ("eth7", "eth0", "has the interface name 'eth0' in place of 'eth7': use Docker 29.8"),
         ("wan0", "wan1", "has the interface name 'wan1' in place of 'wan0'"),
-        ("eth7", OSError("an older relay"), "may lack the interface name 'eth7'"),
-        ("wan0", OSError("an older relay"), "ok"),
+        ("eth7", NotImplementedError(), "may lack the interface name 'eth7'"),
+        ("wan0", NotImplementedError(), "ok"),
+        ("eth7", [ConnectionError("the relay has gone"), "eth7"], "ok"),
     ],
 )
 @on_server
 async def test_the_status_reports_only_an_interface_that_lacks_its_name(server, wanted, actual, status):
     server.agent.links.peer_name = AsyncMock(
-        side_effect=actual if isinstance(actual, OSError) else None, return_value=actual
+        side_effect=actual if isinstance(actual, Exception | list) else None, return_value=actual
     )
     await server.add_network("web", "10.1.0.0/24")
     await server.run("app", "web", DriverOpts={INTERFACE_NAME: wanted})

@@ -59,7 +59,12 @@ class _RelayedLinks(HostLinks):
         await self._line.need_relay().call("set_mtu", interface, mtu_bytes)
 
     async def peer_name(self, device: str) -> str | None:
-        return await self._line.need_relay().call("peer_name", device, returns=str) or None
+        try:
+            return await self._line.need_relay().call("peer_name", device, returns=str) or None
+        except OSError as error:
+            if is_unknown_call(error):
+                raise NotImplementedError from None  # A relay of version 0.5 lacks the call.
+            raise
 
     async def remove(self, device: str) -> bool:
         return await self._line.need_relay().call("remove", device, returns=bool)

@@ -162,7 +162,7 @@ class Describer:
             return []
         try:
             name = await self.site.links.peer_name(port.device)
-        except OSError:  # A relay of version 0.5 does not know the request.
+        except NotImplementedError:
             problem = Message(f"may lack the interface name {wanted!r}", "upgrade its host's relay")
             return [problem] if may_lose_name(wanted, ()) else []
         if name in (None, wanted):
