@@ -133,8 +133,9 @@ def test_docker_gets_no_forbidden_name_that_it_could_send_past_the_port(
     assert list(map(Container(FRONT, BRIDGE, **settings).ask, names)) == answers.split()
 
 
-def test_a_search_for_a_neighbour_continues_in_an_internal_network() -> None:
-    assert Container(FRONT, is_internal=True, has_ndots=True).ask("www.corp.example") == "NXDOMAIN"
+@pytest.mark.parametrize("name", ["www", "www.shop_front", "id.example.com", "db"])
+def test_a_search_for_a_neighbour_continues_in_an_internal_network(name: str) -> None:
+    assert Container(FRONT, is_internal=True, has_ndots=True).ask(f"{name}.corp.example") == "NXDOMAIN"
 
 
 def test_an_answer_by_udp_may_fill_the_buffer_of_its_client() -> None:

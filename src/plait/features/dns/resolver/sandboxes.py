@@ -79,7 +79,8 @@ class SandboxScope(Scope):
         if self.sandbox.has_ndots and query.type in (Type.A, Type.AAAA):
             if len(query.labels) == 1:
                 return Code.NOERROR
-            if self._search.find(query.labels[:1]) is not None:
+            beginnings = (query.labels[:length] for length in range(1, len(query.labels)))
+            if any(isinstance(self.find(name), FoundName) for name in beginnings):
                 return Code.NXDOMAIN
         return Code.SERVFAIL if self.sandbox.is_internal else Code.NXDOMAIN
 
