@@ -13,7 +13,7 @@ FILE = File(
         "The daemon removes its own rules of another release or backend.": "136-144",
         "The daemon restores its own chains after a reload of firewalld.": "111 157 161-162",
         "The daemon does not start, or only logs a line, whatever the networks.": "154-155 163 165-166 168",
-        "The bridge driver sets the host's forwarding and its policy; Plait has its own.": "159-160 164",
+        "The bridge driver needs the operator's forwarding; Plait switches it on itself.": "164",
         "The bridge driver lacks the program for its own rules, which Plait does not use.": "167",
         "The daemon's MTU is only that of its default bridge.": "194-200",
         "A setting of the Linux bridge device.": "223 242",
@@ -24,6 +24,7 @@ FILE = File(
         "host_uplink/test_firewalls.py::test_firewalld_lets_it_pass_after_its_start_and_its_reload": (
             "156 158"
         ),
+        "host_uplink/test_matrix.py::test_plait_leaves_the_host_as_closed_as_docker_alone": "159-160",
         "docker/test_without_ipv6.py::test_a_host_without_ipv6_has_the_networks_of_ipv4": "287-290",
     },
 )

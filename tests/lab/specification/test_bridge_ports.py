@@ -119,7 +119,7 @@ def test_a_port_of_sctp_is_refused_on_a_host_without_it(side):
 
 @scenario(B241=Row([], since="27"))
 def test_a_link_local_address_has_no_ports_without_dockers_proxy(side):
-    """The rows above hold without the proxy, too."""
+    """The other rows of ports hold without the proxy, too."""
     node = Node(side)
     with node.dockerd_with("--userland-proxy=false"):
         for id, observed in observe_ports(replace(side, rows=WITH_PORTS), node):
@@ -133,6 +133,14 @@ def test_a_link_local_address_has_no_ports_without_dockers_proxy(side):
                 yield "B241", [port for _, port in answered((node.neighbour, f"{address}%{link}", 8080))]
         finally:
             node.run("ip", "address", "del", f"{address}/64", "dev", node.device)
+        for other in (
+            test_a_port_without_a_number_gets_a_free_one.scenario,
+            test_a_port_leads_to_the_network_of_the_ipv4_default_route.scenario,
+        ):
+            side.clear()
+            for id, observed in other.observe(side):
+                row = other.rows[id]
+                assert observed == (row.plait if side.is_plait and row.is_difference else row.expected), id
 
 
 @scenario(B278=Row([True] * 5))
@@ -160,7 +168,7 @@ def test_a_port_leads_to_the_network_of_the_ipv4_default_route(side):
         ):
             change().ok()
             steps.append(follows_route())
-    if side.docker >= (29,):  # Earlier versions prefer a network with both IP versions.
+    if side.docker >= (29, 5):  # Earlier versions prefer a network with both IP versions.
         assert [source.split(".")[1] for source in sources] == ["61", "62", "61", "63", "61"]
     yield "B278", steps
 

@@ -6,9 +6,11 @@ Without IPVS, the overlay's virtual addresses and Docker's ingress are left out;
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from tests.lab.docker.containers import start
+from tests.lab.specification.rows import version
 from tests.lab.swarm.judge import (
     OVERLAY,
     PLAIT,
@@ -17,6 +19,7 @@ from tests.lab.swarm.judge import (
     Facts,
     Observer,
     answering_hosts,
+    resolve,
     with_drivers,
 )
 from tests.lab.swarm.nodes import (
@@ -33,6 +36,7 @@ from plait.intent import audit
 from plait.lab.errors import CommandError
 from plait.lab.lab import Lab
 from plait.lab.swarm import HAS_IPVS, Swarm, Task, answering_host, of_service
+from plait.lab.waiting import wait_until
 from plait.store import keys
 
 
@@ -101,6 +105,30 @@ def test_a_stack_behaves_as_on_the_overlay(swarm: Swarm, overlay: tuple[Facts, l
         pytest.fail("\n".join(differences))
     assert_serves(swarm)
     assert_well(swarm)
+
+
+@pytest.mark.usefixtures("stack")
+def test_a_renamed_container_of_a_node_has_its_new_name(swarm: Swarm) -> None:
+    """Outside the swarm's networks, a node's Docker keeps the former name, so only Plait has the new one."""
+    swarm.tasks()
+    node = swarm.engines["h2"]
+    node.docker("network", "create", "-d", "plait", "--ipam-driver=plait", "-o", "plait.network=own", "own")
+    # Docker 20.10 and 28 refuse a rename in a swarm's network.
+    renames_in_swarm = version(node.ask("GET", "/version")["Version"]) >= (29, 10)
+    for network in ("own", "s_front") if renames_in_swarm else ("own",):
+        address = start(node, network, "old")
+        start(node, network, "client")
+        client = str(node.namespaces()["client"])
+        node.docker("rename", "old", "new")
+        wait_until(partial(has_addresses, client, "new", [address]), f"{network} has the new name")
+        if network == "s_front":
+            wait_until(partial(has_addresses, client, "old", []), "the former name is gone")
+        node.docker("rm", "--force", "new", "client")
+    node.docker("network", "rm", "own")
+
+
+def has_addresses(namespace: str, name: str, addresses: list[str]) -> bool:
+    return resolve(namespace, name) == addresses
 
 
 @pytest.mark.usefixtures("stack")
