@@ -31,4 +31,10 @@ def test_a_host_without_ipv6_has_the_networks_of_ipv4() -> None:
             assert answer.status >= 400
             assert "dual" not in side.cli("network", "ls").ok()
         assert "IPv6" in answer.message
+
+        if docker >= (28,):  # It gives no address of IPv6 to a container that can't have one.
+            lab.frontend.run(lambda intent: intent.networks.create("dual"))
+            lab.frontend.run(lambda intent: intent.subnets.create("dual", "fd00:61::/64"))
+            side.run("db", side.network("dual", "10.61.0.0/24", "fd00:61::/64"))
+            assert side.run("app", "dual", host=1).reaches("db")
         assert side.reports("all is well")

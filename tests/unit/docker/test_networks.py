@@ -92,6 +92,15 @@ async def test_a_host_without_ipv6_refuses_only_a_subnet_of_ipv6(cluster: Cluste
     assert await cluster.prefixes() == {"web": ["10.0.0.0/24"]}
 
 
+async def test_a_host_without_ipv6_joins_a_network_that_has_it_on_other_hosts(cluster: Cluster) -> None:
+    await cluster.create(cluster.host("h1"), subnet="fd00::/64", network="dual")
+    await cluster.create(cluster.host("h2"), subnet="10.0.0.0/24", network="web")
+    with patch("plait.net.host_uplink.link.versions", return_value=(4,)):
+        await cluster.create(h3 := cluster.host("h3"), subnet="fd00::/64", network="dual")
+        with pytest.raises(Invalid, match="subnet fd01::/64 needs IPv6"):
+            await cluster.create(h3, subnet="fd01::/64", network="web")
+
+
 @pytest.mark.parametrize(
     "step", ["agent.replica.writer.plan_unused", "frontends.engines.provisioning.give_up"]
 )

@@ -264,12 +264,12 @@ class DockerNetworks:
         is_of_swarm = is_swarm_id(request.network_id)
         for pool in request.pools:
             _check_pool(pool, is_of_swarm=is_of_swarm)
-            # A swarm's network is that of all nodes, and a controller does not run on its hosts' kernels.
-            if not is_of_swarm and self._site.ask_docker is None:
-                _check_version(pool)
         requested = options.read(request.driver_options)
         await self._own.stored()  # The removal of a former network of this name comes first.
         try:
+            # A swarm's network is that of all nodes, and a controller does not run on its hosts' kernels.
+            if not is_of_swarm and self._site.ask_docker is None:
+                await self._check_versions(request.pools, requested)
             work = partial(self._provide_soon, request=request, requested=requested)
             await self._site.transact(requested.project, work)
         except StoreUnavailable as error:
@@ -278,6 +278,19 @@ class DockerNetworks:
             self._proposed.discard(str(checks.prefix(pool.pool)))
         await self._own.stored()
         await self._own.sync()
+
+    async def _check_versions(self, pools: Iterable[Pool], requested: NetworkOptions) -> None:
+        """Raises Invalid if the kernel lacks a pool's IP version, as a bridge does.
+
+        A network that has this version already passes: its containers use IPv4 here, and both elsewhere.
+        """
+        for pool in pools:
+            version = checks.prefix(pool.pool).version
+            if version not in link.versions() and not await self._named_subnet(requested, version=version):
+                raise Invalid(
+                    f"subnet {pool.pool} needs IPv6, which this host's kernel lacks",
+                    "create the network without IPv6, or first on a host that has IPv6",
+                )
 
     async def _provide_soon(self, intent: Intent, request: NetworkRequest, requested: NetworkOptions) -> None:
         """As `_provide`, but a new network takes one commit, because Docker waits for each round trip."""
@@ -444,13 +457,4 @@ def _check_pool(pool: Pool, *, is_of_swarm: bool) -> None:
         raise Invalid(
             f"--aux-address {name}={address.partition('/')[0]} can't be reserved by Docker",
             f"leave it out, and 'plait port create {name} --network NETWORK --address ADDRESS' reserves it",
-        )
-
-
-def _check_version(pool: Pool) -> None:
-    """Raises Invalid for a pool of IPv6 if the kernel has no IPv6, as a bridge does."""
-    if checks.prefix(pool.pool).version not in link.versions():
-        raise Invalid(
-            f"subnet {pool.pool} needs IPv6, which this host's kernel lacks",
-            "create the network without IPv6 here, or boot the host without ipv6.disable=1",
         )
