@@ -29,6 +29,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "Swap a host's services by `--remove` and then `--add`": (),
     "Run `docker compose up -d` after `plait docker move --undo`": (),
     "Create Docker networks without IPv6 on a host that boots with `ipv6.disable=1`": (),
+    "Correct an invalid or duplicate `interface_name` before the container's next start": (),
     "Give a new Compose service its security groups first": (),
     "Move `plait.groups` from a service's `driver_opts` to its labels": (),
     "Add `--uses N` or `--lasts 1d` to a script that uses one token": (),
