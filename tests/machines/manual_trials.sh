@@ -77,6 +77,7 @@ plait_is_installed() {
     for host in $hosts; do cp packaging/install.sh "$place/$host/root"; done
     walk docs/how-to/install.md '^## Install from a checkout|^## Verify it'
     routes_for_no_neighbour h1
+    [ -z "${DOCKERD:-}" ] || replace_docker h2
     has_ubuntus_programs h2
     pull_images h2
     pack_shop

@@ -25,20 +25,18 @@ offer_newest_compose() { # $1: root
     inside "$1" sh -c 'cd /var/local/packages && apt-ftparchive packages . >Packages && apt-get update'
 }
 
-prepare_newest_docker() { # $1: root; with DOCKERD, the programs in its folder replace those of the packages
+replace_docker() { # $1: host, which has Docker; it gets the programs in the folder of DOCKERD
     local program
-    printf '%s\n' [Service] Environment=DOCKER_OPTS=--feature=containerd-snapshotter=true |
-        install -D -m 644 /dev/stdin "$1/etc/systemd/system/docker.service.d/images.conf"
-    [ -n "${DOCKERD:-}" ] || return 0
     for program in /usr/sbin/docker{d,-proxy} /usr/libexec/docker/cli-plugins/docker-compose; do
-        inside "$1" dpkg-divert --quiet --local --no-rename --add "$program"
-        install -D "$(dirname "$DOCKERD")/${program##*/}" "$1$program"
+        install "$(dirname "$DOCKERD")/${program##*/}" "$place/$1$program"
     done
+    on "$1" <<<'systemctl restart docker'
 }
 
 resemble_ubuntu() { # $1: root, $2: its address, $3: its gateway and DNS server
     offer_newest_compose "$1"
-    prepare_newest_docker "$1"
+    printf '%s\n' [Service] Environment=DOCKER_OPTS=--feature=containerd-snapshotter=true |
+        install -D -m 644 /dev/stdin "$1/etc/systemd/system/docker.service.d/images.conf"
     inside "$1" sh -e <<'END' >/dev/null
 apt-get purge ifupdown </dev/null
 apt-get install --no-install-recommends sudo-rs rust-coreutils ufw systemd-resolved </dev/null
