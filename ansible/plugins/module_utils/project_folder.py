@@ -88,12 +88,17 @@ def paths_of(config: Mapping[str, Any], services: Collection[str], folder: str) 
 
 
 def unplaced(config: Mapping[str, Any], placed: Collection[str], folder: str) -> list[str]:
-    """Return the services and jobs that need a host. A manual job without data runs on any."""
+    """Return the services and jobs that need a host. A manual job without data or ties runs on any."""
     written = [mount.source for mount in mounts_in(config, folder) if mount.is_writable]
     written = [path for path in written if not path.endswith(".sock")]
 
     def needs_host(name: str, workload: Mapping[str, Any]) -> bool:
         if "triggers" not in workload or workload["triggers"].get("schedule"):
+            return True
+        modes = (workload.get(key, "") for key in ("network_mode", "ipc", "pid"))
+        needed = (workloads(config).get(other, {}) for other in workload.get("depends_on", ()))
+        is_tied = workload.get("volumes_from") or any(mode.startswith("service:") for mode in modes)
+        if is_tied or any("provider" in service for service in needed):
             return True
         mounts = mounts_in({**config, "services": {name: workload}, "jobs": {}}, folder)
         has_volume = any(one["type"] == "volume" and one.get("source") for one in workload.get("volumes", ()))

@@ -163,6 +163,26 @@ volumes: {{rows: {{}}}}
     assert h1.running()["db"] == started["db"]
 
 
+def test_a_schedule_keeps_a_secret_that_only_one_service_has(schedulers):
+    h1, _ = schedulers
+    text = f"""\
+services:
+  app: {{{SERVER}}}
+  db: {{{SERVER}, secrets: [key]}}
+jobs:
+  dump:
+    image: lab
+    command: [grep, hush, /run/secrets/key]
+    secrets: [key]
+    triggers: {{schedule: ["0 3 1 1 *"]}}
+secrets: {{key: {{file: ./key}}}}
+"""
+    h1.write({"compose.yaml": text, "key": "hush"})
+    h1.move()
+    h1.compose("run", "-T", "dump")
+    h1.compose("up", "-d")  # It refuses a job that has changed.
+
+
 def test_a_move_refuses_a_schedule_that_docker_can_t_keep_before_it_changes_anything(folders):
     h1, _ = folders
     h1.write({"compose.yaml": SCHEDULED})

@@ -98,6 +98,22 @@ def test_only_a_job_with_a_schedule_or_data_needs_a_host() -> None:
     assert project_folder.unplaced(config, ["web"], "/srv/shop") == ["db", "report", "renew", "check", "dump"]
 
 
+@pytest.mark.parametrize(
+    "tie",
+    [
+        {"volumes_from": ["db:ro"]},
+        {"network_mode": "service:db"},
+        {"pid": "service:db"},
+        {"depends_on": {"queue": {}}},
+    ],
+)
+def test_a_job_that_is_tied_to_a_service_needs_a_host(tie: dict) -> None:
+    manual = {"triggers": {"manual": True}, "depends_on": {"db": {}}, "ipc": "host"}
+    services = {"db": {}, "queue": {"provider": {"type": "managed"}}}
+    config = {"services": services, "jobs": {"free": manual, "tied": manual | tie}}
+    assert project_folder.unplaced(config, services, "/srv/shop") == ["tied"]
+
+
 def test_a_path_stays_data_until_the_files_say_otherwise() -> None:
     former = ["/srv/shop/db", "/srv/shop/site", "/"]
     assert data_of({"volumes": [bind("/srv/shop/site", read_only=True)]}, former=former) == ["db"]

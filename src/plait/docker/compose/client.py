@@ -23,7 +23,7 @@ OLDEST = (2, 24, 4)
 SCHEDULES = (5, 8)
 """The first version that registers scheduled jobs with Docker."""
 LAST_PRUNING = (5, 8, 1)
-"""Up to this version, a job or a hook gets only the networks and volumes that a selected service has, too.
+"""Up to this version, a job or a hook gets only the `Service.resources` that a selected service has, too.
 
 In place of another volume, it gets one that is named by the bare key.
 Source: compose-go 2.17, types/project.go (`WithoutUnnecessaryResources`).
@@ -53,6 +53,10 @@ class Volume(msgspec.Struct, frozen=True):
     name: str
     driver: str = ""
     driver_opts: dict[str, Any] = {}
+
+
+class FileReference(msgspec.Struct, frozen=True):
+    source: str = ""
 
 
 class Triggers(msgspec.Struct, frozen=True):
@@ -88,6 +92,9 @@ class Service(msgspec.Struct, frozen=True):
     scale: int | None = None
     deploy: dict[str, Any] = {}
     healthcheck: object = None
+    secrets: tuple[FileReference, ...] = ()
+    configs: tuple[FileReference, ...] = ()
+    models: dict[str, Any] = {}
     pre_start: tuple["Service", ...] = ()
     provider: dict[str, Any] | None = None
     triggers: Triggers | None = None
@@ -107,9 +114,14 @@ class Service(msgspec.Struct, frozen=True):
 
     @property
     def resources(self) -> set[tuple[str, str]]:
-        """The kinds and keys of its own networks and named volumes."""
-        named = (mount.source for mount in self.volumes if mount.type == "volume" and mount.source)
-        return {*(("network", key) for key in self.networks), *(("volume", key) for key in named)}
+        """The kinds and keys of the project's definitions that it uses."""
+        return {
+            *(("network", key) for key in self.networks),
+            *(("volume", mount.source) for mount in self.volumes if mount.type == "volume" and mount.source),
+            *(("secret", secret.source) for secret in self.secrets),
+            *(("config", config.source) for config in self.configs),
+            *(("model", key) for key in self.models),
+        }
 
     @property
     def mounts(self) -> list[Mount]:

@@ -263,6 +263,11 @@ class ClusterFacts:
         """Return the other hosts that run a service."""
         return set(self.runs_on.get(service, ())).difference(self.down)
 
+    def other_hosts(self, scheduled: Collection[str]) -> set[str]:
+        """Return the other hosts that run a service, or have one of these jobs, which show no container."""
+        of_jobs = {host for job in self.stored.services if job.name in scheduled for host in job.hosts}
+        return of_jobs.union(*self.runs_on.values()).difference(self.down, [self.host])
+
 
 def is_retired(container: Container) -> bool:
     """Whether a container is as `steps.retire` leaves it."""

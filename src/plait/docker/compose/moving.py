@@ -93,7 +93,7 @@ class Mover:
             host = project.agent.host if project.agent else reading.agentless_host(project, self.clients)
         with suppress(StoreError):
             cluster = self._read_cluster(host)
-            stored, others = cluster.stored, others.union(*map(cluster.live_hosts, cluster.runs_on))
+            stored, others = cluster.stored, cluster.other_hosts(project.config.scheduled)
         if adopted := tuple(name for name in undoing.own_bridges(project.config) if name in project.adopted):
             networks = caller.wait(adopting.plan_undo(caller.agent_socket, Selection(adopted)))
         plan = undoing.plan_undo(project, host, stored, networks, request, others=others if host else ())

@@ -50,7 +50,7 @@ def check_split(config: Config, here: Collection[str], active: Collection[str] =
 
 
 def check_pruning(project: Project, here: Collection[str], started: Collection[str]) -> None:
-    """Refuse a job or a hook that this host's Compose would give an empty volume, or no network."""
+    """Refuse a job or a hook that this host's Compose would give an empty volume, or no network or secret."""
     config, version = project.config, project.compose_version
     if not version or version > LAST_PRUNING:
         return

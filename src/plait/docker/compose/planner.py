@@ -152,7 +152,8 @@ def unschedule(project: Project, cluster: ClusterFacts, decision: Decision, text
     if project.compose_version >= SCHEDULES:
         gone = cluster.stored.services_of(cluster.host) - decision.placed.services_of(cluster.host)
         gone -= project.config.services.keys()
-        jobs.update(s.name for s in cluster.stored.services if s.name in gone and s.mode is Mode.JOB)
+        modes = (Mode.JOB, Mode.OPTIONAL)  # A job in a profile is optional.
+        jobs.update(s.name for s in cluster.stored.services if s.name in gone and s.mode in modes)
     return steps.unschedule(jobs)
 
 

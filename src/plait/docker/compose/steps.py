@@ -408,7 +408,7 @@ def unschedule(jobs: Collection[str]) -> Iterator[Step]:
 def schedule(project: Project, here: Collection[str], planned: Iterable[Step]) -> Iterator[Step]:
     """Register this host's scheduled jobs. Compose shows none that is registered, so the step always comes.
 
-    It names a service for each of their networks and volumes (`LAST_PRUNING`), if possible one that exists.
+    It names a service for each of their `resources` (`LAST_PRUNING`), if possible one that exists.
     """
     config, active = project.config, project.active.intersection(here)
     if not (jobs := sorted(config.scheduled & active)):

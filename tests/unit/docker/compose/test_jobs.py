@@ -97,8 +97,22 @@ def test_a_first_move_keeps_the_jobs_and_providers_that_it_does_not_remove():
     assert h1.world.stored.services_of("h1") == {"db", "report", "queue"}
 
 
-def test_a_schedule_ends_when_its_job_leaves_the_files():
-    h1, _ = hosts({}, db={}, report=NIGHTLY)
+@pytest.mark.parametrize("db", [{}, DB])
+def test_a_move_back_registers_no_schedule_that_another_host_has(db):
+    h1, h2 = hosts({"orders": FILES}, db=db, report=NIGHTLY)
+    h1.move("report", choice=Choice.REMOVE)
+    h2.move("report")
+    h1.take((plan := h1.plan_undo()).steps)
+    assert (h1.schedules, h2.schedules) == (set(), {"report"})
+    assert "the project still runs on h2" in plan.warnings[0]
+
+
+@pytest.mark.parametrize("more", [{}, {"profiles": ["backup"]}])
+def test_a_schedule_ends_when_its_job_leaves_the_files(more):
+    h1, _ = hosts({}, db={}, report=NIGHTLY | more)
+    h1.move("report", choice=Choice.ADD)
+    h1.up("db")
+    assert h1.schedules == {"report"}
     h1.world.config = config_of(db={})
     h1.move()
     assert h1.schedules == set()
@@ -166,6 +180,18 @@ def test_a_schedule_is_registered_beside_a_service_for_each_volume_even_if_the_m
     h1.up("db", db=2)
     last = h1.plan("web", choice=Choice.ADD, is_only=True).steps[-1]
     assert last == steps.Schedule(["backup"], ["app", "db"], {"app": 1, "db": 2})
+
+
+@pytest.mark.parametrize(
+    ("kind", "used"),
+    [("secret", [{"source": "key"}]), ("config", [{"source": "key"}]), ("model", {"key": None})],
+)
+def test_a_schedule_keeps_its_secrets_configs_and_models(kind, used):
+    h1, h2 = hosts({}, app={}, db={f"{kind}s": used}, backup=NIGHTLY | {f"{kind}s": used})
+    assert h1.plan().steps[-1].services == ["app", "db"]
+    h2.compose_version = (5, 8, 1)
+    with pytest.raises(Invalid, match=f"gives job 'backup' the {kind} 'key' only beside"):
+        h2.plan("app", "backup")
 
 
 def test_a_pruning_compose_gets_no_job_or_hook_apart_from_the_services_of_its_volume():

@@ -259,7 +259,7 @@ class Host:
         networks = NetworkPlan(obstacles=[*obstacles])
         if self.has_agent and self.driver == "plait":
             networks.steps.append(NetworkStep("undo", self._adoption()))
-        stored, others = self.world.stored, set().union(*self.cluster().runs_on.values())
+        stored, others = self.world.stored, self.cluster().other_hosts(self.world.config.scheduled)
         return undoing.plan_undo(
             self.project(),
             self.name,
