@@ -202,6 +202,6 @@ def test_hosts_upgrade_and_go_back_one_by_one_without_a_loss(
                 # After the downgrade it skips this later record of the state cache, as it should, but warns.
                 log = [line for line in log if "no facet is called 'known-store'" not in line]
             # The same holds for the records that 0.6.0 has added.
-            for record in ("tunnel-senders", "earlier-addresses"):
+            for record in ("tunnel-senders", "earlier-addresses", "spared-ports"):
                 log = [line for line in log if f"unknown record '{record}'" not in line]
             assert [line for line in log if "unreadable" in line or "Traceback" in line] == []
