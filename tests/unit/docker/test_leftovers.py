@@ -1,9 +1,13 @@
 """An endpoint or a network is removed without a call only when Docker has lost it for certain."""
 
+from unittest.mock import patch
+
+import msgspec
 import pytest
 from tests.unit.docker.server import Server, on_server
 
-from plait.docker.driver.protocol import MAC
+from plait.docker.driver.protocol import MAC, Interface
+from plait.docker.driver.starting import StartingContainers
 from plait.intent import egress
 
 FIXED = {"IPAMConfig": {"IPv4Address": "10.1.0.9"}}
@@ -95,6 +99,38 @@ async def test_a_live_endpoint_loses_nothing_to_a_newcomer(server, claim, state)
     await server.docker.start(new)
     assert claim in new.error
     assert await ports(server) == {"web", "hung"}
+
+
+@on_server
+async def test_an_endpoint_that_joins_while_its_network_s_list_is_under_way_stays(server):
+    """Before Docker 28, the interfaces of both containers stay on the host until these run."""
+    docker = server.docker
+    await server.add_network("back", "10.1.0.0/27")
+    docker.hang(first := await server.run("first", "back"))
+    first.state = "created"
+    wanted = {"PoolID": docker.pools["back"], "Address": "10.1.0.20", "Options": {MAC: OWN_MAC}}
+    interface = {"Address": (await docker.call("RequestAddress", **wanted))["Address"], "MacAddress": OWN_MAC}
+    about = {"NetworkID": docker.networks["back"], "EndpointID": docker.new_id()}
+    await server.agent.own.sync()
+    list_now, endpoints = StartingContainers.endpoints, []
+
+    async def slow_list(self, network):
+        listed = await list_now(self, network)
+        if not endpoints:
+            endpoints.append(about["EndpointID"])
+            await create_and_join()
+        return listed
+
+    async def create_and_join():
+        await server.agent.plugin.endpoints.create(*about.values(), msgspec.convert(interface, Interface))
+        docker.connecting[about["EndpointID"]] = "second"
+        await docker.call("Join", **about, SandboxKey="/run/docker/netns/second")
+
+    with patch.object(StartingContainers, "endpoints", slow_list):
+        await restart_agent(server, remembers=False)
+        await server.settle(20)
+    assert endpoints
+    assert "10.1.0.20" in {ip for port in await server.intent.ports.list() for ip in port.ips}
 
 
 @pytest.mark.parametrize(("network", "stays"), [("back", False), ("front", True)])

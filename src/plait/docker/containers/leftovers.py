@@ -11,6 +11,7 @@ rule 3 takes an endpoint that has not joined only for a start in the same networ
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -91,25 +92,27 @@ class Leftovers:
     async def _judge(
         self, suspects: dict[str, str | None], docker: DockerNetwork | None, mac: str, endpoint: str
     ) -> None:
-        listed: dict[str, Collection[str] | None] = {}
-        for key, serial in list(suspects.items()):
+        dead: dict[str, str] = {}
+        doubtful = defaultdict[tuple[str, ...], dict[str, str]](dict)
+        for key in list(suspects):
             if await self._endpoints.is_plugged(key):
                 if self._starting.has_started:  # Otherwise Docker may still be ending its container.
                     del suspects[key]
                 continue
             port, id, network = await self._attachments.port(key), self._endpoints.id_at(key), network_in(key)
-            if port is None or not self._attachments.containers.at_ports([port.id]):
-                dockers = [other.id for other in await self._networks.all() if other.network == network]
-                is_own = id == endpoint if id else key == key_of(network, mac)
-                has_joined = port is not None and port.name != port.id
-                if not has_joined and (docker is None or dockers != [docker.id] or is_own):
-                    continue
-                if network not in listed:
-                    listed[network] = await self._listed_in(dockers)
-                if (ids := listed[network]) is None or id in ids:
-                    continue
-            del suspects[key]
-            if await self._endpoints.serial(key) == serial and self._endpoints.id_at(key) == id:
+            if port is not None and self._attachments.containers.at_ports([port.id]):
+                dead[key] = id
+                continue
+            dockers = tuple(other.id for other in await self._networks.all() if other.network == network)
+            is_own = id == endpoint if id else key == key_of(network, mac)
+            has_joined = port is not None and port.name != port.id
+            if has_joined or (docker is not None and dockers == (docker.id,) and not is_own):
+                doubtful[dockers][key] = id
+        for dockers, ids in doubtful.items():  # An earlier list would lack those that have joined since.
+            if (listed := await self._listed_in(dockers)) is not None:
+                dead |= {key: id for key, id in ids.items() if id not in listed}
+        for key, id in dead.items():
+            if await self._endpoints.serial(key) == suspects.pop(key) and self._endpoints.id_at(key) == id:
                 await self._detach(key)
 
     async def _listed_in(self, networks: Collection[str]) -> Collection[str] | None:
