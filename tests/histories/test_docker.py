@@ -34,8 +34,8 @@ from plait.store import keys
 from plait.store.memory import MemoryStore
 
 VERSIONS = (28, 29)
-LIMITS = {"WorkQueue._turns": 16, "Faults._by_component": 4, "Burst._deadlines": 8, "Replica._newer[]": 4}
-"""An entry for each kind of step and each component; the ports and the keys of the last burst of starts."""
+LIMITS = {"Faults._by_component": 4, "Burst._deadlines": 8, "Replica._newer[]": 4}
+"""An entry for each component; the ports and the keys of the last burst of starts."""
 
 
 class Switch:

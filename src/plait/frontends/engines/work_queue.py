@@ -113,6 +113,8 @@ class WorkQueue:
             except UNAVAILABLE:
                 await wait_at_most(is_due, soon.next_delay_s())
         del self._is_due[job]
+        if all(step != job[1] for _, step in self._is_due):
+            del self._turns[job[1]]
 
     async def _take_turn(self, id: str, step: Step) -> bool:
         turns = self._turns[step]
