@@ -144,6 +144,28 @@ def test_docker_waits_once_in_each_outage_of_the_controllers(tmp_path: Path) -> 
     rush(in_virtual_time())
 
 
+def test_docker_learns_an_endpoint_s_state_while_the_controller_hangs(tmp_path: Path) -> None:
+    async def in_virtual_time() -> None:
+        relay = Relay(f"unix:{tmp_path}/db.sock", tmp_path / "docker.sock", tmp_path)
+        here, there = [Channel(*await asyncio.open_connection(sock=end)) for end in socket.socketpair()]
+        here.handlers = {"docker": hang}
+        async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as tasks:
+            tasks.create_task(here.run())
+            tasks.create_task(relay._serve(there, "a controller"))
+            await here.call("ask_here")
+            reply = await relay.answer("/NetworkDriver.EndpointOperInfo", b"{}")
+            assert json.loads(reply.body) == {"Value": {}}
+            await has_arrived.wait()
+            here.close()
+
+    async def hang(path: str, body: bytes) -> None:
+        has_arrived.set()
+        await asyncio.Event().wait()
+
+    has_arrived = asyncio.Event()
+    rush(in_virtual_time())
+
+
 async def test_the_relay_connects_a_container_only_to_the_network_that_it_has_lost(tmp_path: Path) -> None:
     async with host(tmp_path) as (channel, asked):
 

@@ -47,6 +47,8 @@ log = structlog.get_logger("plait.docker")
 
 PATIENCE_S = 25.0
 """How long the calls of one outage wait together: longer than a takeover, shorter than Docker's own 30 s."""
+_PREPARES_WITHIN_S = 5.0
+"""Docker asks about endpoints at its own start, too, and that answer needs no controller."""
 _TABLES = {"Manager": ("target",), "SSL": ("ca_cert", "certificate", "private_key")}
 _NOBODY = (
     "no controller serves Docker on this host: on a manager, see 'plait status' and 'plait host add --docker'"
@@ -85,7 +87,8 @@ class Relay:
         """Return the reply to one of Docker's calls. A call is repeated after a takeover, as Docker may."""
         if path == protocol.ENDPOINT_INFO and self._driving is not None:
             with suppress(OSError):
-                await self._driving.call("docker", path, body, returns=bytes)
+                async with asyncio.timeout(_PREPARES_WITHIN_S):
+                    await self._driving.call("docker", path, body, returns=bytes)
         if path in protocol.FIXED:
             return protocol.encoded(protocol.FIXED[path])
         due_at = asyncio.get_running_loop().time() + self._patience_s
