@@ -126,6 +126,25 @@ def on_cluster(scenario):
 
 @pytest.mark.parametrize("service", ["", "shop"])
 @on_cluster
+async def test_a_successor_takes_over_the_site_of_a_dead_endpoint(h1, h2, service):
+    """No call and no event has reported the end, and another container's inspection hangs."""
+    dead = await run(h1, "web", given := labels(service=service, allow=OFFICE))
+    h1.docker.hang(await run(h1, "hung", {}))
+    del h1.docker.containers[dead.id]
+    h1.restart_agent()
+    await h1.agent.remembered
+    web = await run(h1, "web", given, settles_s=10)
+    assert (web.error, await answer(h1), await codes(h1)) == ("", (NAME, "back", True), set())
+    (served,) = await h1.intent.services.list()
+    port = await h1.intent.ports.get("web")
+    assert port.mac == web.endpoints["back"]["MacAddress"]
+    assert [at.backend.port for at in (await h1.intent.services.state(served.id)).backends] == [port.id]
+    h1.docker.release()
+    await check_nothing_is_left(h1, h2)
+
+
+@pytest.mark.parametrize("service", ["", "shop"])
+@on_cluster
 async def test_a_copy_gets_a_name_only_after_its_last_container_is_removed(h1, h2, service):
     first, second = [await run(host, "web", labels(service=service)) for host in (h1, h2)]
     await run(h2, "copy", labels(), "front")

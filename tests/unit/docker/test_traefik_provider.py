@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import re
 import select
 import socket
 from pathlib import Path
@@ -210,6 +211,26 @@ async def test_labels_leave_the_store_with_their_last_container(server):
     await server.docker.stop(web, remove=True)
     await server.settle()
     assert await shared(server) == []
+
+
+@on_server
+async def test_successors_take_over_from_a_dead_traefik_and_a_dead_container_with_labels(server):
+    front = await provide(server)
+    await start_traefik(server)
+    await report(server, "h2", networks=(front.id,))
+    await server.run("web", "front", labels=LABELS)
+    server.docker.containers.clear()
+    server.docker.hang(await server.run("hung", "front"))
+    await server.agent.own.sync()
+    server.restart_agent()
+    add_provider(server)
+    await server.agent.remembered
+    port = await start_traefik(server)  # The model's containers share one namespace, so this is another.
+    web = await server.run("web", "front", labels={"traefik.enable": "true"})
+    answer = await fetch(server, port)
+    assert re.findall(r"http://([\d.]+):80", answer) == [web.endpoints["front"]["IPAddress"]]
+    assert "secret" not in answer
+    assert (await shared(server), server.status()) == ([(front.id,)], "ok")
 
 
 @on_server
