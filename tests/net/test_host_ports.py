@@ -160,6 +160,32 @@ def test_a_client_that_reads_nothing_delays_no_other_and_each_direction_ends_by_
         assert (read_all(client), len(read_all(slow))) == (b"response", sent)
 
 
+@pytest.mark.parametrize("stays", ["its other version", "another target", "another address"])
+def test_a_connection_lasts_while_its_port_is_published_for_the_other_version(folder, stays) -> None:
+    number, ports = free_port(), agent(folder)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+
+        def leading_to(target: int, address: str) -> HostPort:
+            port = at_address(number, address)
+            return replace(port, relayed=port.relayed._replace(target_number=target))
+
+        own = leading_to(target := server.getsockname()[1], "127.0.0.1")
+        other = leading_to(
+            9 if stays == "another target" else target, "127.0.0.2" if stays == "another address" else "::1"
+        )
+        ports.hold([own, other], 1)
+        server.settimeout(60)
+        with socket.create_connection(own.listener[1:], timeout=60) as client, server.accept()[0] as served:
+            ports.hold([other], 2)
+            sockets.bound(*own.listener).close()
+            if stays == "its other version":
+                served.sendall(b"x")
+                assert client.recv(1) == b"x"
+                ports.hold([own, other], 3)
+                ports.hold([at(free_port())], 4)
+            assert client.recv(1) == b""
+
+
 def test_a_new_udp_client_replaces_a_silent_one(folder: Path) -> None:
     udp = partial(socket.socket, type=socket.SOCK_DGRAM)
     with udp() as server, udp() as steady:

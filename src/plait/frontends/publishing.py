@@ -76,8 +76,9 @@ async def publish_here(
         )
 
     async def exchange(intent: Intent) -> Sequence[Publication]:
-        await intent.published.unpublish_all(replacing)
-        return await intent.published.publish_all(wanted, network=external, port=port.id, host=port.host)
+        return await intent.published.publish_all(
+            wanted, replacing, network=external, port=port.id, host=port.host
+        )
 
     ids = [publication.id for publication in await transact(exchange)]
     inside = site.engine.view.get(Network, port.network)

@@ -1,7 +1,7 @@
 """A container's published port in two networks, of which each may be its gateway for one IP version."""
 
 import socket
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import product
 
 import pytest
@@ -150,3 +150,35 @@ def test_a_refused_connect_changes_nothing(ours: Stage, refusing: str) -> None:
     engine.docker("rm", "--force", "rival")
     engine.docker("network", "connect", "a", "web")
     expect(ours, {4: "a"}, "a connect that succeeds")
+
+
+@pytest.mark.parametrize("driver", [pytest.param("bridge", marks=pytest.mark.slow), "plait"])
+def test_a_connect_and_a_disconnect_that_move_no_gateway_end_no_connection(ours: Stage, driver: str) -> None:
+    """The host has a bridge with IPv6, for which Docker might have needed the port."""
+    create(ours, "a", driver, "4")
+    create(ours, "b", driver, "4")
+    create(ours, "six", "bridge", "46", "--subnet=fd00:77::/64")
+    ours.start("web", "a", f"--publish={PORT}:80")
+    expect(ours, {4: "a", 6: "a"}, "the start")
+    with ExitStack() as stack:
+        pairs = []
+        with inside(ours.engine.namespaces()["web"], lambda: socket.create_server(("", 80))) as server:
+            server.settimeout(5)
+            for address in (ours.host.address, ours.lab.settings.public_v6(1)):
+                client = inside(ours.far, lambda at=address: socket.create_connection((at, PORT), timeout=5))
+                pairs.append((stack.enter_context(client), stack.enter_context(server.accept()[0])))
+        assert [carries(*pair) for pair in pairs] == [True, True]
+        for step in ("connect", "disconnect"):
+            ours.engine.docker("network", step, "b", "web")
+            assert [carries(*pair) for pair in pairs] == [True, True], f"IPv4 and IPv6 after the {step}"
+            expect(ours, {4: "a", 6: "a"}, step)
+            assert [carries(*pair) for pair in pairs] == [True, True]
+
+
+def carries(client: socket.socket, served: socket.socket) -> bool:
+    served.settimeout(5)
+    with suppress(OSError):
+        served.sendall(b"x")
+        client.sendall(client.recv(1))
+        return served.recv(1) == b"x"
+    return False

@@ -1,5 +1,6 @@
 """Each gateway of a container publishes its IP version, and a refused connect changes nothing."""
 
+import asyncio
 from unittest.mock import patch
 
 import msgspec
@@ -12,6 +13,7 @@ from plait.docker.driver.protocol import PUBLISHED, PortBinding
 from plait.intent import Taken, egress
 from plait.intent.external.publishing import PortNumber
 from plait.model.docker import DockerNetwork
+from plait.model.external import Publication
 from plait.model.host_uplink import version_of
 from plait.net.docker import default_routes
 from plait.net.docker.containers import Container
@@ -125,6 +127,24 @@ async def test_the_other_version_is_free_during_a_connect_if_a_bridge_may_need_i
     assert (await published(server), server.status()) == ({(8080, 4): "a", (8080, 6): "a"}, "ok")
 
 
+@pytest.mark.parametrize("ports", [1, 40])
+@on_server
+async def test_a_port_stays_in_the_view_while_its_other_version_is_freed_and_published_again(server, ports):
+    """Otherwise the agent would flush the connections of both versions."""
+    web = await start_web(server)
+    await call(server, web, "a", "ProgramExternalConnectivity", *range(8080, 8080 + ports))
+    await server.settle()
+    engine, counts = server.agent.engine, []
+
+    def count() -> None:
+        counts.append(engine.view.count(Publication))
+
+    engine.on_dirty(lambda dirty: asyncio.get_running_loop().call_soon(count))
+    await call(server, web, "a", "EndpointOperInfo")
+    await server.settle()
+    assert set(counts) == {ports}
+
+
 @on_server
 async def test_a_docker_that_starts_beside_running_containers_frees_no_port(server):
     web = await start_web(server)
@@ -178,6 +198,19 @@ async def test_a_revoked_gateway_gets_its_ports_and_its_route_back_without_a_cal
     assert (server.docker.routes[web.sandbox], server.status()) == ({4: A}, "ok")
 
 
+@on_server
+async def test_a_revoked_gateway_gets_its_ports_back_before_a_new_agent_has_inspected_it(server):
+    web = await start_web(server)
+    await server.agent.own.sync()
+    async with web.lock:
+        server.restart_agent()
+        await server.settle()
+        await call(server, web, "a", "RevokeExternalConnectivity")
+        server.docker.routes[web.sandbox] = {4: B}
+        await call(server, web, "a", "ProgramExternalConnectivity")
+        assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+
+
 @pytest.mark.parametrize("left", [{}, {4: B}])
 @on_server
 async def test_the_status_names_a_container_whose_route_can_not_be_added_again(server, left):
@@ -202,6 +235,42 @@ async def test_a_port_that_an_operator_has_unpublished_stays_closed_beside_anoth
     server.docker.emit("container", "update", web.id)
     await server.settle()
     assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+
+
+@pytest.mark.parametrize("step", ["connect", "disconnect", "early refusal", "late refusal"])
+@on_server
+async def test_a_step_that_moves_no_gateway_opens_no_port_that_an_operator_has_closed(server, step):
+    web = await start_web(server)
+    await call(server, web, "a", "ProgramExternalConnectivity", 8080, 8081)
+    if step == "disconnect":
+        await server.docker.connect(web, "b")
+    await server.settle()
+    await server.intent.published.unpublish("8081/tcp")
+    await server.settle()
+    if step.endswith("connect"):
+        await getattr(server.docker, step)(web, "b")
+    else:
+        async with web.lock:
+            await call(server, web, "a", "EndpointOperInfo")
+            if step == "late refusal":
+                await call(server, web, "a", "RevokeExternalConnectivity")
+                server.docker.routes[web.sandbox] = {4: B}
+                await call(server, web, "a", "ProgramExternalConnectivity", 8080, 8081)
+                server.docker.routes[web.sandbox] = {4: A}
+    await server.settle()
+    assert await published(server) == {(8080, 4): "a", (8080, 6): "a"}
+
+
+@on_server
+async def test_a_port_of_only_the_other_version_keeps_its_chosen_number_in_a_connect(server):
+    web = await start_web(server)
+    options = {PUBLISHED: [{"Proto": 6, "Port": 80, "HostIP": "::"}]}
+    await server.docker.call("ProgramExternalConnectivity", **web.endpoints["a"], Options=options)
+    await server.settle()
+    before = await published(server)
+    await call(server, web, "a", "EndpointOperInfo")
+    await server.settle()
+    assert await published(server) == before != {}
 
 
 def test_publishing_all_ports_gives_each_further_exposed_port_a_binding():

@@ -7,8 +7,8 @@ Each publishes the ports for its IP version. Docker's calls don't say which that
 Rule 2: the only gateway also serves the clients of the other version. Docker may bind their ports for a
 bridge without a call to revoke them, so they are free from the beginning of each connect to its end.
 Rule 3: Docker may leave a call out, as version 29 does after a restart with `live-restore`. So an inspection
-publishes the ports when a container's gateways have changed, or its ports were revoked or freed. Otherwise an
-operator may have unpublished them, and missing ones are only reported.
+publishes all ports when a container's gateways have changed, and otherwise those that were revoked or freed.
+An operator may have unpublished the others, so they are only reported.
 Rule 4: a refused connect changes nothing. The former gateway gets its numbers back, although Docker names
 none, or in version 20.10 makes no call. It also gets the default route, which only Docker 29 restores.
 
@@ -57,9 +57,10 @@ _Gateway = tuple[EndpointSettings, AbstractSet[int]]
 class _Sandbox:
     """A container's network namespace. `bindings` None: Docker has not named them to this agent.
 
-    `ports`: the ids of those that it has had. `revoked`: their last published ports before a revocation.
+    `ports`: the ids of those that it has had. `revoked`: their published ports that were revoked or freed.
     `called_at`: when Docker last made a call about them. `joining`: the port whose connect has not ended.
-    `is_unsettled`: see rule 3. `unrouted`: the ports whose default routes another network has taken (rule 4).
+    `gateways`: as last inspected, by their endpoints' ids. `has_moved`: they may lack any port.
+    `unrouted`: the ports whose default routes another network has taken (rule 4).
     """
 
     bindings: Sequence[PortBinding] | None = None
@@ -67,9 +68,16 @@ class _Sandbox:
     revoked: dict[str, list[PortNumber]] = field(default_factory=dict)
     called_at: float = -inf
     joining: str = ""
-    is_unsettled: bool = False
+    gateways: Mapping[str, AbstractSet[int]] = field(default_factory=dict)
+    has_moved: bool = False
     unrouted: set[str] = field(default_factory=set)
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+    @property
+    def due(self) -> list[PortBinding]:
+        """The bindings that are to be published again (rule 3)."""
+        revoked = [number for numbers in self.revoked.values() for number in numbers]
+        return [at for at in self.bindings or () if self.has_moved or _has_any(at, revoked)]
 
 
 class PublishedPorts:
@@ -109,14 +117,14 @@ class PublishedPorts:
                 sandbox.unrouted.discard(port.id)
             else:  # The routes are still those of a network whose connect is being undone.
                 versions = _versions_of(sandbox.revoked.get(port.id, ())) or set(_BOTH)
-            await self._put(docker, port, versions)
+                bindings = sandbox.due if port.id in sandbox.revoked else bindings
+            await self._put(docker, port, versions, bindings)
 
     async def revoke(self, port: Port) -> None:
         """Unpublish a port's ports of `-p`, since Docker may bind them for a bridge. Raises StoreError."""
         sandbox = self._note_call(port)
         async with sandbox.lock:
             if present := await self._present(port):
-                sandbox.revoked[port.id] = list(present.values())
                 sandbox.unrouted.add(port.id)
                 await self._replace(port, present, ())
 
@@ -152,38 +160,44 @@ class PublishedPorts:
             if sandbox.called_at > inspected_at:
                 self.on_doubt(container.id)
                 return []
-            has_moved = former is not None and former.gateways not in ((), record.gateways)
-            may_publish = has_moved or sandbox.is_unsettled
             ends = [end for end in container.joined if end.endpoint_id in record.gateways]
             needs_routes = len(ends) > 1 or sandbox.unrouted
             routed = await self._site.links.default_gateways(namespace) if needs_routes else {}
             gateways = _gateways(ends, routed)
+            before, sandbox.gateways = sandbox.gateways, {end.endpoint_id: own for end, own in gateways}
+            has_changed = former is not None and former.gateways not in ((), record.gateways)
+            sandbox.has_moved |= before != sandbox.gateways if before else has_changed
+            due, is_settled, sandbox.joining = sandbox.due, True, ""
             for gateway, versions in gateways:
-                problems += await self._follow_gateway(gateway, versions, may_publish=may_publish)
-            sandbox.is_unsettled, sandbox.joining = may_publish and bool(problems), ""
+                is_published, lacks = await self._follow_gateway(gateway, versions, due)
+                is_settled, problems = is_settled and is_published, problems + lacks
+            if is_settled:
+                sandbox.has_moved, sandbox.revoked = False, {}
             if any(self._endpoints.id_of_port(end.endpoint_id) in sandbox.unrouted for end, _ in gateways):
                 problems += await self._restore_routes(namespace, gateways, routed)
             if not problems:
-                sandbox.revoked, sandbox.unrouted = {}, set()
+                sandbox.unrouted.clear()
         return problems
 
     async def _follow_gateway(
-        self, gateway: EndpointSettings, versions: AbstractSet[int], *, may_publish: bool
-    ) -> list[str]:
+        self, gateway: EndpointSettings, versions: AbstractSet[int], due: Sequence[PortBinding]
+    ) -> tuple[bool, list[str]]:
+        """Publish the `due` bindings. Return whether none was refused, and the problems."""
         docker = await self._networks.find(gateway.network_id)
         port = await self._endpoints.port(gateway.endpoint_id)
         if docker is None or port is None or docker.has_docker_gateway or port.lacks_host_uplink:
-            return []
+            return True, []
         if not await has_router_egress(self._site, docker.project, docker.network, docker.external):
-            return []  # The container's description has this problem.
+            return True, []  # The container's description has this problem.
         try:
-            if may_publish:
-                await self._put(docker, port, versions)
+            if due:
+                await self._put(docker, port, versions, due)
         except (IntentError, Invalid) as error:
             if missing := await self._missing(docker, port, versions):
-                return [Message.quoting(error, after=f"lacks the published port for {missing}, because ")]
+                after = f"lacks the published port for {missing}, because "
+                return False, [Message.quoting(error, after=after)]
         missing = await self._missing(docker, port, versions)
-        return [Message(f"lacks the published port for {missing}", "restart it")] if missing else []
+        return True, [Message(f"lacks the published port for {missing}", "restart it")] if missing else []
 
     async def _missing(self, docker: DockerNetwork, port: Port, versions: AbstractSet[int]) -> str:
         """Return the first of a gateway's ports that is not published as it asks; "" if there is none."""
@@ -223,8 +237,13 @@ class PublishedPorts:
 
     # -- changes
 
-    async def _put(self, docker: DockerNetwork, port: Port, versions: AbstractSet[int]) -> None:
-        """Make a port the container's only one that publishes these IP versions, or change nothing."""
+    async def _put(
+        self, docker: DockerNetwork, port: Port, versions: AbstractSet[int], due: Sequence[PortBinding]
+    ) -> None:
+        """Make a port the container's only one that publishes these IP versions, or change nothing.
+
+        It gets the `due` bindings, and those that are in force.
+        """
         members = self._site.engine.view.members("ports of namespace", port.namespace or "").values()
         others = [other for other in members if isinstance(other, Port) and other.id != port.id]
         before = [(member, await self._present(member)) for member in (port, *others)]
@@ -232,7 +251,7 @@ class PublishedPorts:
             for other in others:
                 await self._give_up(other, versions)
             in_force = [number for _, present in before for number in present.values()]
-            await self._publish_bindings(docker, port, versions, in_force)
+            await self._publish_bindings(docker, port, versions, due, in_force)
         except Exception:
             for member, present in before:
                 with suppress(IntentError):  # The next inspection repeats and reports it.
@@ -241,14 +260,20 @@ class PublishedPorts:
             raise
 
     async def _publish_bindings(
-        self, docker: DockerNetwork, port: Port, versions: AbstractSet[int], in_force: Sequence[PortNumber]
+        self,
+        docker: DockerNetwork,
+        port: Port,
+        versions: AbstractSet[int],
+        due: Sequence[PortBinding],
+        in_force: Sequence[PortNumber],
     ) -> None:
         """`in_force`: the container's published ports, whose numbers stay."""
         sandbox, exact, open_choices = self._sandbox_of(port), list[PortNumber](), list[list[PortNumber]]()
         outside = await outside_of(self._site, docker.project, docker.network, docker.external)
         revoked = (number for numbers in sandbox.revoked.values() for number in numbers)
         kept = {(number.protocol, number.number) for number in in_force}
-        for numbers in candidates(docker, sandbox.bindings or (), (*in_force, *revoked)):
+        wanted = [at for at in sandbox.bindings or () if at in due or _has_any(at, in_force)]
+        for numbers in candidates(docker, wanted, (*in_force, *revoked)):
             if len(numbers) == 1 or (numbers[0].protocol, numbers[0].number) in kept:
                 exact += of_versions(numbers[:1], versions)
             elif choice := of_versions(numbers, versions):
@@ -292,7 +317,9 @@ class PublishedPorts:
             ]
         wanted = merged(wanted)
         ended = [publication.id for publication, number in present.items() if number not in wanted]
-        self._sandbox_of(port).is_unsettled |= bool(ended)
+        if lost := [number for number in present.values() if number not in wanted]:
+            revoked = self._sandbox_of(port).revoked
+            revoked[port.id] = list(dict.fromkeys((*revoked.get(port.id, ()), *lost)))
         if added := [number for number in wanted if number not in present.values()]:
             await publish_here(
                 site, port, added, outside, is_up=port.id not in self._unconfirmed, replacing=ended
@@ -356,6 +383,10 @@ def _gateways(ends: Sequence[EndpointSettings], routed: Mapping[int, str]) -> li
             hop = routed[version] if routed.get(version) in hops else preferred
             versions.setdefault(hops.index(hop), set()).add(version)
     return [(ends[index], _BOTH if len(versions) == 1 else own) for index, own in versions.items()]
+
+
+def _has_any(binding: PortBinding, numbers: Iterable[PortNumber]) -> bool:
+    return any(is_asked(number, [binding]) for number in numbers)
 
 
 def _versions_of(numbers: Iterable[PortNumber]) -> set[int]:

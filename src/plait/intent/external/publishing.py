@@ -182,16 +182,28 @@ class PublishedPorts(NamedObjects[Publication]):
         return (await self._publish([wanted if name is None else replace(wanted, name=name)], **options))[0]
 
     async def publish_all(
-        self, wanted: Sequence[PortNumber], **options: Unpack[PublishingOptions]
+        self,
+        wanted: Sequence[PortNumber],
+        replacing: Sequence[str] = (),
+        **options: Unpack[PublishingOptions],
     ) -> Sequence[Publication]:
-        """Publish all of these numbers, or none; as `publish`, in commits of several."""
+        """Publish all of these numbers, or none; as `publish`, in commits of several.
+
+        `replacing`: published ports (ids) that are removed first. In a host's replica no other task runs
+        in between, because the agent would flush the connections of a port that is missing for a moment.
+        """
         made: list[Publication] = []
+        await self.unpublish_all(replacing)
 
         async def commit(portion: Sequence[PortNumber]) -> None:
             made.extend(await self._publish(portion, **options))
 
         try:
-            await in_flight(reversed(list(portions(wanted, _TOGETHER))), commit)
+            if replacing:
+                for portion in portions(wanted, _TOGETHER):
+                    await commit(portion)
+            else:
+                await in_flight(reversed(list(portions(wanted, _TOGETHER))), commit)
         except Exception:
             import asyncio  # Listings import this module, and start faster without it.
 

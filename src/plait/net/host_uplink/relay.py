@@ -61,6 +61,10 @@ class Port(NamedTuple):
     from_host: str
     from_others: str
 
+    @property
+    def mapping(self) -> tuple[str, int, str, int]:
+        return self.protocol, self.number, self.target, self.target_number
+
 
 class _Client(NamedTuple):
     """A client's socket towards the endpoint, by descriptor, with its TCP connection or its UDP address.
@@ -96,6 +100,13 @@ class _Held:
             client.close()
         self.poller.cancel(self._listen)
         self.poller.close(self.listener)
+
+    def adopt(self, other: "_Held") -> None:
+        """Take over the TCP connections of a port that is closed."""
+        for client in other.connections:
+            client.held = self
+        self.connections |= other.connections
+        other.connections.clear()
 
     def resume(self, client: _Client) -> None:
         """Serve a client of the previous program."""
@@ -190,7 +201,7 @@ class _TcpClient:
 
     def __init__(self, held: _Held, client: socket.socket, upstream: socket.socket) -> None:
         self.state = _Client(upstream.fileno(), client.fileno())
-        self._held = held
+        self.held = held
         self._ends = client, upstream
         self._sinks = {client: upstream, upstream: client}
         """The directions that have not ended, by their sources."""
@@ -204,15 +215,15 @@ class _TcpClient:
             held.poller.call_later(self.close, _CONNECTS_WITHIN_S)
 
     def close(self) -> None:
-        self._held.connections.remove(self)
-        self._held.poller.cancel(self.close)
+        self.held.connections.remove(self)
+        self.held.poller.cancel(self.close)
         for end in self._ends:
-            self._held.poller.close(end)
+            self.held.poller.close(end)
 
     def _begin(self) -> None:
-        self._held.poller.cancel(self.close)
+        self.held.poller.cancel(self.close)
         for end in self._ends:
-            self._held.poller.watch(end, self._copy)
+            self.held.poller.watch(end, self._copy)
 
     def _copy(self) -> None:
         awaited = dict.fromkeys(self._ends, 0)
@@ -228,7 +239,7 @@ class _TcpClient:
             self.close()
             return
         for end, events in awaited.items():
-            self._held.poller.watch(end, self._copy, events)
+            self.held.poller.watch(end, self._copy, events)
 
 
 def _is_connected(upstream: socket.socket) -> bool:
@@ -306,9 +317,18 @@ class _Relay:
         self._poller.close(agent)
 
     def _hold(self, ports: list[Port]) -> list[int]:
-        """Hold these ports and no others; return an error number for each."""
-        for key in self._held.keys() - {port[:3] for port in ports}:
-            self._held.pop(key).close()
+        """Hold these ports and no others; return an error number for each.
+
+        Connections last while the other IP version leads to their target, because each `docker network
+        connect` may free a version for a moment.
+        """
+        ended = [self._held.pop(key) for key in self._held.keys() - {port[:3] for port in ports}]
+        heirs = {(held.listener.family, held.port.mapping): held for held in self._held.values()}
+        for held in ended:
+            other = socket.AF_INET if held.listener.family == socket.AF_INET6 else socket.AF_INET6
+            if heir := heirs.get((other, held.port.mapping)):
+                heir.adopt(held)
+            held.close()
         errors = []
         for port in ports:
             try:
