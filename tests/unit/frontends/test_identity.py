@@ -11,7 +11,7 @@ from plait.agent.options.config import Config
 from plait.agent.options.services import ImageLabels
 from plait.frontends.engines import labels
 from plait.frontends.engines.containers import ContainerEndpoint, identified_member, without_image_labels
-from plait.frontends.engines.identity import Shown, identify, notices
+from plait.frontends.engines.identity import Shown, identify, notices, refusal
 from plait.frontends.engines.labels import ContainerSettings
 from plait.frontends.engines.podman import PodmanLabels, image_labels
 from plait.model import traefik
@@ -185,6 +185,16 @@ async def test_podman_s_containers_have_the_same_rules(tmp_path) -> None:
         ContainerEndpoint(port="p", project="p", network="n", options=evil.settings)
     )
     assert (started.options, "image_labels" in started.unknown_filter) == (ContainerSettings(), True)
+
+
+def test_a_refusal_names_all_labels_of_the_image() -> None:
+    of_image = [
+        labels.ImageLabel("vendor", name) for name in ("plait.http", "plait.groups", "traefik.enable")
+    ]
+    assert "'plait.http', which the option image_labels refuses, and 2 further labels " in str(
+        refusal(of_image)
+    )
+    assert "('plait.groups', 'traefik.enable')" in str(refusal(of_image))
 
 
 async def test_podman_s_container_is_refused_for_its_image_s_label(tmp_path) -> None:

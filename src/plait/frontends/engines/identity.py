@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from plait.agent.options.services import ImageLabels
 from plait.frontends.engines import labels
 from plait.frontends.engines.labels import ImageLabel
+from plait.intent.errors import some
 from plait.model import fault_kinds, traefik
 from plait.model.faults import Fault
 from plait.model.messages import Message
@@ -194,9 +195,11 @@ def certain(of_image: Iterable[ImageLabel]) -> list[ImageLabel]:
 
 def refusal(of_image: Iterable[ImageLabel]) -> Message:
     """Return why `image_labels = "refuse"` refuses these labels. One of them is certain."""
-    first = certain(of_image)[0]
+    first, *others = certain(of_image)
+    further = [repr(other.label) for other in others if other.image == first.image]
     return Message(
-        f"image {first.image!r} sets the label {first.label!r}, which the option image_labels refuses",
+        f"image {first.image!r} sets the label {first.label!r}, which the option image_labels refuses"
+        + (f", and {some('further label', further, shown=10)}" if further else ""),
         fault_kinds.IMAGE_ROUTES.remedy,
     )
 
