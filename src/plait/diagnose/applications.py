@@ -208,8 +208,11 @@ class _Deployment:
             return self.problem(fault.caused_by(causes.on_hosts(*service.hosts, *data.hosts)))
         if service.hosts or not is_needed or (runs_on and {*runs_on} <= {*self._application.default_hosts}):
             return None
-        where = f"on {', '.join(runs_on)}" if runs_on else "nowhere"
-        return self.problem(fault_kinds.SERVICE_UNPLACED(service=name, where=where, **self.named))
+        kind, details = "service", f", and runs on {', '.join(runs_on)}" if runs_on else ", and runs nowhere"
+        if service.mode is Mode.JOB and not runs_on:  # No container shows whether it runs at times.
+            kind, details = "job", ""
+        fault = fault_kinds.SERVICE_UNPLACED(kind=kind, service=name, details=details, **self.named)
+        return self.problem(fault)
 
     def _of_replicas(self, service: ApplicationService) -> Iterator[Problem]:
         """A host without a report is its own problem."""

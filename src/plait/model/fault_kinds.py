@@ -893,8 +893,8 @@ APPLICATION_UNWATCHED = _notice(
 )
 SERVICE_UNPLACED = _warning(
     "application-service-unplaced",
-    "service {service!r} has no host, and runs {where}",
-    "run 'plait application place {application} {service} HOST{options}', and deploy it there",
+    "{kind} {service!r} has no host{details}",
+    "run 'plait application place {application} {service} HOST{options}', and then 'plait docker move' there",
     is_planned=True,
     subject="{service}",
 )

@@ -10,6 +10,7 @@ from tests.support.compose import PROGRAM
 
 from plait.docker.compose.client import SCHEDULES
 from plait.lab.errors import CommandError
+from plait.lab.host import plait_command
 from plait.lab.waiting import wait_until
 
 PROVIDER = """#!/bin/sh
@@ -73,6 +74,15 @@ def silent(servers):
     servers.plait("group", "delete", "silent")
 
 
+def is_registered(folder) -> bool:
+    """Compose calls a job running if Docker has it already."""
+    (empty := folder.path.parent / "empty.yaml").write_text(
+        json.dumps({"jobs": {"other": {"image": "lab", "triggers": {"schedule": ["0 0 1 1 *"]}}}})
+    )
+    found = folder.compose("--dry-run", "--project-name=notes", f"--file={empty}", "create")
+    return "orphan jobs (report)" in found
+
+
 @pytest.mark.usefixtures("silent")
 @pytest.mark.parametrize("fixture", ["folders", "schedulers"])
 def test_a_job_reaches_other_hosts_and_runs_only_beside_its_data(servers, request, fixture):
@@ -96,15 +106,6 @@ def test_a_job_reaches_other_hosts_and_runs_only_beside_its_data(servers, reques
 
 def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, schedulers):
     h1, h2 = schedulers
-
-    def is_registered(folder) -> bool:
-        """Compose calls a job running if Docker has it already."""
-        (empty := folder.path.parent / "empty.yaml").write_text(
-            json.dumps({"jobs": {"other": {"image": "lab", "triggers": {"schedule": ["0 0 1 1 *"]}}}})
-        )
-        found = folder.compose("--dry-run", "--project-name=notes", f"--file={empty}", "create")
-        return "orphan jobs (report)" in found
-
     for folder in schedulers:
         folder.write({"compose.yaml": SCHEDULED})
     h1.compose("up", "-d")
@@ -119,6 +120,8 @@ def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, scheduler
     h2.compose("-f", "compose.yaml", "create")
     assert "belongs to h1, not to h2" in h2.compose("-f", "compose.yaml", "run", "-T", "report", code=1)
     assert not (h2.path / "out/log").exists()
+    h2.move()
+    assert not is_registered(h2)
 
     left = h1.move("--remove", "report", "--only")
     assert "'./out:/out' is empty here" in paste(h2, left, code=1)
@@ -137,6 +140,15 @@ def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, scheduler
     h2.move("--undo")
     h2.compose("up", "-d")
     assert [*map(is_registered, schedulers)] == [False, True]
+
+
+def test_an_application_s_end_removes_its_schedules(servers, schedulers):
+    h1, _ = schedulers
+    h1.write({"compose.yaml": SCHEDULED})
+    h1.move()
+    assert is_registered(h1)
+    assert "warning" not in h1.run(plait_command(), "application", "end", "notes")
+    assert (h1.running(), is_registered(h1)) == ({}, False)
 
 
 def test_a_schedule_keeps_its_volume_when_a_move_deploys_only_another_service(schedulers):

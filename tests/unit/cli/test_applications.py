@@ -63,12 +63,14 @@ def test_an_application_shows_where_each_service_belongs_and_runs(plait: Cli) ->
 def test_the_status_names_the_services_that_run_nowhere_or_have_no_host(plait: Cli, apply) -> None:
     assert problems(plait) == []
     more = "mailer: h2, new: {}, migrate: {hosts: h1, mode: job}, debug: {mode: optional}"
+    more += ", backup: {mode: job}"
     apply(f"applications: {{shop: {{placement: {{{more}}}}}, blog: {{placement: {{a: h1, b: h2}}}}}}")
     plait.ok("application", "forget", "shop", "worker")
     assert set(problems(plait)) == {
         "service 'mailer' runs nowhere",
         "service 'new' has no host, and runs nowhere",
         "service 'worker' has no host, and runs on h2",
+        "job 'backup' has no host",
         "none of its services runs",
     }
 

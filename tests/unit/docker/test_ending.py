@@ -1,20 +1,25 @@
 """`plait application end`: the parts that a host removes, and the end of the record."""
 
+import asyncio
 import dataclasses
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
 from tests.histories.servers import on_servers, settle
 from tests.unit.docker.compose.world import FILES, NETWORK, Instance, hosts, mounting, refused
 
+from plait.agent.api.calls import NotNow
 from plait.diagnose.status import overview
 from plait.docker.adoption.records import RESERVATION
 from plait.docker.compose.folder import Texts
 from plait.docker.compose.request import Choice
-from plait.docker.containers.ending import parts_of
+from plait.docker.containers.ending import is_cancelled, parts_of
+from plait.docker.containers.schedules import remove_jobs
 from plait.frontends.engines import options
 from plait.intent.cluster.applications import with_end
 from plait.model.applications import Application
+from plait.store.etcd.quiet_grpc import grpc
 
 IDS = ("shop-web-1", "shop-proxy-1", "shop-panel-1")
 ENDED = Application(id="a", name="shop", ended_at=1_800_000_000, ended_containers=IDS)
@@ -94,6 +99,39 @@ def test_a_deployment_after_an_end_needs_the_word_only_on_an_outdated_copy():
     assert h1.plan(accepted=["db"]).here == h2.plan().here
     h2.move()
     assert h2.running() == ["db"]
+
+
+def test_a_later_run_of_a_job_does_not_cancel_an_end():
+    later = Instance("report", 1, "", "").inspected()
+    run = replace(later, config=replace(later.config, labels=later.labels | {"com.docker.job.id": "1"}))
+    assert (is_cancelled(ENDED, "h1", [later]), is_cancelled(ENDED, "h1", [run])) == (True, False)
+
+
+@pytest.mark.parametrize("code", ["OK", "UNIMPLEMENTED", "UNAVAILABLE"])
+def test_an_end_removes_the_project_s_jobs_and_waits_only_for_a_docker_that_has_jobs(tmp_path, code):
+    calls = []
+
+    async def answer(request, context):
+        if code != "OK":
+            await context.abort(grpc.StatusCode[code])
+        calls.append(request)
+        return b"\n\x07\n\x02id\x12\x01n"  # One job, with an id and a name.
+
+    async def end():
+        server, handler = grpc.aio.server(), grpc.unary_unary_rpc_method_handler(answer)
+        methods = {"List": handler, "Remove": handler}
+        service = grpc.method_handlers_generic_handler("org.mobyproject.extension.jobs.api.v0.Jobs", methods)
+        server.add_generic_rpc_handlers([service])
+        server.add_insecure_port(f"unix:{tmp_path}/s")
+        await server.start()
+        try:
+            await remove_jobs(tmp_path / "s", "shop")
+        finally:
+            await server.stop(None)
+
+    with pytest.raises(NotNow) if code == "UNAVAILABLE" else nullcontext():
+        asyncio.run(end())
+    assert calls == ([b"\x12\x1fcom.docker.compose.project=shop", b"\n\x02id"] if code == "OK" else [])
 
 
 def test_an_end_on_other_hosts_removes_nothing():

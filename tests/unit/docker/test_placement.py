@@ -4,10 +4,11 @@ import asyncio
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 from tests.histories.test_containers import Link
 from tests.unit.docker.server import Server, on_server
 
-from plait.model.applications import ApplicationService, Mode
+from plait.model.applications import ApplicationService, DataCopy, Mode
 from plait.model.docker import OVERRIDE_FILE
 from plait.model.entities import Host
 from plait.store import keys
@@ -90,6 +91,33 @@ async def test_docker_runs_another_hosts_job_only_if_that_needs_no_host(server, 
     await server.intent.applications.change("shop", lambda before: before.with_services([job]))
     await server.settle()
     run = await server.run("run", "back", labels=of_service("db") | {"com.docker.job.id": "1"} | more)
+    assert run.state == state
+    assert state == "created" or server.status() == "ok"
+
+
+@pytest.mark.parametrize(
+    ("mode", "has_data", "network", "state"),
+    [
+        (Mode.OPTIONAL, True, "back", "created"),
+        (Mode.JOB, False, "plain", "exited"),
+        (Mode.OPTIONAL, False, "plain", "running"),
+    ],
+)
+@on_server
+async def test_another_hosts_job_is_stopped_outside_plait_and_refused_for_its_data_in_a_profile(
+    server, mode, has_data, network, state
+):
+    await server.add_network("back", "10.1.0.0/27")
+    await server.docker.add_network("plain", "172.20.0.0/27")
+    await note_move(server)
+    await place(server, "h2")
+    job = ApplicationService(name="db", hosts=("h2",), mode=mode)
+    copies = (DataCopy(service="db", host="h2", machine_id="", paths=("/dumps",)),) * has_data
+    await server.intent.applications.change(
+        "shop", lambda before: replace(before, services=(job,), data_copies=copies)
+    )
+    await server.settle()
+    run = await server.run("run", network, labels=of_service("db") | {"com.docker.job.id": "1"})
     assert run.state == state
     assert state == "created" or server.status() == "ok"
 

@@ -70,7 +70,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
 
     planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
-    planned += unschedule(project, cluster, decision, texts)
+    planned += unschedule(project, cluster, decision)
     if joins:
         planned += steps.retire(leaving)
     swaps = [steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only]
@@ -145,10 +145,9 @@ def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterat
         yield from steps.record_mounts(project, decision.placed, cluster.host, decision.checked)
 
 
-def unschedule(project: Project, cluster: ClusterFacts, decision: Decision, texts: Texts) -> Iterator[Step]:
-    """End the schedules of jobs that leave this host or the files, while something shows them as here."""
-    has_changed = texts.override != project.files.before.override
-    jobs = project.config.scheduled & decision.elsewhere if has_changed else set()
+def unschedule(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterator[Step]:
+    """End the schedules of jobs that have left the files, or belong elsewhere. Any `up` may have made one."""
+    jobs = project.config.scheduled & decision.elsewhere
     if project.compose_version >= SCHEDULES:
         gone = cluster.stored.services_of(cluster.host) - decision.placed.services_of(cluster.host)
         gone -= project.config.services.keys()

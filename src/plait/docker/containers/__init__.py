@@ -17,5 +17,6 @@ placement       the guard that refuses an application's services of other hosts
 data            the machines that have the data of those services
 mount_watch     whether those services change their bind mounts
 ending          the removal of an application that was ended
+schedules       the removal of its jobs
 refused         starts that have failed, and their repetition
 """

@@ -4,8 +4,9 @@ Rule 1: the host removes a whole Compose project only if it has moved or adopted
 project. Otherwise it removes what is in that project's networks and in no other project's, because a member
 may end any name, also that of the operator's proxy.
 Rule 2: a container whose id the end lacks cancels it on this host, because the project was deployed again,
-or the record is an old backup's.
+or the record is an old backup's. A job's run does not, because Docker starts that by itself.
 Rule 3: volumes and images stay, and so does a network in which another project's container runs.
+Rule 4: the schedules of a whole project end first, because each would create further containers.
 """
 
 import asyncio
@@ -27,12 +28,15 @@ from plait.model.applications import Application
 from plait.model.docker import DRIVER, MOVED_NOTES, MovedProject
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.view.screening import confined_hosts
-from plait.net.docker.containers import Container
+from plait.net.docker.containers import Container, is_job_run
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.networks import PresentNetwork
 from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
+
+_HAS_JOBS = (29, 10)
+"""The first version of Docker that has schedules."""
 
 
 class Parts(NamedTuple):
@@ -41,11 +45,13 @@ class Parts(NamedTuple):
     containers: list[Container]
     adopted: list[str]
     networks: list[str]
+    is_whole: bool
 
 
 def is_cancelled(ended: Application, host: str, containers: Collection[Container]) -> bool:
     """Apply rule 2."""
-    return not ended.ends_on(host, (container.id for container in _containers_of(ended, containers)))
+    deployed = (one.id for one in _containers_of(ended, containers) if not is_job_run(one.labels))
+    return not ended.ends_on(host, deployed)
 
 
 def _containers_of(ended: Application, containers: Collection[Container]) -> list[Container]:
@@ -77,7 +83,8 @@ def parts_of(
         if network.definition.driver == DRIVER
     }
     composed = {name for name in projects if networks[name].definition.compose_project == ended.name}
-    if not (adopted or (moved and moved.placed_in == ended.project)):
+    is_whole = bool(adopted or (moved and moved.placed_in == ended.project))
+    if not is_whole:
         by_ref = {ref: container for container in containers for ref in (container.id, container.name)}
 
         def projects_of(container: Container) -> set[str]:
@@ -89,7 +96,7 @@ def parts_of(
         if not own:
             return None
     used = {name for c in containers if c.state.running and c not in own for name in c.networks}
-    return Parts(own, sorted(adopted - used), sorted(composed - adoptions.keys() - used))
+    return Parts(own, sorted(adopted - used), sorted(composed - adoptions.keys() - used), is_whole)
 
 
 class EndedApplications:
@@ -133,6 +140,8 @@ class EndedApplications:
         host = self._site.config.host
         if parts := parts_of(ended, host, moved, self._adoptions.by_name, containers, networks):
             try:
+                if parts.is_whole:
+                    await self._remove_jobs(ended.name)
                 await self._remove(parts)
             except NotNow:
                 return False
@@ -153,6 +162,14 @@ class EndedApplications:
             hosts = await Intent(self._site.store, project=project).applications.finish_end(id)
             return self._site.config.host not in hosts
         return True
+
+    async def _remove_jobs(self, project: str) -> None:
+        """Raises NotNow."""
+        docker = await self._engine.info()
+        if (docker.major_version, docker.minor_version) >= _HAS_JOBS:
+            from plait.docker.containers.schedules import remove_jobs  # Not every agent has loaded gRPC.
+
+            await remove_jobs(self._site.config.docker_engine, project)
 
     async def _remove(self, parts: Parts) -> None:
         """Raises NotNow."""

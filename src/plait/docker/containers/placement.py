@@ -73,7 +73,7 @@ class PlacementGuard:
         self._refusals: dict[tuple[str, str, str], _Refusal] = {}
         """By project, application and service."""
         self._optional: set[tuple[str, str, str]] = set()
-        """Likewise, the services and jobs that need no host."""
+        """Likewise, the services and jobs that need no host, and have no data."""
         self._stopped: dict[str, list[str]] = {}
         """The containers of rule 2 by id, with the projects of their networks."""
         self._endpoints, self._identities = endpoints, identities
@@ -121,13 +121,18 @@ class PlacementGuard:
 
     async def follow_hook(self, hook: Container, service: ListedContainer) -> None:
         """Apply rule 2 to a hook. Raises as `DockerEngine`."""
-        origin = ComposeOrigin.of(service.labels)
-        projects = [self._projects.get(joined.network_id, "") for joined in hook.joined]
+        await self._follow_passing(hook, ComposeOrigin.of(service.labels))
+
+    async def _follow_passing(self, run: Container, origin: ComposeOrigin) -> None:
+        """Apply rule 2 to a hook or a job, whose stopped container is no problem."""
+        projects = [self._projects.get(joined.network_id, "") for joined in run.joined]
         projects += [self._moved[origin.project].placed_in] if origin.project in self._moved else []
-        if hook.state.running and self._refusal(origin, projects):
+        if is_job_run(run.labels):
+            projects = [one for one in projects if (one, *origin[:2]) not in self._optional]
+        if run.state.running and self._refusal(origin, projects):
             await self._site.own.refresh()
-            if (refusal := self._refusal(origin, projects)) and hook.state.has_started_after(refusal.since):
-                await self._stop(hook, projects)
+            if (refusal := self._refusal(origin, projects)) and run.state.has_started_after(refusal.since):
+                await self._stop(run, projects)
 
     def check_return(self, docker: DockerNetwork, workload: str) -> None:
         """Raise Invalid for a superseded container that dockerd starts while it answers no request."""
@@ -177,6 +182,8 @@ class PlacementGuard:
             self._stopped.pop(id, None)
             self.data.forget(id)
             return []
+        if is_job_run(container.labels):
+            await self._follow_passing(container, ComposeOrigin.of_any(container.labels))
         origin = container.origin
         named = {"container": container.name, "workload": f"{origin.project}/{origin.service}"}
         moved = self._moved.get(origin.project)
@@ -287,7 +294,8 @@ class PlacementGuard:
         self._site.own.replica.keep("applications", [keys.placement.prefix(name) for name in projects])
         before, self._refusals, self._optional = self._refusals, {}, set()
         for application in self._records.find_all(Application, keys.placement.prefix()):
-            optional = (service.name for service in application.services if service.mode is Mode.OPTIONAL)
+            optional = {service.name for service in application.services if service.mode is Mode.OPTIONAL}
+            optional -= {copy.service for copy in application.data_copies}
             self._optional.update((application.project, application.name, name) for name in optional)
             for service in (each for each in application.services if each.is_refused_on(self._host)):
                 key = application.project, application.name, service.name

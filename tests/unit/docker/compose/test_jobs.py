@@ -90,6 +90,14 @@ def test_a_schedule_follows_its_job_and_returns_by_a_move_back(without_agent):
     assert (h1.schedules, h2.schedules) == ({"report"}, set())
 
 
+def test_a_move_ends_a_schedule_that_a_call_without_its_file_has_registered():
+    _, h2 = hosts({}, db={}, web={}, report=NIGHTLY)
+    h2.move("web")
+    h2.schedules.add("report")
+    h2.move()
+    assert h2.schedules == set()
+
+
 def test_a_first_move_keeps_the_jobs_and_providers_that_it_does_not_remove():
     h1, *_ = World(config_of(db={}, web={}, report=NIGHTLY, queue=PROVIDER)).hosts.values()
     h1.up("db", "web")
