@@ -249,8 +249,9 @@ class _Deployment:
         }
         if any(map(self._may_lack_data, services)):
             fault = fault.with_remedy(fault.remedy + _RESTORE_FIRST)
-        elif sum(bool(own) for of_host in idle.values() for own in of_host) == len(missing):
-            fault = fault.with_remedy(start_remedy({host: sum(idle[host], ()) for host in hosts}))
+        elif sum(map(len, idle.values())) == len(missing):
+            started = {host: sum(own, ()) if all(own) else () for host, own in idle.items() if own}
+            fault = fault.with_remedy(start_remedy(started))
         is_planned = all(self._is_planned(service, [host]) for service, host in missing)
         located = (causes.on_hosts(host) for host in sorted({host for _, host in missing}))
         return replace(self.problem(fault.caused_by(*located)), is_planned=is_planned)

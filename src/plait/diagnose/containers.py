@@ -55,7 +55,9 @@ class ContainerReports:
         ]
         names: dict[str, list[str]] = {}
         for host, declarer in declarers:
-            names.setdefault(host, []).append(declarer.container)
+            report = self.services.get(host, {}).get((service.project, declarer.workload))
+            is_idle = report is None or declarer.container in report.idle
+            names.setdefault(host, []).extend([declarer.container] * is_idle)
         remedy = start_remedy(names) or "start the containers whose labels declare it"
         problem = fault.with_remedy(remedy).of(Service.kind, service.name, service.project)
         if service.id not in self._declarers:
@@ -81,8 +83,14 @@ class ContainerReports:
 
 
 def start_remedy(containers: Mapping[str, Sequence[str]]) -> str:
-    """Return the commands that start some containers, given by host; "" if there are none."""
+    """Return the commands that start some containers, given by host; "" if there are no hosts.
+
+    A host without any gets a deployment, which also runs the hooks.
+    """
     commands = [
-        f"'docker start {shlex.join(names)}' on {host}" for host, names in containers.items() if names
+        f"'docker start {shlex.join(names)}' on {host}"
+        if names
+        else f"'plait docker move' in the project's folder on {host}"
+        for host, names in containers.items()
     ]
     return f"run {' and '.join(commands)}" if commands else ""

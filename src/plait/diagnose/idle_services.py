@@ -100,7 +100,8 @@ def _start(last: ContainerRecord, records: Iterable[ContainerRecord]) -> str:
     """Name only the host on which the service ran last, because another one may have older data."""
     if last.has_process:
         return f"run 'docker unpause {last.id[:12]}' on {last.host}"
-    return start_remedy({last.host: [record.name for record in records if record.host == last.host]})
+    have_run = (record for record in records if record.state != "created")
+    return start_remedy({last.host: [record.name for record in have_run if record.host == last.host]})
 
 
 def _of_unwatched(

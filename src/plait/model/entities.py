@@ -957,6 +957,7 @@ class RunState(StrEnum):
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
     """A Compose service with containers on the host. `idle`: the names of those that have exited.
 
+    One that Compose has only created is not idle, because `docker start` would skip its hooks.
     `was_stopped`: the agent has seen a `docker stop` end one of these.
     """
 

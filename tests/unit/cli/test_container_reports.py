@@ -43,8 +43,8 @@ def report(plait, host: str, *faults, declarers=(), machine_id="first", **states
             project="default",
             application="blog",
             service=name,
-            state=RunState(state),
-            idle=() if state == "running" else (f"blog-{name}-1",),
+            state=RunState(state.replace("created", "stopped")),
+            idle=() if state in ("running", "created") else (f"blog-{name}-1",),
         )
         for name, state in states.items()
     )
@@ -115,6 +115,8 @@ def test_the_remedy_fits_the_containers_and_the_machine(plait) -> None:
     )
     report(plait, "h2", db="stopped")
     assert verdict(plait)[DOWN].remedy == "run 'docker start blog-db-1' on h2"
+    report(plait, "h2", db="created")
+    assert verdict(plait)[DOWN].remedy == "run 'plait docker move' in the project's folder on h2"
     report(plait, "h2")
     assert verdict(plait)[DOWN].remedy.endswith("run 'plait application end blog'")
     report(plait, "h2", failed("db", "h2"), machine_id="second", db="ended")
@@ -150,6 +152,8 @@ def test_a_labels_empty_service_follows_its_containers(plait) -> None:
     assert planned(plait) == {}
     report(plait, "h2", declarers=declarers, web="ended")
     assert verdict(plait)["service-empty"].remedy == "run 'docker start blog-web-1' on h2"
+    report(plait, "h2", declarers=declarers, web="created")
+    assert "run 'plait docker move' in the project's folder on h2" in plait.ok("status").out
     lose(plait, "h2")
     plait.ok("maintenance", "start", "h2")
     assert planned(plait) == {}

@@ -398,3 +398,8 @@ def test_a_stopped_namesake_ends_only_on_request(plait, refused, has_common_netw
     refused("application", "end", "wiki", says="on h1 and on h2 share no network")
     plait("application", "end", "wiki", "--host", "h2")
     assert ended_hosts(plait) == ["h2"]
+
+
+def test_a_container_that_has_never_run_is_deployed_so_that_its_hooks_run(plait) -> None:
+    plait.put(*stored(stopped(state="created", started_at=0, finished_at=0, created_at=1)))
+    assert "run 'plait docker move' in the project's folder on h1" in plait.ok("status").out

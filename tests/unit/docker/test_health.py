@@ -267,3 +267,14 @@ def test_only_a_state_that_ends_without_an_event_is_inspected_again(status, heal
 def test_a_report_tells_a_stop_from_the_end_of_a_job(actions, expected) -> None:
     (host := Host()).sees(inspected("exited", policy="on-failure"), *actions, code=0)
     assert [report.was_stopped for report in host.faults.containers.services] == [expected]
+
+
+async def test_a_container_that_compose_has_only_created_is_not_for_docker_start() -> None:
+    host, never = Host(), {"StartedAt": "0001-01-01T00:00:00Z"}
+    for container, idle in (
+        (inspected("created", **never), ()),
+        (inspected("created", Error="port is taken", **never), ("shop-db-1",)),
+        (inspected("exited"), ("shop-db-1",)),
+    ):
+        host.sees(container)
+        assert [report.idle for report in host.faults.containers.services] == [idle]

@@ -159,7 +159,8 @@ class ApplicationHealth:
         for (project, service), replicas in by_service.items():
             if fault := fault_of(replicas, host, now, project=project):
                 problems.append(fault.of(Application.kind, name, project, seen_by=host))
-            idle = tuple(one.container.name for one in replicas if not one.container.state.running)
+            stopped = (one.container for one in replicas if not one.container.state.running)
+            idle = tuple(one.name for one in stopped if one.has_run or one.has_failed_start)
             state = state_of(replicas, now)
             self._services[name].append(
                 ServiceReport(
