@@ -1,7 +1,7 @@
 """Compose's command, and its answers. Calls raise Invalid with the program's reason."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
@@ -251,6 +251,11 @@ class Config(msgspec.Struct, frozen=True):
             other for name, one in self.services.items() if name in services for other in one.depends_on
         }
         return [name for name, one in self.services.items() if name in needed and one.provider is not None]
+
+    def needed_providers(self, service: str, active: Collection[str]) -> list[str]:
+        """Return those of them that must be on a service's host."""
+        needs = self.services[service].depends_on
+        return [p for p in self.providers_of(service) if p in active or needs[p].get("required", True)]
 
     def users_of(self, resource: tuple[str, str]) -> list[str]:
         """Return the services, but not the jobs, that have one of the `Service.resources`."""

@@ -217,11 +217,15 @@ def _on_demand(project: Project, placed: Application, here: set[str]) -> set[str
 
 
 def _present(project: Project, request: Request) -> set[str]:
-    """Return the services that have containers here. Jobs and providers are where the project has run."""
+    """Return the services that have containers here. Jobs and providers are where the project has run.
+
+    A portable job needs no host, and so gets none.
+    """
     present = set(services_of([*project.own, *(() if request.removes_orphans else project.orphans)]))
     if project.own and not project.files.before.project:
-        services = project.config.services
-        present.update(name for name in project.active & services.keys() if not services[name].has_containers)
+        config = project.config
+        unseen = (name for name, service in config.services.items() if not service.has_containers)
+        present.update(name for name in project.active.intersection(unseen) if not config.is_portable(name))
     return present
 
 
@@ -293,6 +297,8 @@ def _refuse_copies(
 def _refuse_swap(project: Project, cluster: ClusterFacts, placed: Application, request: Request) -> None:
     """Refuse a list that adds a service and leaves a running one without any host, as without `--add`."""
     added = request.named - cluster.stored.services_of(cluster.host) - {*services_of(project.own)}
+    if cluster.host not in cluster.stored.hosts:  # No container shows the jobs and providers that it has.
+        added = frozenset(name for name in added if project.config.services[name].has_containers)
     unplaced = {service.name for service in placed.services if not service.hosts}
     dropped = {name for name in project.running & unplaced if not cluster.live_hosts(name)}
     if added and dropped:

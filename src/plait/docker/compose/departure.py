@@ -105,7 +105,7 @@ def announcement(
             by_hosts.setdefault(service.hosts, []).append(service.name)
     commands, listed = [], {departure.service for departure in leaving}
     for hosts, names in sorted(by_hosts.items()):
-        command = request.other(Choice.ADD, names).command()
+        command = request.other(Choice.ADD, project.with_providers(names)).command()
         others = (ServiceData(placed, name) for name in names if name not in listed)
         where = "".join(f"; the data of {d.name} is on {', '.join(d.hosts)}" for d in others if d.current)
         if options := " ".join(f"--accept-data {shlex.quote(w)}" for n in names for w in words.get(n, ())):

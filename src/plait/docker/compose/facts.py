@@ -112,6 +112,11 @@ class Project:
         )
         return [container for container in of_project if container.origin.service in services]
 
+    def with_providers(self, services: Collection[str]) -> set[str]:
+        """Return services, and the providers that a host needs for them."""
+        known = self.config.services.keys() & services
+        return set(services).union(*(self.config.needed_providers(name, self.active) for name in known))
+
     def mounts(self, service: str) -> list[LocalMount]:
         """Return the volumes and bind mounts that the files give a service and its hooks."""
         mounts, folder = [], self.files.folder

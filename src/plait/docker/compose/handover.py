@@ -240,7 +240,7 @@ class _Check:
             problem = (
                 f"service {name!r} would get a separate copy of a volume that stays on {where} ({listed})"
             )
-            command = self.request.other(Choice.ADD, [name]).command()
+            command = self.request.other(Choice.ADD, self.project.with_providers([name])).command()
             first = f"to start it beside its data instead, run '{command}' on {hosts[0]}"
         elif {*hosts} <= {*self.cluster.down}:
             place = f"{application.name} {name} {self.cluster.host}{application.project_option}"

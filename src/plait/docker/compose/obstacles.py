@@ -41,8 +41,8 @@ def check_split(config: Config, here: Collection[str], active: Collection[str] =
         for key, other in service.ties:
             if other in config.services and other not in here:
                 raise Invalid(f"service {name!r} needs {other!r} on its own host, by its {key}", "name both")
-        for other in config.providers_of(name):
-            if other not in here and (other in active or service.depends_on[other].get("required", True)):
+        for other in config.needed_providers(name, active):
+            if other not in here:
                 raise Invalid(
                     f"service {name!r} gets its variables from the provider {other!r} only on its own host",
                     "name both, if that provider may run here; otherwise write the values into the files",

@@ -194,7 +194,8 @@ def _missing_data(
     if own and missing:
         paths = ", ".join(str(mount.recorded) for _, mount in declared)
         placed = [name for name in missing if ServiceData(stored, name).service.hosts]
-        fetch = request.other(Choice.REMOVE, placed) if placed else request.other(Choice.ADD, missing)
+        add = request.other(Choice.ADD, project.with_providers(missing))
+        fetch = request.other(Choice.REMOVE, placed) if placed else add
         label = declarations.offer(
             project, missing[0], [mount.path for name, mount in declared if name == missing[0]]
         )

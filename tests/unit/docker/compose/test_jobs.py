@@ -105,6 +105,23 @@ def test_a_first_move_keeps_the_jobs_and_providers_that_it_does_not_remove():
     assert h1.world.stored.services_of("h1") == {"db", "report", "queue"}
 
 
+@pytest.mark.parametrize("more", [NIGHTLY, MANUAL | {"profiles": ["tools"]}, PROVIDER])
+def test_a_first_move_adds_nothing_by_naming_a_job_or_a_provider(more):
+    h1, *_ = World(config_of(db={}, web={}, backup=more, other=more)).hosts.values()
+    h1.up("db", "web")
+    h1.move("db", "backup")
+    assert (h1.running(), h1.world.stored.services_of("h1")) == (["db"], {"db", "backup"})
+    with pytest.raises(Invalid, match="this list adds other, and would stop db"):
+        h1.plan("other")
+
+
+def test_a_first_move_gives_no_host_to_a_job_that_needs_none():
+    h1, *_ = World(config_of(db={}, web={}, migrate=MANUAL)).hosts.values()
+    h1.up("db")
+    h1.move("web", choice=Choice.ADD, is_only=True)
+    assert h1.world.stored.services_of("h1") == {"db", "web"}
+
+
 @pytest.mark.parametrize("db", [{}, DB])
 def test_a_move_back_registers_no_schedule_that_another_host_has(db):
     h1, h2 = hosts({"orders": FILES}, db=db, report=NIGHTLY)
@@ -299,6 +316,28 @@ def test_a_dependent_runs_only_beside_its_provider():
             host.plan(named, choice=choice)
     assert any("the provider of 'db' also runs on h1" in line for line in h2.plan("app", "db").warnings)
     assert steps.with_providers(h1.project(), ["app"]) == ["app", "db"]
+
+
+@pytest.mark.parametrize("leaving", [["app"], ["app", "db"]])
+def test_the_command_for_the_next_host_names_the_provider(leaving):
+    h1, h2 = hosts({}, db=PROVIDER, app=NEEDS_DB, web={})
+    h1.take((plan := h1.plan(*leaving, choice=Choice.REMOVE)).steps)
+    pasted(h2, next(line for line in plan.warnings if "have no host" in line))
+    assert h2.world.stored.services_of("h2") == {"app", "db"}
+
+
+def test_the_command_before_a_move_back_names_the_provider():
+    disk = {"orders": FILES, "pages": FILES}
+    h1, h2 = hosts(disk, db=PROVIDER, app=NEEDS_DB | DB, wiki=mounting("pages:/pages"))
+    h1.move("wiki", choice=Choice.REMOVE)
+    h2.disk["pages"] = FILES
+    h2.move("wiki")
+    h1.move("app", "db", choice=Choice.REMOVE)
+    with pytest.raises(Invalid, match="first run") as raised:
+        h2.plan_undo()
+    h2.disk["orders"] = FILES
+    pasted(h2, raised.value)
+    assert h2.running() == ["app", "wiki"]
 
 
 def test_an_optional_provider_in_an_inactive_profile_refuses_no_split():
