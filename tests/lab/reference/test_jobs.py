@@ -184,7 +184,7 @@ services:
 jobs:
   dump:
     image: lab
-    command: [grep, hush, /run/secrets/key]
+    command: [cat, /run/secrets/key]
     secrets: [key]
     triggers: {{schedule: ["0 3 1 1 *"]}}
 secrets: {{key: {{file: ./key}}}}
