@@ -13,7 +13,7 @@ from plait.agent.report.ports import Reporting
 from plait.cluster.confinement.upkeep import migrate_confined
 from plait.diagnose.status import overview
 from plait.frontends.attachment_spec import AttachmentSpec, Veth
-from plait.frontends.cni.request import is_domain, port_name
+from plait.frontends.cni.request import port_name
 from plait.frontends.engines.attaching import attach
 from plait.frontends.engines.labels import ContainerSettings
 from plait.intent import IntentError, NotFound, PortSpec, Taken, audit
@@ -21,6 +21,7 @@ from plait.manifest.applying import Applier
 from plait.manifest.plan.desired import Prune
 from plait.manifest.text import reading
 from plait.migrations.restrictions import migrate
+from plait.model.checks import is_alias
 from plait.model.codec import encode
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.grants import Confinement
@@ -475,7 +476,7 @@ async def test_a_container_of_podman_keeps_its_restrictions_after_a_rename(site,
         write_database(storage, {id: {}})
         attachments, settings = plugin.endpoints._attachments, ContainerSettings(workload=name, podman_id=id)
         await attachments.detach(id)
-        spec = PortSpec(network="back", aliases=tuple(filter(is_domain, (name, id))))
+        spec = PortSpec(network="back", aliases=tuple(filter(is_alias, (name, id))))
         wanted = AttachmentSpec(port=spec, link=Veth(interface="eth0"))
         port = (await attach(plugin._site, attachments, id, wanted, settings)).port
         await site.settle()
