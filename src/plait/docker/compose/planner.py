@@ -75,7 +75,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
         planned += steps.retire(leaving)
     swaps = [steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only]
     labels = steps.labels_to_note(project, decision.touched if request.is_only and not swaps else None)
-    if swaps:
+    if swaps and project.containers:
         planned += steps.note_labels(project, labels)
     placing = place(project, cluster, decision)
     if _superseded(project, cluster, decision):

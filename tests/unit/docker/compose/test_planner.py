@@ -50,6 +50,14 @@ LABELLED = {
 LABELLED |= mounting("./a:/a")
 
 
+def test_a_host_without_containers_gets_the_labels_only_with_its_guard():
+    h1, h2 = shop(api=LABELLED)
+    h1.image_labels = h2.image_labels = "refuse"
+    h1.move("db", "api")
+    assert "note the labels of project shop" not in h2.move("web")
+    assert h2.moved["shop"].labels == h1.moved["shop"].labels != {}
+
+
 @pytest.mark.parametrize("option", ["notice", "refuse", None])
 def test_the_agent_gets_the_labels_of_the_files_once_and_before_it_can_refuse_them(option):
     h1, _ = shop(api=LABELLED)
