@@ -120,8 +120,11 @@ def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, scheduler
     h2.compose("-f", "compose.yaml", "create")
     assert "belongs to h1, not to h2" in h2.compose("-f", "compose.yaml", "run", "-T", "report", code=1)
     assert not (h2.path / "out/log").exists()
-    h2.move()
+    assert "job-notes.report" in h2.engine.docker("ps", "--all")
+    assert "unschedule report" in h2.move(COMPOSE_IGNORE_ORPHANS="true")
     assert not is_registered(h2)
+    assert "job-notes.report" not in h2.engine.docker("ps", "--all")
+    assert "unschedule" not in h2.move()
 
     left = h1.move("--remove", "report", "--only")
     assert "'./out:/out' is empty here" in paste(h2, left, code=1)
@@ -140,6 +143,20 @@ def test_a_schedule_is_registered_only_on_the_host_of_its_job(servers, scheduler
     h2.move("--undo")
     h2.compose("up", "-d")
     assert [*map(is_registered, schedulers)] == [False, True]
+
+
+def test_a_first_move_names_a_job_and_a_later_one_ends_the_schedule_of_its_former_name(schedulers):
+    h1, _ = schedulers
+    text = SCHEDULED.replace("services:", f"services:\n  db: {{{SERVER}}}")
+    h1.write({"compose.yaml": text})
+    h1.compose("up", "-d")
+    h1.move("db", "report")
+    assert is_registered(h1)
+    h1.write({"compose.yaml": text.replace("report:", "summary:")})
+    done = h1.move("--add", "summary")
+    assert "unschedule report" in done
+    assert "\nschedule summary" in done
+    assert "unschedule" not in h1.move()
 
 
 def test_an_application_s_end_removes_its_schedules(servers, schedulers):

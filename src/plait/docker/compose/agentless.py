@@ -70,7 +70,7 @@ def plan_move(
 
     planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
-    planned += planner.unschedule(project, cluster, decision)
+    planned += planner.unschedule(project, decision)
     planned += planner.place(project, cluster, decision)
     planned += steps.write(project, steps.WriteFiles(texts.with_restarts(noted)))
     planned += steps.retire(project.containers_of(decision.elsewhere if bridges else decision.leaving))

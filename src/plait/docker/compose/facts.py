@@ -65,6 +65,8 @@ class Project:
     docker_version: tuple[int, ...] = ()
     compose_version: tuple[int, ...] = ()
     """Empty if it is unknown."""
+    registered: frozenset[str] = frozenset()
+    """The project's jobs that Docker has, whatever the files say."""
 
     @cached_property
     def own(self) -> list[Container]:

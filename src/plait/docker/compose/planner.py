@@ -14,14 +14,12 @@ from typing import NamedTuple
 from plait.docker.adoption import changes
 from plait.docker.adoption.plan import Plan as NetworkPlan
 from plait.docker.compose import obstacles, steps
-from plait.docker.compose.client import SCHEDULES
 from plait.docker.compose.decision import Decision, decide, file_warnings
 from plait.docker.compose.facts import ClusterFacts, Project, services_of
 from plait.docker.compose.folder import Texts
 from plait.docker.compose.override import host_lines
 from plait.docker.compose.request import Request
 from plait.docker.compose.steps import Plan, Step
-from plait.model.applications import Mode
 from plait.model.docker import (
     BRIDGE,
     COMPOSE_HASH,
@@ -29,6 +27,7 @@ from plait.model.docker import (
     NetworkDefinition,
 )
 from plait.model.service_data import ServiceData
+from plait.net.docker.containers import ComposeOrigin, is_job_run
 
 _PULLS_ONCE = ("", "missing", "if_not_present", "never")
 
@@ -70,7 +69,7 @@ def plan_move(project: Project, cluster: ClusterFacts, networks: NetworkPlan, re
 
     planned = list(steps.fetch_images(project, decision.needs_image))
     planned += steps.remove_orphans(project, request)
-    planned += unschedule(project, cluster, decision)
+    planned += unschedule(project, decision)
     if joins:
         planned += steps.retire(leaving)
     swaps = [steps.SwapNetwork(s) for s in networks.steps if s.action != "change" or not request.is_only]
@@ -145,15 +144,19 @@ def place(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterat
         yield from steps.record_mounts(project, decision.placed, cluster.host, decision.checked)
 
 
-def unschedule(project: Project, cluster: ClusterFacts, decision: Decision) -> Iterator[Step]:
-    """End the schedules of jobs that have left the files, or belong elsewhere. Any `up` may have made one."""
-    jobs = project.config.scheduled & decision.elsewhere
-    if project.compose_version >= SCHEDULES:
-        gone = cluster.stored.services_of(cluster.host) - decision.placed.services_of(cluster.host)
-        gone -= project.config.services.keys()
-        modes = (Mode.JOB, Mode.OPTIONAL)  # A job in a profile is optional.
-        jobs.update(s.name for s in cluster.stored.services if s.name in gone and s.mode in modes)
-    return steps.unschedule(jobs)
+def unschedule(project: Project, decision: Decision) -> Iterator[Step]:
+    """End the schedules that don't belong here, and remove their ended runs. Any `up` may have made one.
+
+    Docker also has a manual job while that runs.
+    """
+    config = project.config
+    runs = [(ComposeOrigin.of_any(c.labels), c) for c in project.containers if is_job_run(c.labels)]
+    own = [(origin.service, run) for origin, run in runs if origin.project == config.name]
+    manual, staying = config.jobs - config.scheduled, config.scheduled & decision.here
+    under_way = {job for job, run in own if job in manual and run.state.running}
+    yield from steps.unschedule(project.registered - staying - under_way)
+    if ended := [run for job, run in own if job not in staying | manual and not run.state.running]:
+        yield steps.Remove(ended)
 
 
 def schedule(project: Project, decision: Decision, request: Request, planned: Sequence[Step]) -> list[Step]:

@@ -14,7 +14,7 @@ import msgspec
 from plait.docker.adoption.facts import host_state
 from plait.docker.adoption.fingerprints import ProjectFiles
 from plait.docker.adoption.records import HostState, ProjectSource
-from plait.docker.compose import agentless, grants
+from plait.docker.compose import agentless, grants, schedules
 from plait.docker.compose.client import Compose, Config, Network, find_compose
 from plait.docker.compose.contents import read_contents
 from plait.docker.compose.facts import ClusterFacts, Project
@@ -105,6 +105,9 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
             )
         raise Invalid(f"{folder.override} belongs to project {before.project!r}", remedy)
     agent, clients = _connect(caller, compose, config)
+    docker = clients.docker(DockerEngine.info)
+    docker_version = docker.major_version, docker.minor_version
+    registered = schedules.registered(clients.compose, config, docker_version)
     containers = clients.docker(DockerEngine.inspect)
     _check_files(folder, config.name, containers)
     neighbours = {c.origin.project for c in containers if c.origin.folder == str(folder.files[0].parent)}
@@ -112,7 +115,6 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
     if before.project:
         with suppress(Invalid):  # The override file may name a service that is gone.
             hashes = compose.with_options(f"--file={folder.override}").hashes()
-    docker = clients.docker(DockerEngine.info)
     project = Project(
         config=config,
         files=replace(folder, is_shared=bool(neighbours - {config.name})).state(),
@@ -122,8 +124,9 @@ def read_project(folder: ProjectFolder, caller: Caller, request: Request) -> tup
         images=clients.docker(partial(_images, config)),
         hashes=hashes,
         agent=agent,
-        docker_version=(docker.major_version, docker.minor_version),
+        docker_version=docker_version,
         compose_version=compose.version,
+        registered=registered,
         volatile=_volatile(config),
     )
     return with_contents(project, clients), replace(clients, texts=texts)

@@ -7,14 +7,34 @@ Source: docker/compose 5.8, pkg/compose/jobs.go.
 """
 
 import json
+import os
 import re
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from plait.docker.compose.client import Compose, Config
+from plait.docker.compose.client import SCHEDULES, Compose, Config
 from plait.model.checks import Invalid
+from plait.net.docker.containers import HAS_JOBS
 
 _CHANGED = re.compile(r'job "([^"]+)" has changed')
+_ORPHANS = re.compile(r"Found orphan jobs \(([^)]+)\)")
+
+
+def registered(compose: Compose, config: Config, docker_version: tuple[int, ...]) -> frozenset[str]:
+    """Return the project's jobs that Docker has. Compose lists them only as the orphans of another file."""
+    if docker_version < HAS_JOBS or (compose.version or SCHEDULES) < SCHEDULES:
+        return frozenset()
+    warnings: list[str] = []
+    environment = {**(compose.environment or os.environ), "COMPOSE_IGNORE_ORPHANS": "false"}
+    stand_in = _with_only(compose, config.name, ["plait-stand-in"]).with_options("--dry-run")
+    try:
+        replace(stand_in, environment=environment, warn=warnings.append).run(
+            "create", "--remove-orphans=false"
+        )
+    except Invalid as error:
+        if config.scheduled and "scheduled jobs" not in str(error):  # Otherwise this Docker has no jobs.
+            raise
+    return frozenset(job for names in _ORPHANS.findall("\n".join(warnings)) for job in names.split(", "))
 
 
 def check_engine(compose: Compose, config: Config, jobs: Collection[str]) -> None:
@@ -56,7 +76,7 @@ def replacing_changed(compose: Compose, config: Config, up: Callable[[], object]
 
 
 def _with_only(compose: Compose, project: str, jobs: Collection[str]) -> Compose:
-    job = {"image": "plait-stand-in", "network_mode": "none", "triggers": {"schedule": ["0 0 1 1 *"]}}
-    text = json.dumps({"jobs": dict.fromkeys(jobs, job)})
+    job = {"image": "plait-stand-in", "pull_policy": "never", "network_mode": "none"}
+    text = json.dumps({"jobs": {name: {**job, "triggers": {"schedule": ["0 0 1 1 *"]}} for name in jobs}})
     bare = replace(compose, command=compose.program, stdin=text, warn=None)
     return bare.with_options(f"--project-name={project}", "--file=-")

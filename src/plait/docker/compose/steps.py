@@ -406,7 +406,7 @@ def unschedule(jobs: Collection[str]) -> Iterator[Step]:
 
 
 def schedule(project: Project, here: Collection[str], planned: Iterable[Step]) -> Iterator[Step]:
-    """Register this host's scheduled jobs. Compose shows none that is registered, so the step always comes.
+    """Register this host's scheduled jobs. Only Compose sees a change in one, so the step always comes.
 
     It names a service for each of their `resources` (`LAST_PRUNING`), if possible one that exists.
     """

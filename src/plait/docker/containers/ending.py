@@ -28,15 +28,12 @@ from plait.model.applications import Application
 from plait.model.docker import DRIVER, MOVED_NOTES, MovedProject
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.view.screening import confined_hosts
-from plait.net.docker.containers import Container, is_job_run
+from plait.net.docker.containers import HAS_JOBS, Container, is_job_run
 from plait.net.docker.engine import DockerEngine
 from plait.net.docker.networks import PresentNetwork
 from plait.store import keys
 
 log = structlog.get_logger("plait.docker")
-
-_HAS_JOBS = (29, 10)
-"""The first version of Docker that has schedules."""
 
 
 class Parts(NamedTuple):
@@ -166,7 +163,7 @@ class EndedApplications:
     async def _remove_jobs(self, project: str) -> None:
         """Raises NotNow."""
         docker = await self._engine.info()
-        if (docker.major_version, docker.minor_version) >= _HAS_JOBS:
+        if (docker.major_version, docker.minor_version) >= HAS_JOBS:
             from plait.docker.containers.schedules import remove_jobs  # Not every agent has loaded gRPC.
 
             await remove_jobs(self._site.config.docker_engine, project)

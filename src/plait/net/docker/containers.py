@@ -23,6 +23,9 @@ _ONE_OFF = "com.docker.compose.oneoff"
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _NEVER = "0001-01-01T00:00:00Z"
 
+HAS_JOBS = (29, 10)
+"""The first version of Docker that has schedules."""
+
 
 def is_job_run(labels: Mapping[str, str] | None) -> bool:
     """Whether Docker has created a container for one run of a job of Compose.

@@ -1,5 +1,6 @@
 """Moves of projects with jobs, with hooks that have their own volumes, and with providers."""
 
+import dataclasses
 import json
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from tests.unit.docker.compose.world import (
     FILES,
     TEXT,
     Host,
+    Instance,
     World,
     config_of,
     hosts,
@@ -93,9 +95,23 @@ def test_a_schedule_follows_its_job_and_returns_by_a_move_back(without_agent):
 def test_a_move_ends_a_schedule_that_a_call_without_its_file_has_registered():
     _, h2 = hosts({}, db={}, web={}, report=NIGHTLY)
     h2.move("web")
-    h2.schedules.add("report")
+    h2.schedules |= {"report", "renamed"}
     h2.move()
-    assert h2.schedules == set()
+    assert (h2.schedules, h2.move()) == (set(), [])
+
+
+def test_a_move_removes_the_ended_runs_of_other_hosts_schedules_and_spares_manual_ones():
+    def run(job, status, project="shop"):
+        one = Instance(job, 1, "", "no", status, project=project).inspected()
+        return replace(one, config=replace(one.config, labels=one.labels | {"com.docker.job.id": "j"}))
+
+    _, h2 = hosts({}, web={}, report=NIGHTLY, own=NIGHTLY, migrate=MANUAL, seed=MANUAL)
+    h2.move("web", "own")
+    h2.schedules |= {"report", "migrate"}
+    runs = [run(job, "exited") for job in ("report", "own", "seed")]
+    runs += run("migrate", "running"), run("gone", "running"), run("report", "exited", "blog")
+    project = dataclasses.replace(h2.project(), containers=[*h2.project().containers, *runs])
+    assert h2.plan(project=project).steps[:2] == [steps.Unschedule(["report"]), steps.Remove(runs[:1])]
 
 
 def test_a_first_move_keeps_the_jobs_and_providers_that_it_does_not_remove():

@@ -183,6 +183,7 @@ class Host:
             agent=agent if self.has_agent else None,
             disk=self._disk(),
             compose_version=self.compose_version,
+            registered=frozenset(self.schedules),
         )
 
     def _disk(self) -> Disk:
