@@ -90,7 +90,9 @@ the_shop_is_split() {
     before_move h2
     on h2 <<'END'
 [ "$(docker image inspect "$(docker inspect -f '{{.Image}}' shop-api-1)")" = '[]' ]
-cd shop; plait docker move; docker restart shop-worker-1; plait status --wait 60
+cd shop; plait docker move; docker restart shop-worker-1
+docker exec shop-worker-1 getent hosts db
+! plait status | grep -i image
 END
     routes_for_no_neighbour h1
 }
