@@ -199,7 +199,7 @@ def refusal(of_image: Iterable[ImageLabel]) -> Message:
     further = [repr(other.label) for other in others if other.image == first.image]
     return Message(
         f"image {first.image!r} sets the label {first.label!r}, which the option image_labels refuses"
-        + (f", and {some('further label', further, shown=10)}" if further else ""),
+        + (f", and {some('further label', further, shown=5)}" if further else ""),
         fault_kinds.IMAGE_ROUTES.remedy,
     )
 
