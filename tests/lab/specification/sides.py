@@ -222,9 +222,8 @@ class Container:
     @property
     def interfaces(self) -> list[str]:
         """The names of the veths and of the loopback device; some kernels add tunnels to each namespace."""
-        return sorted(
-            link["ifname"] for link in self.ip("link") if link["link_type"] in ("ether", "loopback")
-        )
+        kinds = {link["ifname"]: link.get("linkinfo", {}).get("info_kind") for link in self.ip("-d", "link")}
+        return sorted(name for name, kind in kinds.items() if kind in ("veth", None))
 
     def reaches(self, address: str) -> bool:
         """Return whether an address comes to answer a ping."""

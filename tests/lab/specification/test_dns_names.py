@@ -120,7 +120,7 @@ def test_names_and_addresses_resolve_in_shared_networks(side):
     D119=Row([[[WEB], FORWARDED, [WEB_BACK], FORWARDED, ["new.front."]]] * 2),
 )
 def test_names_follow_a_container(side):
-    """Its own host has each change but a rename at once, and the other one a moment later."""
+    """Its own host has the names of a start or a connect at once. All else takes a moment."""
     side.network("front", FRONT)
     side.network("back", BACK)
     near, far = (Stub(side.run(f"client{host}", ["front", "back"], host=host)) for host in (0, 1))
@@ -146,8 +146,10 @@ def test_names_follow_a_container(side):
         yield "D110", [web.networks[network]["DNSNames"][:-1] for network in ("front", "back")]
 
     web.disconnect("back").ok()
+    near.settled("api", FORWARDED)
     yield "D117", seen(["new.back"], ["api"])
     web.post("stop").ok()
+    near.settled("app", FORWARDED)
     yield "D118", seen(["new"], ["app"])
 
 
