@@ -1,6 +1,5 @@
 """Requests that the daemon refuses before it calls a driver. They leave a container's networks working."""
 
-import pytest
 from tests.lab.docker.containers import problems
 from tests.lab.specification.connections import Node
 from tests.lab.specification.rows import Row, scenario
@@ -132,7 +131,6 @@ def test_a_missing_or_config_only_network_takes_no_container(side):
     yield "N110", side.cli("network", "connect", "template", "web").outcome
 
 
-@pytest.mark.slow
 @scenario(N168=Row((500, True, "created"), since="28"), N169=Row(REFUSED, since="28"))
 def test_the_host_has_no_address_without_the_default_bridge(side):
     with Node(side).dockerd_with("--bridge=none"):

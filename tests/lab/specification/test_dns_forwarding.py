@@ -5,7 +5,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from select import select
 
-import pytest
 from tests.lab.specification.name_servers import (
     ASKED,
     EMPTY,
@@ -213,7 +212,6 @@ def test_an_internal_network_has_only_servers_of_its_own(side):
     )
 
 
-@pytest.mark.slow
 @scenario(D154=Row([["192.0.2.2"], "SERVFAIL"], since="25"))
 def test_silent_servers_end_in_a_failure(side):
     """The client waits a second longer than Docker does for three servers."""
@@ -224,7 +222,6 @@ def test_silent_servers_end_in_a_failure(side):
         yield "D154", list(pool.map(lambda name: plain(name, timeout_s=13), names))
 
 
-@pytest.mark.slow
 @scenario(
     D75=Row(["daemon.test"]), D148=Row([["192.0.2.9"], False, [CLIENT]]), D150=Row(["192.0.2.8"], since="26")
 )

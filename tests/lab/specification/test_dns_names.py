@@ -4,7 +4,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import dns.edns
 import dns.flags
-import pytest
 from tests.lab.specification.name_servers import (
     EMPTY,
     FORWARDED,
@@ -153,7 +152,6 @@ def test_names_follow_a_container(side):
     yield "D118", seen(["new"], ["app"])
 
 
-@pytest.mark.slow
 @scenario(
     D126=Row({"priority": "a", "external": "d", "versions": "d", "name": "b", "AAAA": EMPTY}, since="28")
 )
@@ -195,7 +193,6 @@ LONG = ".".join(["x" * 62] * 4)
 """With this name, the AAAA records of all members need more than the usual 1232 bytes of EDNS."""
 
 
-@pytest.mark.slow
 @scenario(D127=Row([(True, False), (True, False), (False, True), (False, True)], since="25"))
 def test_a_long_answer_is_truncated_only_if_it_does_not_fit(side):
     side.network("front", FRONT, FRONT_V6)
