@@ -18,6 +18,7 @@ from plait.cluster.admission.join_protocol import (
     Deleted,
     NotAdmitted,
 )
+from plait.cluster.etcd.users import RemovedHosts
 from plait.cluster.files import Files
 from plait.cluster.pki import certificates, renewal
 from plait.cluster.recovery import returning
@@ -40,7 +41,11 @@ async def earlier_member(cluster, host: str) -> Files:
 
 
 @pytest.mark.parametrize("is_earlier", [False, True])
-async def test_only_the_new_machine_is_the_host(cluster, restarted, tmp_path, is_earlier):
+async def test_only_the_new_machine_is_the_host(cluster, restarted, tmp_path, monkeypatch, is_earlier):
+    async def disconnect(self, host, address):
+        """All hosts have one address here, so this would cut the manager's own connection during the join."""
+
+    monkeypatch.setattr(RemovedHosts, "disconnect", disconnect)
     revoked = await (earlier_member(cluster, "h2") if is_earlier else cluster.member("h2"))
     await cluster.store.commit([], [Delete(keys.admitted("h2"))])
     admitted = await joining.join(new := Files(tmp_path / "new"), await cluster.token(), "h2")
