@@ -1,4 +1,4 @@
-"""Who reaches a container at its own address, and with which address its packets leave."""
+"""The clients that reach a container at its own address, and the source address of its packets."""
 
 import socket
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""What is left of a container's network after dockerd was killed."""
+"""The state of a container's network after dockerd was killed."""
 
 from tests.lab.specification.rows import Row, scenario
 from tests.lab.specification.test_common_hosts import GATEWAY, lines_with

@@ -43,7 +43,7 @@ _USUAL_METRIC = {4: 0, 6: 1024}
 _SUBNET_METRIC = 20_000
 """Another program can add a route to the same prefix, and that route wins."""
 MOST_ADDRESSES = 256
-"""Of each IP version, and of the link-local ones. All hosts hold them."""
+"""The limit for each IP version, and for the link-local addresses. All hosts hold these addresses."""
 _LINKS_AND_ADDRESSES = 1, 5, 7, 9, 11, 24, 25
 """RTNLGRP_LINK, and IFADDR, ROUTE and NETCONF of both IP versions."""
 _OF_LINK, _OF_SETTINGS = (16, 17), (80, 81)
