@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE :=
 export PATH := $(PATH):/usr/sbin:/sbin
 AS_ROOT := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 # The folders that ruff checks, without the code that protobuf generated (see pyproject.toml).
-CODE := src tests bench kubernetes openstack stores packaging examples ansible
+CODE := src tests bench docgen kubernetes openstack stores packaging examples ansible
 # Each target installs what it needs, by the names of the sets in scripts/setup. Every lab test needs these.
 LAB_TESTS := dev lab tests
 # The tests that need neither root nor a server. The few that use Open vSwitch are skipped without root.
@@ -119,13 +119,7 @@ bench: setup-labs ## Measure, for over an hour (BENCH="port-up --runs 3": one); 
 
 docs: ## Regenerate the pages that come out of the code: commands, options, API resources, metrics, flow tables
 	@scripts/setup plait
-	$(BIN)/python -m plait.cli.document
-	$(BIN)/python -m plait.agent.document > docs/reference/configuration.md
-	$(BIN)/python -m plait.api.document > docs/reference/api-resources.md
-	$(BIN)/python -m plait.features.metrics.document > docs/reference/metrics.md
-	$(BIN)/python -m plait.doctor.document > docs/reference/faults.md
-	$(BIN)/python -m plait.doctor.check_codes docs/reference/doctor.md
-	$(BIN)/python -m plait.diagnose.pipeline_manual.document > docs/design/pipeline.md
+	$(BIN)/python -m docgen
 	$(BIN)/python -P bench/frame/summary.py
 
 site: ## Build the manual as a web site with search, in build/docs/site; a broken link fails
@@ -153,7 +147,7 @@ release: ## Build dist/release: packages for amd64 and arm64, wheels, the Ansibl
 clean: AS_ROOT = $(shell [ "$$(id -u)" = 0 ] || ! scripts/can-be-root || echo sudo)
 clean: ## Remove what was made here (.venv too); labs are removed by `plait lab down --all`
 	$(AS_ROOT) rm -rf .venv .venv-openstack dist build .mypy_cache .pytest_cache .ruff_cache openstack/.mypy_cache openstack/.pytest_cache .import_linter_cache .hypothesis .coverage
-	$(AS_ROOT) find src tests bench kubernetes openstack stores -name __pycache__ -type d -exec rm -rf {} +
+	$(AS_ROOT) find src tests bench docgen kubernetes openstack stores -name __pycache__ -type d -exec rm -rf {} +
 
 # Check the installer, the scripts of a release and the workflows. Debian has no actionlint, so install it first.
 workflows:

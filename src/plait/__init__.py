@@ -8,7 +8,3 @@ __version__ = "0.6.0"
 if sys.version_info < (3, 11):  # noqa: UP036
     running = ".".join(map(str, sys.version_info[:2])) + " (" + sys.executable + ")"
     sys.exit("plait: Python " + running + " is too old: install Plait with Python 3.11 or newer")
-
-from plait.former_names import FormerModules
-
-sys.meta_path.append(FormerModules())

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import click
 import pytest
+from docgen.api_resources import document
+from docgen.commands import commands
 from tests.api.client import events
 from tests.api.tour import OF_DEVICES, OF_PLACEMENT, SHARE, TOUR, follow, provide
 
-from plait.api.document import document
 from plait.api.http import MAX_BODY_BYTES
 from plait.api.problems import Changed
 from plait.api.resources import RESOURCES
 from plait.api.rest.operations import RestOperation
 from plait.api.running.stores import Precondition, versioned
-from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.intent import Intent, PortSpec
 from plait.model.codec import encode

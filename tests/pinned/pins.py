@@ -12,6 +12,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import msgspec
+from docgen.commands import commands
 from tests.api.client import Client, serving
 from tests.api.tour import BUILD, REMOVE, USE, Step, provide
 from tests.pinned.views import views
@@ -21,7 +22,6 @@ from tests.releases.answers import READING
 from plait.agent.state_cache import is_own, to_disk
 from plait.agent.state_cache_journal import encode
 from plait.apps.catalogue import APP_NAMES
-from plait.cli.document import commands
 from plait.cli.main import cli
 from plait.compile import app_of, compile_all
 from plait.model.view.kinds import view_kinds

@@ -42,6 +42,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "In a Python program, replace `Application.ended_at_on(host)`": (
         "surface: python plait.intent.Application.ended_at_on",
     ),
+    "In a Python program, import Plait's types from `plait.intent`": (),
     "End a container's restrictions by a command": (),
     "Write `port:NAME` to restrict a CNI container until its restart": (),
     "Install Compose 2.24.4 or newer where you run `plait docker override`": (),

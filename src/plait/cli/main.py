@@ -81,7 +81,6 @@ _CORE_COMMANDS = {
     "config": ("cli.cluster.config", "The settings of this host, and where each comes from."),
     "docker": ("cli.cluster.docker", "Adopt Docker's networks, and move Compose services."),
     "podman": ("cli.cluster.cni", "Set up this host's podman to use Plait."),
-    "resolver": ("features.dns.command", ""),
     "load-flows": ("cli.cluster.load_flows", ""),
     "lab": ("cli.lab", "Run a cluster on this machine, to try Plait."),
     "completion": ("cli.completion", "Print the completion script of a shell."),

@@ -14,7 +14,6 @@ pool.py          the notices about controllers, and about the features that thei
 mtus.py          the MTU of a network that asks for more than the hosts carry
 connectivity/    the exception: `plait connectivity-test` creates endpoints, and removes them
 bundle/          an archive for support, and answers from it
-pipeline_manual/ the generator of the pipeline's manual, with traces of an example
 who/             all senders that may reach a port
 live/            all objects in memory, and their changes as events: `plait events`, and the web UI
 """

@@ -6,6 +6,7 @@ self_checks.py   the checks that an agent repeats, for `plait status`
 facts.py         the answers of store, agent, switch and tools, any of which may be missing; findings
 probes.py        real packets through the tunnels to other hosts
 firewall.py      the ports that must be open, and the rule of this host that may drop a packet
+fault_catalogue.py  all kinds of faults, also those of the agent and of features
 checks/          one file for each subject
 
 Rule 1: only `repair` changes anything.

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from plait import former_names
 from plait.model.messages import PlaitError
 from plait.store.api import StoreDenied
 
@@ -95,6 +94,3 @@ class NotConfirmed(IntentError):
 
 class Clash(IntentError):
     """Routers would reach overlapping subnets, or their routes would form a loop."""
-
-
-former_names.restore(__name__)

@@ -19,7 +19,6 @@ from typing import ClassVar
 
 import msgspec
 
-from plait import former_names
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import DEFAULT_PROJECT, Entity, FixedAddress, Network, ProjectObject, Subnet
@@ -301,6 +300,3 @@ class HostSnatAddresses(Entity, frozen=True, kw_only=True, gc=False):
         return next(
             (each.address for each in self.addresses if (":" in each.address) == (version == 6)), None
         )
-
-
-former_names.restore(__name__)

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import click
 import pytest
+from docgen.commands import document
 
-from plait.cli import document
 from plait.cli.main import run
 from plait.cli.output import table
 from plait.model.codec import encode
@@ -324,19 +324,19 @@ def test_without_a_command_help_is_shown(plait) -> None:
 
 
 def test_the_page_of_commands_is_up_to_date() -> None:
-    page = (Path(__file__).parents[3] / document.PAGE).read_text()
-    assert page == document.document(page), "run: python -m plait.cli.document"
+    page = (Path(__file__).parents[3] / "docs/reference/cli.md").read_text()
+    assert page == document(page), "run: make docs"
 
 
 def test_a_search_for_an_option_finds_its_commands_on_the_page() -> None:
-    page = (Path(__file__).parents[3] / document.PAGE).read_text()
-    sections = document.document(page).split("### plait ")
+    page = (Path(__file__).parents[3] / "docs/reference/cli.md").read_text()
+    sections = document(page).split("### plait ")
     found = [section.partition("\n")[0] for section in sections if "--no-dhcp`: " in section]
     assert found == ["subnet create", "subnet set"]
 
 
 def test_every_option_is_explained() -> None:
-    assert ": \n" not in document.document("\n## Commands\n")
+    assert ": \n" not in document("\n## Commands\n")
 
 
 def plait_process(*args: str, is_in_background: bool = False) -> subprocess.Popen[str]:

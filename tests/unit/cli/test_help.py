@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import click
 import pytest
+from docgen.commands import commands
 
-from plait.cli.document import commands
 from plait.cli.main import HEADINGS, cli
 from plait.cli.session import Session
 from plait.cli.suggestions import _COMMANDS

@@ -2,11 +2,12 @@
 
 import re
 
+from docgen.commands import commands
+from docgen.man_pages import _text, of_command, of_options
+
 from plait.agent.options.config import Config
 from plait.agent.options.option import declared
-from plait.cli.document import commands
 from plait.cli.main import cli
-from plait.cli.manual import _text, of_command, of_options
 
 REQUESTS = {".TH", ".SH", ".SS", ".TP", ".PP", ".B", ".BR", ".BI", ".I", ".br"}
 

@@ -8,11 +8,11 @@ from itertools import pairwise, product
 from pathlib import Path
 
 import pytest
+from docgen.pipeline.document import sentence_of, title_and_work
 from tests.trace.declared import Undeclared, check
 from tests.trace.scenes.outside_scene import CLIENT, ROUTER_MAC, A, C, compiled
 
 import plait
-from plait.diagnose.pipeline_manual.document import sentence_of, title_and_work
 from plait.features.chains.model import MAX_POSITION
 from plait.features.chains.priorities import InL2
 from plait.features.plugins.priorities import InPluginEgress, InPluginIngress

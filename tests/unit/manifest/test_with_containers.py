@@ -10,13 +10,13 @@ from pathlib import Path
 
 import click
 import pytest
+from docgen.commands import commands
 from tests.releases.inputs import write_files
 from tests.releases.running import restore_store
 from tests.unit.cli import conftest
 from tests.unit.cli.conftest import Cli
 
 from plait.api.resources import RESOURCES
-from plait.cli.document import commands
 from plait.cli.main import cli
 
 plait = conftest.plait

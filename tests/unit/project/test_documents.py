@@ -9,10 +9,10 @@ from pathlib import Path
 
 import click
 import pytest
+from docgen import metrics
+from docgen.pipeline import document as flows
 
 from plait.cli.main import cli
-from plait.diagnose.pipeline_manual import document as flows
-from plait.features.metrics import document as metrics
 from plait.flows.pipeline import Table
 
 ROOT = Path(__file__).parents[3]
@@ -110,7 +110,7 @@ def test_the_page_of_flow_tables_has_every_table() -> None:
 
 @pytest.mark.ci
 def test_pages_that_the_source_names_exist() -> None:
-    folders = ("src", "tests", "scripts", "packaging", "bench", "examples", "openstack/tests")
+    folders = ("src", "docgen", "tests", "scripts", "packaging", "bench", "examples", "openstack/tests")
     files = [ROOT / "Makefile", *(path for folder in folders for path in (ROOT / folder).rglob("*"))]
     named = {
         (str(path.relative_to(ROOT)), page)
@@ -206,7 +206,9 @@ def _resolve(words: list[str]) -> tuple[click.Command, list[str]]:
 def test_the_source_names_only_files_that_exist() -> None:
     """A docstring or comment names a file by the end of its path."""
     code = [
-        path for folder in ("src", "tests", "bench", "openstack") for path in ROOT.glob(f"{folder}/**/*.py")
+        path
+        for folder in ("src", "docgen", "tests", "bench", "openstack")
+        for path in ROOT.glob(f"{folder}/**/*.py")
     ]
     endings = {"/".join(path.parts[index:]) for path in code for index in range(len(path.parts))}
     # Files of cloud-init and of Nova.

@@ -8,14 +8,15 @@ from string import Formatter
 
 import msgspec
 import pytest
+from docgen.check_codes import with_codes
+from docgen.fault_topics import MEANINGS, REMEDIES, topic_of
+from docgen.faults import document
 
 from plait.agent.faults import Faults
 from plait.api.problems import problem_of as problem_details
 from plait.diagnose.problems import explained, store_problem
 from plait.doctor import faults as doctor_faults
-from plait.doctor.check_codes import with_codes
-from plait.doctor.document import declared, document
-from plait.doctor.fault_topics import MEANINGS, REMEDIES, topic_of
+from plait.doctor.fault_catalogue import declared
 from plait.frontends.engines.containers import problem_of, read_member
 from plait.model import components, fault_kinds
 from plait.model.accepted_problems import identity_of
@@ -43,8 +44,8 @@ def test_each_code_has_a_heading_a_meaning_a_remedy_and_a_guide() -> None:
     assert set(entries) == {kind.code for kind in declared()} >= {*MEANINGS, *REMEDIES}
     for code, entry in entries.items():
         meaning, remedy, *_, guide = re.sub(r"\*+[^*]+\*+", "", entry).splitlines()
-        assert len(re.findall(r"\w+", meaning)) >= 2, f"add {code} to MEANINGS in doctor/fault_topics.py"
-        assert re.search(r"\w", remedy), f"add {code} to REMEDIES in doctor/fault_topics.py"
+        assert len(re.findall(r"\w+", meaning)) >= 2, f"add {code} to MEANINGS in docgen/fault_topics.py"
+        assert re.search(r"\w", remedy), f"add {code} to REMEDIES in docgen/fault_topics.py"
         assert guide.endswith(".md)")
 
 

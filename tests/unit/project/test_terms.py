@@ -9,6 +9,7 @@ import pytest
 ROOT = Path(__file__).parents[3]
 SOURCES = (
     "src/**/*.py",
+    "docgen/**/*.py",
     "src/**/*.js",
     "src/**/*.html",
     "openstack/src/**/*.py",

@@ -143,7 +143,7 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
 
 def _warn_if_unknown(context: Context, code: str) -> None:
     """This is no refusal, because a newer agent may report the code."""
-    from plait.doctor.document import declared  # It imports every module that has a fault.
+    from plait.doctor.fault_catalogue import declared  # It imports every module that has a fault.
 
     if code not in (codes := [kind.code for kind in declared()]):
         nearest = get_close_matches(code.lower(), codes, n=1)

@@ -7,7 +7,6 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait import former_names
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.external.floating import FloatingAddresses
 from plait.intent.objects import InProject
@@ -89,6 +88,3 @@ class Limits(InProject):
                 return await self._resolve(Router, ref)
             case QosTarget.FLOATING:
                 return await FloatingAddresses(self.store, self.project).find(ref)
-
-
-former_names.restore(__name__)

@@ -14,7 +14,6 @@ from itertools import product
 
 import msgspec
 
-from plait import former_names
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import NotFound, SoughtName
 from plait.intent.lookup.containers import PortLookup, is_container_ref
@@ -331,6 +330,3 @@ def _wanted(
     # A cut needs no rules where it is enough to connect the ends no more.
     is_cut_by_default = any(key in found for key in allowing) and not any(end.lets_in for end in ends)
     return set() if policy is None or is_cut_by_default else possible.keys() - allowing.keys()
-
-
-former_names.restore(__name__)

@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 import pytest
+from docgen.configuration import document
 
-from plait.agent.document import document
 from plait.agent.options.config import Config, load
 from plait.agent.options.option import ConfigError, declared
 from plait.agent.options.switch import Datapath
@@ -223,7 +223,7 @@ def test_udp_ports_that_can_not_be_are_refused(tmp_path: Path, text: str, why: s
 
 def test_the_page_of_the_documentation_is_up_to_date() -> None:
     written = (REPOSITORY / "docs/reference/configuration.md").read_text()
-    assert written == document(), "run: python -m plait.agent.document > docs/reference/configuration.md"
+    assert written == document(), "run: make docs"
 
 
 @pytest.mark.parametrize(

@@ -1,17 +1,14 @@
-"""`python -m plait.cli.document` updates the list in docs/reference/cli.md: each command with its options."""
+"""Generates the list in docs/reference/cli.md: each command with its options."""
 
 import re
-import sys
 from collections.abc import Iterator
 from inspect import cleandoc
-from pathlib import Path
 
 import click
 
 from plait.cli.main import cli
 from plait.operations.operation import examples_of
 
-PAGE = Path("docs/reference/cli.md")
 SHARED = ("store_option", "project_option", "output_option", "quiet", "socket_option", "help")
 
 _BEFORE_LIST = "\n## Commands\n"
@@ -67,13 +64,3 @@ def _prose(text: str) -> str:
     """Return a help text in one line, with Markdown's special characters escaped outside of code."""
     line = " ".join(text.split()).replace("<", "&lt;")
     return re.sub(r"(`.*?`)|[*\[\]]", lambda found: found[1] or f"\\{found[0]}", line)
-
-
-def main() -> None:
-    """Write the command reference. The working directory must be the top of a checkout."""
-    PAGE.write_text(document(PAGE.read_text()))
-    print(f"{PAGE} written", file=sys.stderr)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,4 +1,4 @@
-"""Prints docs/reference/api-resources.md. A test compares the two, and so notices a renamed field."""
+"""Generates docs/reference/api-resources.md. A test compares the two, and so notices a renamed field."""
 
 from plait.api.resource import P
 from plait.api.resources import RESOURCES, ROOT
@@ -7,7 +7,7 @@ from plait.api.rest.operations import RestOperation
 HEAD = f"""\
 # Resources of the API
 
-Generated from the commands by `python -m plait.api.document`. [The API](api.md) explains how to use them, and
+Generated from the commands by `make docs`. [The API](api.md) explains how to use them, and
 each command's `--help` the fields. Paths begin with `{ROOT}`; `P` is `{P}`. Bold fields are required.
 POST, PUT and PATCH take their fields in a JSON body; GET and DELETE take them in the query. `a=b` means that
 the field `a`, as answers and files have it, can stand for `b`.
@@ -28,7 +28,3 @@ def _row(operation: RestOperation) -> str:
     fields = " ".join(f"**{name}**" if each.is_required else name for name, each in operation.fields.items())
     fields += "".join(f" {name}={each.of}" for name, each in operation.synonyms.items() if name != each.of)
     return f"| `{resource.method} {path}` | {resource.command} | {fields} |\n"
-
-
-if __name__ == "__main__":
-    print(document(), end="")

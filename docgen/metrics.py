@@ -1,4 +1,4 @@
-"""`python -m plait.features.metrics.document` prints docs/reference/metrics.md: every metric, as declared."""
+"""Generates docs/reference/metrics.md: every metric, as declared."""
 
 from plait.features.metrics.catalogue import METRICS
 
@@ -17,7 +17,3 @@ def document() -> str:
     """Return the metrics reference as Markdown."""
     rows = (f"| `{one.name}` | {one.kind} | {', '.join(one.labels)} | {one.meaning} |\n" for one in METRICS)
     return HEAD + "".join(rows)
-
-
-if __name__ == "__main__":
-    print(document(), end="")

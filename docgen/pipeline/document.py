@@ -1,4 +1,4 @@
-"""`python -m plait.diagnose.pipeline_manual.document` prints docs/design/pipeline.md."""
+"""Generates docs/design/pipeline.md."""
 
 import ast
 import inspect
@@ -11,9 +11,9 @@ from pathlib import Path
 from string import Template
 from types import ModuleType
 
+from docgen.pipeline import captions
+from docgen.pipeline.examples import Example
 from plait.diagnose import path
-from plait.diagnose.pipeline_manual import captions
-from plait.diagnose.pipeline_manual.examples import Example
 from plait.flows import registers
 from plait.flows.flow import Flow
 from plait.flows.pipeline import Table
@@ -182,7 +182,3 @@ def _source_path(module_name: str) -> str:
 
 def _one_line(text: str) -> str:
     return " ".join(text.split())
-
-
-if __name__ == "__main__":
-    print(document(), end="")

@@ -1,4 +1,4 @@
-"""`python -m plait.doctor.check_codes PAGE` rewrites the list of fault codes in docs/reference/doctor.md.
+"""Generates the list of fault codes in docs/reference/doctor.md.
 
 The list comes from the checks' source. `FaultKind.check` is not enough, because only kinds that the agent
 finds by other means declare it.
@@ -6,12 +6,10 @@ finds by other means declare it.
 
 import inspect
 import re
-import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
-from plait.doctor.document import declared
 from plait.doctor.examination import CHECKS
+from plait.doctor.fault_catalogue import declared
 from plait.model.faults import FaultKind
 
 _MARK = "<!-- make docs generates the rest of this page. -->\n"
@@ -37,8 +35,3 @@ def _codes_in(function: Callable[..., object], seen: set[object]) -> Iterator[st
             yield value.code
         elif inspect.isfunction(value) and value.__module__.startswith("plait.doctor.") and value not in seen:
             yield from _codes_in(value, seen)
-
-
-if __name__ == "__main__":
-    file = Path(sys.argv[1])
-    file.write_text(with_codes(file.read_text()))

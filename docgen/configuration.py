@@ -1,4 +1,4 @@
-"""`python -m plait.agent.document` prints docs/reference/configuration.md: every option, as declared."""
+"""Generates docs/reference/configuration.md: every option, as declared."""
 
 from plait.agent.options.config import DEFAULT_FILE, FILE_VARIABLE, Config
 from plait.agent.options.option import ENVIRONMENT_PREFIX, Declared, declared
@@ -37,7 +37,3 @@ def _range_text(declaration: Declared) -> str:
         if declaration.option.unit
         else ""
     )
-
-
-if __name__ == "__main__":
-    print(document(), end="")

@@ -1,4 +1,4 @@
-"""`python -m plait.cli.manual FOLDER` writes the manual pages plait(1) and plait.toml(5).
+"""`python -m docgen.man_pages FOLDER` writes the manual pages plait(1) and plait.toml(5).
 
 They come from the same declarations as cli.md and configuration.md in docs/reference, in man(7)'s language.
 """
@@ -11,9 +11,9 @@ from pathlib import Path
 
 import click
 
+from docgen.commands import commands, flags
 from plait.agent.options.config import DEFAULT_FILE, Config
 from plait.agent.options.option import Declared, declared
-from plait.cli.document import commands, flags
 from plait.cli.main import cli
 from plait.cli.output import FORMS
 from plait.operations.operation import examples_of
