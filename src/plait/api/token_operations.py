@@ -8,7 +8,7 @@ import click
 from plait.api.access import tokens
 from plait.api.access.tokens import Caller, Role, Token
 from plait.intent.cluster.silent_hosts import utc_text
-from plait.model.spelling import time_text
+from plait.model.spelling import seconds_text
 from plait.operations.lists import Listing, ListOf, list_options, row_by_row
 from plait.operations.operation import DEFAULT_PROJECT, Context, Operations, UsageError
 from plait.operations.parameters import SECONDS, OneOf
@@ -68,7 +68,7 @@ async def create(
         )
     if lasts_s is not None and not 0 < lasts_s <= _LONGEST_S:
         raise UsageError(
-            f"a token can't last {time_text(lasts_s)}", "choose 1s to 3650d, or leave --lasts out"
+            f"a token can't last {seconds_text(lasts_s)}", "choose 1s to 3650d, or leave --lasts out"
         )
     caller = Caller(name, Role(role), None if all_projects or role == Role.ADMIN else context.project)
     expires_at = None if lasts_s is None else time.time() + lasts_s

@@ -12,6 +12,7 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from decimal import Decimal
 from enum import StrEnum
+from fractions import Fraction
 from typing import NamedTuple, TypeVar
 
 from plait.model import checks
@@ -304,22 +305,41 @@ def dscp(text: str) -> int:
     return int(mark)
 
 
-_MILLISECONDS = {"ms": 1, "": 1000, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
-_AMOUNT = r"([0-9]{1,9}(?:\.[0-9]{1,6})?)\s*"
-_DURATION = re.compile(rf"{_AMOUNT}|(?:{_AMOUNT}(?:ms|min|[smhd])\s*){{1,5}}")
+_UNITS_S = {
+    "ns": Fraction(1, 10**9),
+    **dict.fromkeys(("us", "\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s"), Fraction(1, 10**6)),
+    "ms": Fraction(1, 1000),
+    "s": Fraction(1),
+    **dict.fromkeys(("min", "m"), Fraction(60)),
+    "h": Fraction(3600),
+    "d": Fraction(86400),
+}
+_AMOUNT = r"(\d{1,19}(?:\.\d{0,19})?|\.\d{1,19})\s*"
+_UNIT = f"({'|'.join(_UNITS_S)})"
+
+
+def is_duration(text: str) -> bool:
+    """Whether a text is a duration with units. Where a moment is valid, too, a bare number is no duration."""
+    return re.fullmatch(rf"\+?(?:{_AMOUNT}{_UNIT}\s*)+", text.strip().lower()) is not None
+
+
+def exact_seconds(text: str) -> Fraction:
+    """A duration: `90`, `1.5`, `500ms`, `90min`, `1d`, `1h 30m`, and Go's time.ParseDuration without `-`."""
+    if not (is_duration(text) or re.fullmatch(_AMOUNT, text.strip())):
+        raise Invalid(f"time {text!r} can't be read", "write seconds, or like 500ms, 5s, 2m, 1h or 1d")
+    parts = re.findall(f"{_AMOUNT}{_UNIT}?", text.lower())
+    return Fraction(sum(Fraction(amount) * _UNITS_S[unit or "s"] for amount, unit in parts))
 
 
 def seconds(text: str) -> float:
-    """A time: `90`, `1.5`, `500ms`, `5s`, `2m`, `1h`, `1d`, `1m30s`."""
-    plain = text.strip().lower()
-    if not _DURATION.fullmatch(plain):
-        raise Invalid(f"time {text!r} can't be read", "write seconds, or like 500ms, 5s, 2m, 1h or 1d")
-    parts = re.findall(rf"{_AMOUNT}([a-z]*)", plain)
-    return float(sum(Decimal(amount) * _MILLISECONDS[unit] for amount, unit in parts) / 1000)
+    """A duration whose milliseconds fit into the 64 bits of a record's field."""
+    if (time_s := exact_seconds(text)) * 1000 >= 1 << 63:
+        raise Invalid(f"time {text!r} is too long", "choose a shorter one")
+    return float(time_s)
 
 
-def time_text(time_s: float) -> str:
-    """Return a time for a message, like "31d"."""
+def seconds_text(time_s: float) -> str:
+    """Return a duration for a message, like "31d"."""
     time_ms = round(time_s * 1000)
     return duration_text(time_ms) if time_ms else f"{time_s:g} s"
 
@@ -334,8 +354,9 @@ def rounded_time_text(time_s: float) -> str:
 
 def duration_text(time_ms: int) -> str:
     """Return a time in the largest unit that gives a whole number."""
-    unit = next(unit for unit in ("d", "h", "m", "s", "ms") if time_ms % _MILLISECONDS[unit] == 0)
-    return f"{time_ms // _MILLISECONDS[unit]}{unit}"
+    time_s = Fraction(time_ms) / 1000
+    unit = next(unit for unit in ("d", "h", "m", "s", "ms") if time_s % _UNITS_S[unit] == 0)
+    return f"{time_s // _UNITS_S[unit]}{unit}"
 
 
 def _is_number(text: str) -> bool:

@@ -48,15 +48,16 @@ def test_commands_for_members_say_what_comes_first(refused, command: tuple[str, 
     refused("cluster", *command, says=says)
 
 
-def test_a_token_lasts_for_a_time_with_a_unit(refused) -> None:
+def test_a_token_lasts_for_a_duration_above_zero(refused) -> None:
     refused(
         "cluster",
         "token",
         "--lasts",
         "soon",
         code=2,
-        says="'soon' is not a duration: write it like 30m, 12h or 7d",
+        says="time 'soon' can't be read: write seconds, or like 500ms, 5s, 2m, 1h or 1d",
     )
+    refused("cluster", "token", "--lasts", "0m", code=2, says="a token can't last 0 s: choose 1s or more")
 
 
 @pytest.mark.parametrize("flags", [(), ("--force",)])

@@ -12,6 +12,7 @@ from plait.cli.cluster import managers
     [
         ("", (86400, None)),
         ("--uses 3 --lasts 30m", (1800, 3)),
+        ("--lasts 1h30m", (5400, None)),
         ("--manager", (3600, 1)),
         ("--manager --uses 2", (3600, 2)),
         ("--manager --lasts 1d", (86400, 1)),

@@ -3,7 +3,6 @@
 import os
 import time
 from contextlib import nullcontext, suppress
-from typing import Any
 
 import click
 
@@ -26,25 +25,13 @@ from plait.cli.cluster.steps import (
 from plait.cli.commands import local_command, refuse_given
 from plait.cli.session import Session
 from plait.model.grants import Grant, merged
+from plait.model.spelling import seconds_text
 from plait.operations.cluster.grants import grant_options, read_grants
 from plait.operations.operation import examples
+from plait.operations.parameters import SECONDS
 from plait.operations.results import named
 
-DURATIONS = {"m": 60.0, "h": 3600.0, "d": 86400.0}
-
-
-class Duration(click.ParamType[float]):
-    """A number with its unit: 30m, 12h, 7d. The value is in seconds."""
-
-    name = "DURATION"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        if isinstance(value, float):
-            return value
-        text = str(value).strip().lower()
-        if not text[:-1].isdecimal() or text[-1:] not in DURATIONS or int(text[:-1]) == 0:
-            self.fail(f"{value!r} is not a duration: write it like 30m, 12h or 7d", param, ctx)
-        return int(text[:-1]) * DURATIONS[text[-1]]
+TOKEN_LASTS_S, MANAGER_TOKEN_LASTS_S = 86400.0, 3600.0
 
 
 @local_command("plait cluster token --lasts 1h --uses 3", "plait cluster token --confined h3")
@@ -57,7 +44,8 @@ class Duration(click.ParamType[float]):
 @click.option(
     "--lasts",
     "lasts_s",
-    type=Duration(),
+    type=SECONDS,
+    metavar="DURATION",
     help="How long the token is valid [default: 1d; with --manager 1h].",
 )
 @click.option(
@@ -90,6 +78,8 @@ def token(
     from plait.cluster.confinement import confining
     from plait.cluster.etcd import etcd
 
+    if lasts_s is not None and lasts_s < 1:
+        raise click.UsageError(f"a token can't last {seconds_text(lasts_s)}: choose 1s or more")
     if withdraw:
         refuse_given("for_managers", "lasts_s", "uses", "address", "confined", beside="--withdraw")
     if confined is not None:
@@ -113,7 +103,7 @@ def token(
             f"Hosts must also reach the store at {', '.join(own)}, until you run "
             f"'plait cluster set-address {unknown[0]}'."
         )
-    lasts_s = lasts_s or DURATIONS["h" if for_managers else "d"]
+    lasts_s = lasts_s or (MANAGER_TOKEN_LASTS_S if for_managers else TOKEN_LASTS_S)
     if confined is None:
         uses = uses or (1 if for_managers else None)
         invite(session, address or own, lasts_s=lasts_s, uses=uses, for_managers=for_managers)

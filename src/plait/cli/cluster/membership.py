@@ -8,7 +8,7 @@ import click
 
 from plait.cli import interrupts
 from plait.cli.cluster import firewall, managers
-from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.managers import TOKEN_LASTS_S, invite
 from plait.cli.cluster.recovery import recover
 from plait.cli.cluster.steps import (
     address_option,
@@ -130,7 +130,7 @@ def init(
     if is_dry:
         firewall.say_ports(own_options)
     else:
-        invite(session, founder.own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, founder.own.advertised, lasts_s=TOKEN_LASTS_S, uses=None, for_managers=False)
 
 
 @local_command('plait cluster join "$TOKEN"')
@@ -269,7 +269,7 @@ def set_address(session: Session, address: tuple[str, ...], is_dry: bool) -> Non
         session.send(named({"name": name}))
     else:
         # The other hosts know no manager that could give them the new address.
-        invite(session, own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, own.advertised, lasts_s=TOKEN_LASTS_S, uses=None, for_managers=False)
 
 
 @local_command("plait cluster leave")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from plait.cli.cluster import firewall, steps
-from plait.cli.cluster.managers import DURATIONS, invite
+from plait.cli.cluster.managers import TOKEN_LASTS_S, invite
 from plait.cli.cluster.steps import carry_out, run, say
 from plait.cli.commands import local_command
 from plait.cli.session import Session
@@ -101,7 +101,7 @@ def recover(
             copies.set_aside(copies.newer)
         if not plan.has_new_ca and not force:
             say("Hosts that know this manager follow by themselves. The others need this command:")
-        invite(session, plan.own.advertised, lasts_s=DURATIONS["d"], uses=None, for_managers=False)
+        invite(session, plan.own.advertised, lasts_s=TOKEN_LASTS_S, uses=None, for_managers=False)
     files.recovery_plan.unlink()
 
 

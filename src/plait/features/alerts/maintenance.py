@@ -15,7 +15,7 @@ from plait.model.accepted_problems import MAINTENANCE, Acceptance, AcceptedProbl
 from plait.model.applications import Application
 from plait.model.causes import APPLICATION, application_scope, host_scope
 from plait.model.messages import first_of
-from plait.model.spelling import time_text
+from plait.model.spelling import seconds_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
@@ -54,7 +54,7 @@ async def start(context: Context, name: str, *, for_s: float | None, reason: str
     """
     lasts_s = _USUAL_S if for_s is None else for_s
     if not 1 <= lasts_s <= LONGEST_MAINTENANCE_S:
-        raise UsageError(f"maintenance can't last {time_text(lasts_s)}", "choose 1s to 30d")
+        raise UsageError(f"maintenance can't last {seconds_text(lasts_s)}", "choose 1s to 30d")
     check_texts(name, reason or "none")
     known = await _scopes(context.store)
     if (scope := _find(name, context.project, known)) is None:

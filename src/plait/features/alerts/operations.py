@@ -21,7 +21,7 @@ from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import NotFound
 from plait.model.accepted_problems import MAINTENANCE, Acceptance, acceptance_of, object_of
 from plait.model.entities import Problem
-from plait.model.spelling import time_text
+from plait.model.spelling import seconds_text
 from plait.operations.operation import Context, Operations, UsageError
 from plait.operations.parameters import SECONDS
 from plait.operations.results import Columns, Result, tabulated
@@ -78,11 +78,11 @@ async def accept(
     """
     if for_s is not None and not 0 < for_s <= _LONGEST_S:
         raise UsageError(
-            f"an acceptance can't last {time_text(for_s)}", "choose 1s to 3650d, or leave --for out"
+            f"an acceptance can't last {seconds_text(for_s)}", "choose 1s to 3650d, or leave --for out"
         )
     if code == MAINTENANCE and for_s is not None and for_s > LONGEST_MAINTENANCE_S:
         for_s = LONGEST_MAINTENANCE_S
-        context.warn(f"this is maintenance, so it ends after {time_text(for_s)}: see 'plait maintenance'")
+        context.warn(f"this is maintenance, so it ends after {seconds_text(for_s)}: see 'plait maintenance'")
     check_texts(code, object, reason or "none")
     new = Acceptance(code=code, object=object, until=for_s and time.time() + for_s, reason=reason)
     seen = await overview(context.store)

@@ -36,8 +36,7 @@ def expiry(text: str, now: float) -> int | None:
         return None
     try:
         # A bare number is refused, because 2030 and 20300131 look like dates.
-        is_duration = text.strip()[-1:].lower() in "smhd"
-        at = int(now + spelling.seconds(text)) if is_duration else moment(text)
+        at = int(now + spelling.seconds(text)) if spelling.is_duration(text) else moment(text)
     except (Invalid, OverflowError):
         at = -1
     if not 0 <= at <= LAST_EXPIRY:

@@ -1,6 +1,6 @@
 """A request for logs, and the spellings of `docker logs` for its values. Pure.
 
-Source: moby, api/types/time/timestamp.go; Go, time.ParseDuration.
+Source: moby, api/types/time/timestamp.go.
 """
 
 import re
@@ -9,22 +9,12 @@ from datetime import datetime
 from fractions import Fraction
 from typing import NamedTuple
 
+from plait.model import spelling
 from plait.model.checks import Invalid
 
 PATH = "/api/v1/logs"
 SECOND_NS = 10**9
 _LARGEST = (1 << 63) - 1
-_UNITS_NS = {
-    "ns": 1,
-    **dict.fromkeys(("us", "\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s"), 10**3),
-    "ms": 10**6,
-    "s": SECOND_NS,
-    "m": 60 * SECOND_NS,
-    "h": 3600 * SECOND_NS,
-    "d": 86400 * SECOND_NS,  # Docker lacks this one.
-}
-_PART = re.compile(rf"([0-9]{{1,19}}(?:\.[0-9]{{0,19}})?|\.[0-9]{{1,19}})({'|'.join(_UNITS_NS)})")
-_DURATION = re.compile(rf"\+?(?:{_PART.pattern})+")
 _UNIX = re.compile(r"[0-9]{1,19}(?:\.[0-9]{1,19})?")
 _DATE = re.compile(
     r"(\d{4}-\d\d-\d\d)(?:[T ](\d\d(?::\d\d(?::\d\d)?)?)(?:(?<=:\d\d:\d\d)(\.\d{1,19}))?)?(Z|[+-]\d\d:\d\d)?",
@@ -54,8 +44,8 @@ def tail_of(text: str) -> int | None:
 
 def since_ns(text: str, *, now_ns: int) -> int:
     """Return the moment that a duration before now, a date or a Unix time means. Raises Invalid."""
-    if _DURATION.fullmatch(text):
-        moment = now_ns - int(sum(Fraction(number) * _UNITS_NS[unit] for number, unit in _PART.findall(text)))
+    if spelling.is_duration(text):
+        moment = now_ns - int(spelling.exact_seconds(text) * SECOND_NS)
     elif _UNIX.fullmatch(text):
         moment = int(Fraction(text) * SECOND_NS)
     elif (dated := date_ns(text)) is not None:

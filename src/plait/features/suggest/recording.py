@@ -256,11 +256,12 @@ def is_public_client(connection: Connection) -> bool:
     return connection.edge.source.kind is Kind.ADDRESS and any(map(domains.is_public, connection.addresses))
 
 
-def time_text(seconds: float) -> str:
+def timestamp_text(seconds: float) -> str:
+    """Return a time since 1970 like "2024-05-01T11:07:09Z"."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def duration_text(seconds: float) -> str:
+def _mixed_units_text(seconds: float) -> str:
     """Like "2d3h" or "45s"."""
     minutes, rest = divmod(round(seconds), 60)
     amounts = zip((minutes // 1440, minutes // 60 % 24, minutes % 60, rest), "dhms", strict=True)
@@ -270,14 +271,14 @@ def duration_text(seconds: float) -> str:
 def coverage(recording: Recording) -> Iterator[str]:
     """Yield the time that was watched, and all that is known to be missing."""
     yield (
-        f"watched project {recording.project} for {duration_text(recording.watched_s)}, from "
-        f"{time_text(recording.began)} to {time_text(recording.ended)}: "
+        f"watched project {recording.project} for {_mixed_units_text(recording.watched_s)}, from "
+        f"{timestamp_text(recording.began)} to {timestamp_text(recording.ended)}: "
         f"{counted(sum(each.count for each in recording.connections), 'connection')}"
     )
     if recording.lost_s:
-        yield f"missed: {duration_text(recording.lost_s)} without the store or the server"
+        yield f"missed: {_mixed_units_text(recording.lost_s)} without the store or the server"
     for host, seconds in sorted(recording.silent_s.items()):
-        span = f"at least {duration_text(seconds)}" if seconds >= 1 else "a time"
+        span = f"at least {_mixed_units_text(seconds)}" if seconds >= 1 else "a time"
         yield f"missed: host {host} did not report for {span}"
     yield from (
         f"not recorded: {what}: {count}"

@@ -4,7 +4,14 @@ from collections.abc import Iterator, Sequence
 from itertools import product
 
 from plait.features.suggest.edges import Kind, Node
-from plait.features.suggest.recording import Connection, Recording, coverage, merged, time_text, without_drops
+from plait.features.suggest.recording import (
+    Connection,
+    Recording,
+    coverage,
+    merged,
+    timestamp_text,
+    without_drops,
+)
 from plait.intent.errors import counted
 from plait.manifest.kinds.objects import Entities
 from plait.manifest.plan.changes import CutConnection
@@ -37,7 +44,7 @@ def replay(
                     protocol=edge.protocol,
                     ports=edge.ports_text or None,
                     seen=each.count,
-                    last=time_text(each.last),
+                    last=timestamp_text(each.last),
                     reason=reason,
                 )
             )
@@ -47,7 +54,7 @@ def replay(
     lookups = [lookup for lookup in recording.lookups if lookup not in connected]
     for node, name in lookups:
         if reason := new.lookup_denial(node, name):
-            last = time_text(recording.ended)
+            last = timestamp_text(recording.ended)
             cut.append(
                 CutConnection(
                     source=node.name,

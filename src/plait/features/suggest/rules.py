@@ -17,7 +17,7 @@ from plait.features.suggest.recording import (
     Recording,
     coverage,
     is_public_client,
-    time_text,
+    timestamp_text,
     with_drops,
     without_drops,
 )
@@ -219,7 +219,7 @@ def _seen(edge: Edge, connections: Sequence[Connection]) -> str:
     text = (
         f"{edge.source.name} -> {edge.destination.name} {f'{edge.protocol} {edge.ports_text}'.strip()}: "
         f"{'DROPPED' if _is_dropped(connections) else count}, "
-        f"last at {time_text(max(each.last for each in connections))}"
+        f"last at {timestamp_text(max(each.last for each in connections))}"
     )
     if edge.source == INTERNET:
         text += f", from {some('address', list({one for each in connections for one in each.addresses}))}"

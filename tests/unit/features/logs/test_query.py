@@ -30,6 +30,7 @@ def two_hours_east():
         ("1h30m10s", 5410 * S),
         ("1.5h", 5400 * S),
         ("300ms", 300_000_000),
+        ("90 min", 5400 * S),
         ("2d", 172_800 * S),
         ("0s", 0),
         ("0", NOON),
@@ -51,7 +52,7 @@ def test_since_reads_docker_s_spellings(text, before_noon_ns):
 
 
 @pytest.mark.parametrize(
-    "text", ["", "yesterday", "-5m", "5 m", "2027-02-30", "13:00", "1798891199000", "١٢"]
+    "text", ["", "yesterday", "-5m", " 5", "5.", "2027-02-30", "13:00", "1798891199000", "١٢"]
 )
 def test_a_wrong_time_is_named(text):
     with pytest.raises(Invalid, match=f"^{text!r} is .*: write "):
