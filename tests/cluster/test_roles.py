@@ -1,7 +1,6 @@
 """The rights of a host's certificate in a real etcd, and the work that managers do in its place."""
 
 import asyncio
-import time
 
 import pytest
 from tests.cluster.conftest import until
@@ -14,11 +13,10 @@ from plait.cluster.admission.join_protocol import (
     Admitted,
     AskForAuthority,
     AskToJoin,
-    AskToRenew,
     Authority,
     NotAdmitted,
 )
-from plait.cluster.pki import certificates, renewal
+from plait.cluster.pki import certificates
 from plait.cluster.steps import carry_out
 from plait.features.devices.intent import disable_expired, take_over
 from plait.features.forward.records import request_key
@@ -193,12 +191,8 @@ async def test_an_earlier_cluster_gets_the_roles_while_a_host_writes(cluster, re
         await cluster.start()
         await cluster.until_roles("m1", "manager")
         assert await writable(store, *OF_MANAGERS) == []
-        assert await writable(store, keys.reach("n", "p", "h1")), "its agent may be an earlier one"
-        await renewal.renew(files, time.time())
         await cluster.until_roles("h1", "member", "host:h1")
         working.cancel()
-    # As an earlier version asks: the wider role does not return.
-    await joining.ask_any(files, AskToRenew(), Admitted)
     await cluster.member("h2")
     assert await writable(store, *records_of("m1")) == []
 

@@ -31,7 +31,6 @@ from plait.agent.machines.taps import MachineTaps
 from plait.agent.options.config import Config
 from plait.agent.part import ConnectionPart, Part, Parts, Task, UnderlayPart
 from plait.agent.planes import ReachPlanes
-from plait.agent.punts.earlier_addresses import EarlierVirtualIps
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.replica.own_ports import OwnPorts
 from plait.agent.report.barriers import BarrierReport
@@ -53,6 +52,7 @@ from plait.agent.switch.tunnel_ports import SOURCE as TUNNELS
 from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
+from plait.migrations.virtual_ips import EarlierVirtualIps
 from plait.model.border import HAS_BORDER, READS_WILDCARDS
 from plait.model.entities import CONFIRMS, DISABLES, SAFE_DEFAULTS, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption

@@ -15,6 +15,7 @@ from plait.agent.engine import Engine
 from plait.agent.feeds.known_store import KnownStore
 from plait.agent.options.config import Config
 from plait.agent.part import Part
+from plait.migrations import exemptions
 from plait.model import codec
 from plait.model.checks import Invalid
 from plait.model.entities import Entity, Network, Port
@@ -31,8 +32,6 @@ log = structlog.get_logger("plait.lastview")
 
 _KINDS = {kind.cached_as: type for type, kind in view_kinds().items() if kind.cached_as}
 _KNOWN_STORE = "known-store/"
-_MARK = "refuses_image_labels"
-"""A field of that record. Version 0.5.0 drops it with each save, but keeps the records that it skips."""
 
 
 def to_disk(changes: Iterable[Change]) -> Iterator[tuple[str, bytes | None]]:
@@ -65,11 +64,11 @@ def is_own(key: str) -> bool:
 def known_to_disk(known: FollowedStore | None) -> Iterator[tuple[str, bytes | None]]:
     """The record of the store that the view comes from."""
     if known is not None:
-        yield _KNOWN_STORE, msgspec.json.encode({**msgspec.structs.asdict(known), _MARK: True})
+        yield _KNOWN_STORE, msgspec.json.encode({**msgspec.structs.asdict(known), exemptions.MARK: True})
 
 
 def known_from_disk(records: Mapping[str, bytes]) -> FollowedStore | None:
-    """The store that the view came from; None if an older version saved it, or nothing was saved."""
+    """The store that the view came from; None if the records don't name it."""
     value = records.get(_KNOWN_STORE)
     try:
         return None if value is None else msgspec.json.decode(value, type=FollowedStore)
@@ -150,8 +149,8 @@ class RecalledView(Part):
             changes = [change for change in changes if change.type is not RemotePrefix]
         self.engine.change(changes)
         self._is_recalled = True
-        if self.store.known is not None and _MARK.encode() not in records[_KNOWN_STORE]:
-            self.engine.change([Change(SparedPorts, "", None)])  # They are those of an earlier upgrade.
+        if self.store.known is not None and exemptions.is_first_start(records[_KNOWN_STORE]):
+            self.engine.change([Change(SparedPorts, "", None)])
         self._is_whole = any(isinstance(change.value, Entity) for change in changes)
         if changes:
             log.info("state cache loaded", records=len(changes), ports=self.engine.view.count(Port))

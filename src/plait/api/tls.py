@@ -1,16 +1,13 @@
 """The certificate of the API's port: a supplied one, or one below a CA of its own in the state folder.
 
-    api.crt                 what clients trust: the CA, after the certificate of an earlier version
+    api.crt                 what clients trust: the CA (see also `migrations/api_certificate.py`)
     api-ca.crt, .key        the CA, which has no end, and is valid only for this machine's names
     api-server.crt, .key    the certificate that the server shows, and renews
-    api.key                 the key of an earlier version's self-signed certificate
 
 Rule 1: the CA is not the cluster's, and the server asks clients for no certificate. So neither admits the
 other's clients.
-Rule 2: a self-signed certificate can't sign a successor, so it is served until it ends or until `api.key` is
-removed. Clients that got `api.crt` meanwhile trust both.
-Rule 3: only a start replaces the CA, if it is damaged or lacks the address to listen on.
-Rule 4: all names begin with `api`, because the folder may have other certificates.
+Rule 2: only a start replaces the CA, if it is damaged or lacks the address to listen on.
+Rule 3: all names begin with `api`, because the folder may have other certificates.
 """
 
 import socket
@@ -21,13 +18,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
-
 from plait.cluster.files import Paths, RenewablePaths, write
 from plait.cluster.pki import certificates, inventory
 from plait.cluster.pki.inventory import Row
 from plait.input_file import load_key_pair
+from plait.migrations.api_certificate import SelfSignedCertificate
 from plait.model.checks import Invalid
 from plait.net import tls_server
 
@@ -58,22 +53,21 @@ class OwnCertificate:
 
     def __init__(self, folder: Path, host: str, now: float) -> None:
         self.for_clients = folder / "api.crt"
-        self._former = Paths(self.for_clients, folder / "api.key")
+        self._former = SelfSignedCertificate(folder, host)
         self._authority = Paths(folder / "api-ca.crt", folder / "api-ca.key")
         self._server = RenewablePaths(folder / "api-server.crt", folder / "api-server.key")
-        self._has_former = _is_pair_for(self._former, host)
         try:
             self._prepare(host, now)
         except OSError as error:
-            if not self._serves_former(now):  # An earlier version needed no write. `rows` shows the lack.
+            if not self._former.is_served(now):  # That certificate needs no write. `rows` shows the lack.
                 raise Invalid(
                     f"{self.for_clients} can't be written ({error.strerror})", "choose another --state-dir"
                 ) from None
 
     def served(self, now: float) -> Paths:
         """Return the files to serve, after a renewal if one is due. `rows` shows a failed renewal."""
-        if self._serves_former(now):
-            return self._former
+        if self._former.is_served(now):
+            return self._former.pair
         with suppress(OSError, ValueError):
             self._renew(now)
         return self._server
@@ -87,14 +81,8 @@ class OwnCertificate:
             Row(inventory.API_CA, authority.certificate, authority.key, self.for_clients),
         ]
 
-    def _serves_former(self, now: float) -> bool:
-        with suppress(OSError, ValueError):
-            if self._has_former and self._former.key.exists():
-                return now < certificates.expires_at(self.for_clients.read_bytes())
-        return False
-
     def _prepare(self, host: str, now: float) -> None:
-        former = _without_own_ca(self.for_clients.read_bytes()) if self._has_former else b""
+        former = self._former.chain(without=_CA_NAME)
         authority = _certificate_of(self._authority)
         if authority is None or not certificates.is_for(authority, host):
             names = (host, socket.gethostname(), socket.getfqdn(), "localhost", "127.0.0.1", "::1")
@@ -131,19 +119,6 @@ def following(certificate: Certificate) -> ssl.SSLContext:
         return pair.certificate, pair.key
 
     return tls_server.following(files, tls_context)
-
-
-def _without_own_ca(bundle: bytes) -> bytes:
-    chain = x509.load_pem_x509_certificates(bundle)
-    pems = (certificate.public_bytes(Encoding.PEM) for certificate in chain)
-    return b"".join(pem for pem in pems if certificates.common_name(pem) != _CA_NAME)
-
-
-def _is_pair_for(pair: Paths, host: str) -> bool:
-    with suppress(OSError, ValueError):
-        tls_context(pair.certificate, pair.key)
-        return certificates.is_for(pair.certificate.read_bytes(), host)
-    return False
 
 
 def _certificate_of(pair: Paths) -> bytes | None:

@@ -84,7 +84,7 @@ class RenewablePaths(Paths):
         """Replace the pair. Raises OSError, and then the former pair stays in force."""
         with _locked(self.key.parent):
             if not (self.key.is_symlink() and self.certificate.is_symlink()):
-                # An earlier version wrote plain files: their content stays while they become links.
+                # A restored backup may have plain files: their content stays while they become links.
                 with suppress(FileNotFoundError):
                     self._switch_to(self.read())
                 for path in (self.key, self.certificate):

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from plait.intent.cluster.host_states import HostState, OneOffs
 from plait.model import causes
 from plait.model.applications import Application
-from plait.model.engine_texts import unquoted
 from plait.model.entities import Declarer, Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.services import Service
@@ -36,7 +35,7 @@ class ContainerReports:
             for problem in health.problems:
                 service, _, subjects_host = problem.subject.rpartition("@")
                 if problem.kind == Application.kind and problem.project and subjects_host == host:
-                    self.failures[host, problem.project, f"{problem.name}/{service}"] = unquoted(problem)
+                    self.failures[host, problem.project, f"{problem.name}/{service}"] = problem
 
     def state(self, host: str, project: str, workload: str) -> RunState | None:
         """Return None for a service that the host does not report."""

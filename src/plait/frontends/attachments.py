@@ -32,6 +32,7 @@ from plait.frontends.engines.reconciler import ContainerReconciler
 from plait.frontends.former_addresses import FormerAddresses
 from plait.frontends.publishing import network_has_egress, publish
 from plait.intent import Intent, IntentError, NotUp, PortSpec
+from plait.migrations.ports import is_unrecorded_tap
 from plait.model import ipv6_mtu
 from plait.model.checks import Invalid
 from plait.model.codec import decode
@@ -394,10 +395,10 @@ class Attachments(Part):
         return attached
 
     def _has_tap(self, port: Port) -> bool:
-        """Earlier versions did not record a tap, but only its port has such a device and no namespace."""
-        if port.namespace is not None:
-            return False
-        return port.tap_owner is not None or port.device == self.device_of(plug_key(port.project, port.name))
+        return port.namespace is None and (
+            port.tap_owner is not None
+            or is_unrecorded_tap(port, self.device_of(plug_key(port.project, port.name)))
+        )
 
     def _restore_tap(self, port: Port) -> bool:
         """Create a machine's tap if it is missing; return False for other ports. Raises LinkUnusable."""

@@ -141,7 +141,6 @@ class DataCopy(msgspec.Struct, frozen=True, kw_only=True, gc=False, omit_default
     `first_hosts`: the other hosts of the service when its data was first recorded, while they stay placed.
     `mounts`: the volumes and folders at the `paths`. `former_names`: the service's names before a rename.
     `watched`: those of the mounts that are files or folders of the host.
-    Version 0.3 drops these when it writes the application, and the copy's host records `mounts` again.
     """
 
     service: str

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import msgspec
 
+from plait.migrations.engine_texts import unquoted_journal
 from plait.model.checks import Invalid
 from plait.model.entities import INDEXED_ALIASES, MORE_ALIASES, Entity, Port
 
@@ -22,6 +23,8 @@ E = TypeVar("E", bound=Entity)
 
 _encoder = msgspec.json.Encoder()
 _FURTHER = "more_aliases"
+_MIGRATIONS = {"journal of problems": unquoted_journal}
+"""By `Entity.kind`, the pure functions that give a decoded record today's format."""
 
 
 class SchemaTooNew(Invalid):
@@ -100,5 +103,7 @@ def _joined_aliases(fields: dict[str, msgspec.Raw]) -> msgspec.Raw:
 
 
 def _plain(entity: E) -> E:
-    """Return an entity without the schema of its record, which follows from its fields."""
+    """Return an entity in today's format, without the schema of its record, which follows from its fields."""
+    if entity.kind in _MIGRATIONS:
+        entity = _MIGRATIONS[entity.kind](entity)
     return entity if entity.schema == 1 else msgspec.structs.replace(entity, schema=1)

@@ -124,7 +124,7 @@ class NetworkDefinition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults
 class MovedProject(msgspec.Struct, frozen=True, omit_defaults=True):
     """A Compose project that `plait docker move` has moved on this host.
 
-    `placed_in`: the project of its application; "" if an earlier version has moved it, and stored none.
+    `placed_in`: the project of its application; "" until `migrations/applications.py` has stored one.
     `services`: those that need that version's override file, without which they return to a bridge.
     `labels`: by service, the labels for Plait and Traefik that its files set. An image may have them too.
     """

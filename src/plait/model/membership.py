@@ -5,6 +5,7 @@ from typing import ClassVar
 
 import msgspec
 
+from plait.migrations.recoveries import is_same_without_id
 from plait.model import checks
 from plait.model.entities import Entity
 from plait.model.grants import Grant
@@ -33,8 +34,8 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     """A host that has a certificate from the cluster's CA, until `expires_at` (seconds since 1970).
 
     `public_key`: a hash of the key that it is for. `permit`: a hash of the token that admitted it. `address`:
-    where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: its version of
-    Plait needs no right to other hosts' records, and never gets it back. `proven_key`: a hash of the key
+    where the host was last seen. `signed_by` and `trusts`: fingerprints of CAs. `is_limited`: without it, a
+    manager of 0.5.0 lets the host write other hosts' records. `proven_key`: a hash of the key
     with which the host last authenticated, which differs from `public_key` if it could not save a renewal.
     `mesh_pin`: the address and the public key that are this host's in the mesh. `grants`: it is confined to
     these, and to the services that are placed on it; None: it is not confined. `is_read_only`: it is
@@ -116,10 +117,7 @@ class Recovery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     confined: str = ""
 
     def is_same_as(self, other: "Recovery") -> bool:
-        """Earlier versions write no id, and drop that of a later one."""
-        if self.id and other.id:
-            return self.id == other.id
-        return msgspec.structs.replace(self, id=other.id, confined=other.confined) == other
+        return self.id == other.id if self.id and other.id else is_same_without_id(self, other)
 
 
 def enforces_roles(version: str) -> bool:

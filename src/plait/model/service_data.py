@@ -27,6 +27,7 @@ from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
+from plait.migrations.data_copies import shared_by_path
 from plait.model.applications import Application, ApplicationService, DataCopy, DataMount, Machine
 from plait.model.entities import Endpoint, Network
 
@@ -298,8 +299,8 @@ class ServiceData:
 
 
 def _shared(copy: DataCopy, mounts: Collection[DataMount]) -> list[DataMount]:
-    """Return the `mounts` that have data of a copy. A record of version 0.3 has only the paths."""
+    """Return the `mounts` that have data of a copy."""
     if not copy.mounts:
-        return [mount for mount in mounts if mount.source and mount.path in copy.paths]
+        return shared_by_path(copy, mounts)
     contents = {mount.source: mount.contents for mount in copy.mounts if mount.source}
     return [replace(mount, contents=contents[mount.source]) for mount in mounts if mount.source in contents]

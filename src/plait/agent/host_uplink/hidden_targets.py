@@ -15,7 +15,8 @@ from pathlib import Path
 
 from plait.agent.faults import first_faults
 from plait.agent.host_uplink.desired import HostPort
-from plait.agent.host_uplink.ports import EXEMPT_FILE, PID_FILE
+from plait.agent.host_uplink.ports import EXEMPT_FILE
+from plait.migrations.exemptions import has_held_ports
 from plait.model import fault_kinds
 from plait.model.faults import Fault
 from plait.model.host_uplink import EVERY_ADDRESS, version_of
@@ -84,13 +85,13 @@ class HiddenTargets:
                 yield kind(port=number, version=version_of(version), **evasion._asdict())
 
     def _note_exempt(self, wanted: Sequence[HostPort]) -> set[str]:
-        """Return the ids of the ports of rule 2. An agent that has held ports has left the file of a pid."""
+        """Return the ids of the ports of rule 2."""
         file, stored = self._state_dir / EXEMPT_FILE, self._exempt
         if stored is None:
             with suppress(FileNotFoundError):
                 stored = set(file.read_text(errors="replace").splitlines())
         exempt = set(stored or ())
-        if stored is None and (self._state_dir / PID_FILE).exists():
+        if stored is None and has_held_ports(self._state_dir):
             exempt = {port.publication for port in wanted}
         names = {port.publication: port.hidden.name for port in wanted if port.hidden}
         exempt |= {name for id, name in names.items() if id in exempt}

@@ -6,7 +6,7 @@
     the address's multicast group is left (MLD)   --> the port has it no more
 
 Rule 1: an address that another object in the network has is never learned, also while that is a stopped
-port (`address_owners.py`). `earlier_addresses.py` has the exception.
+port (`address_owners.py`). `migrations/virtual_ips.py` has the exception.
 Rule 2: if two ports on two hosts learn an address at the same time, all hosts give it to the same port.
 Rule 3: a machine behind an endpoint, known by its MAC, belongs to the port that it sent from last.
 Rule 4: among ports with unknown addresses, a learned address belongs to the one that used it last. With port

@@ -309,12 +309,12 @@ def serve() -> None:
 
 @click.command(name="update-units", hidden=True)
 def update_units() -> None:
-    """Replace the drop-in that an earlier version wrote for etcd's unit. The package's upgrade runs this."""
-    from plait.cluster.etcd import etcd
+    """Write today's unit or drop-in for etcd. The package's upgrade runs this."""
     from plait.cluster.files import Files
+    from plait.migrations.etcd_unit import update_unit
 
     with refusals():
-        etcd.update_unit(Files())
+        update_unit(Files())
 
 
 @click.command(name="etcd-versions", hidden=True)

@@ -1,7 +1,7 @@
 """etcd on a manager, with an environment file that Plait writes.
 
 It has its own unit, user and folder, so that another etcd can run beside it. Debian's unit runs an etcd that
-an earlier version set up, or that `init` took over. Such a cluster also keeps etcd's usual ports.
+`init` took over, or whose data is in `/var/lib/etcd/plait`. Such a cluster also keeps etcd's usual ports.
 """
 
 import asyncio
@@ -26,13 +26,13 @@ from plait.store.etcd.admin import EtcdAdmin, Member
 from plait.store.etcd.client import Tls
 from plait.store.etcd.driver import EtcdStore
 
-_EARLIER_DATA = Path("/var/lib/etcd/plait")
+_DEBIANS_DATA = Path("/var/lib/etcd/plait")
 PACKAGED = Path("/usr/lib/plait/etcd")
 _USER = "plait-etcd"
 LEAST_FREE_BYTES = 512 << 20
 _LISTS_WITHIN_S = 3.0
 _READY_WITHIN_S = 30.0
-_ONLY_MANAGERS = "ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
+ONLY_MANAGERS = "ETCD_PEER_CERT_ALLOWED_HOSTNAME=127.0.0.1\n"
 """Roles don't apply between etcd's members. Only the managers' certificates name this address."""
 _DROP_IN = """\
 # Written by 'plait cluster', which renews it. Put your own settings into another file of this folder.
@@ -119,7 +119,7 @@ def service(files: Files) -> str:
 
 
 def data(files: Files) -> Path:
-    return OWN_DATA if service(files) == services.ETCD else _EARLIER_DATA
+    return OWN_DATA if service(files) == services.ETCD else _DEBIANS_DATA
 
 
 def program() -> str:
@@ -164,7 +164,7 @@ def settings(
         **{f"PEER_{name}": value for name, value in tls.items()},
     }
     head = "# etcd on a manager of Plait's. Written by 'plait cluster'.\n"
-    return head + "".join(f"ETCD_{name}={value}\n" for name, value in lines.items()) + _ONLY_MANAGERS
+    return head + "".join(f"ETCD_{name}={value}\n" for name, value in lines.items()) + ONLY_MANAGERS
 
 
 def _url_settings(own: Addresses, port: int) -> dict[str, str]:
@@ -183,17 +183,6 @@ def changed(text: str, lines: Mapping[str, str]) -> str:
     for name, value in lines.items():
         text = re.sub(f"(?m)(?<=^ETCD_{name}=).*", value, text)
     return text
-
-
-def admits_any_peer(files: Files) -> bool:
-    """Whether etcd's settings are from an earlier version, and accept any host's certificate as a peer's."""
-    return (present := files.read().etcd) is not None and present.admits_any_peer
-
-
-def limit_peers(files: Files) -> None:
-    """Have etcd admit only managers as its members, from its next start on."""
-    if admits_any_peer(files):
-        write(files.etcd_settings, (files.etcd_settings.read_text() + _ONLY_MANAGERS).encode())
 
 
 def lack_of_room() -> str:
@@ -241,19 +230,6 @@ def drop_in(files: Files) -> str:
 def _remove_unit(files: Files) -> None:
     services.disable(unit := service(files))
     (services.define if unit == services.ETCD else services.override)(unit, None)
-
-
-def update_unit(files: Files) -> None:
-    """Replace the unit or drop-in of an earlier version. A running etcd is not restarted."""
-    if not files.etcd_settings.exists():
-        return
-    unit = service(files)
-    if unit == services.ETCD:
-        if services.define(unit, own_unit(files)):
-            services.start_if_failed(unit)
-    elif services.is_overridden_otherwise(unit, drop_in(files)):
-        services.override(unit, drop_in(files))
-        services.start_if_failed(unit)
 
 
 def change_address(files: Files, own: Addresses) -> None:

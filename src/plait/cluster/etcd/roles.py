@@ -3,7 +3,6 @@
     manager     writes everything: its disk has the CA's key anyway
     member      writes intent, as Docker's plugin and commands do; no host's records, nothing of the managers
     host:NAME   writes the records of that host; a confined host has only this role
-    host        for hosts of an earlier version, which write `reach/` themselves: as member, and all records
 
 All hosts read everything, except that confined ones lack `HIDDEN`. etcd grants ranges of keys, so the host's
 name comes first in its own keys.
@@ -25,16 +24,12 @@ from plait.store import keys
 from plait.store.etcd.admin import Range
 from plait.store.limits import after_prefix
 
-MANAGER, MEMBER, EARLIER = "manager", "member", "host"
+MANAGER, MEMBER = "manager", "member"
 
 
 def shared() -> dict[str, set[Range]]:
     """Return the permissions of the roles that several hosts have."""
-    return {
-        MANAGER: _all_but(()),
-        MEMBER: _all_but((*OF_MANAGERS, *OF_HOSTS)),
-        EARLIER: _all_but(OF_MANAGERS),
-    }
+    return {MANAGER: _all_but(()), MEMBER: _all_but((*OF_MANAGERS, *OF_HOSTS))}
 
 
 def own(member: Admission) -> set[Range]:
@@ -57,7 +52,7 @@ def of(member: Admission) -> set[str]:
         return {MANAGER}
     if member.is_confined:
         return {certificates.HOST + member.host}
-    return {MEMBER, certificates.HOST + member.host} if member.is_limited else {EARLIER}
+    return {MEMBER, certificates.HOST + member.host}
 
 
 def _all_but(read_only: Collection[str]) -> set[Range]:

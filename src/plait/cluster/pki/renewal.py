@@ -32,6 +32,7 @@ from plait.cluster.pki.certificates import Identity
 from plait.cluster.recovery import following
 from plait.cluster.services import MachineError
 from plait.cluster.steps import carry_out
+from plait.migrations import etcd_unit
 from plait.store import keys
 from plait.store.api import ABSENT, Conflict, KeyAt, Put, StoreError
 
@@ -41,7 +42,7 @@ _NEW_CAS = "a CA was added or removed"
 
 async def renew(files: Files, now: float) -> None:
     """Renew whatever is due on this member. Raises NotAdmitted if no manager answers."""
-    etcd.update_unit(files)
+    etcd_unit.update_unit(files)
     was_invalid = not _is_usable(files, files.host, now)
     if files.is_manager:
         sign_own(files, now)
@@ -190,7 +191,7 @@ async def _renew_manager(files: Files, signing: bytes, now: float, *, is_new: bo
         starting.issue_for_manager(files, files.read().host, own_addresses, server_key=kept)
     if files.etcd_authorities.read_text() != files.authorities.read_text():
         await _restart_etcd(files, "a CA was renewed, added or removed")
-    elif etcd.admits_any_peer(files):
+    elif etcd_unit.admits_any_peer(files):
         await _restart_etcd(files, "it has to admit only managers as peers")
     elif await _is_upgraded(files):
         await _restart_etcd(files, "another version is installed")
@@ -234,7 +235,7 @@ async def _restart_etcd(files: Files, reason: str) -> None:
         if isinstance(await store.commit([KeyAt(turn, ABSENT)], [Put(turn, b"", lease)]), Conflict):
             return
         etcd.give_keys(files)
-        etcd.limit_peers(files)
+        etcd_unit.limit_peers(files)
         services.log_restart(reason, etcd.service(files))
         services.restart(etcd.service(files))
         await etcd.until_ready(files, admin)

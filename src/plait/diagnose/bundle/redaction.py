@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from plait.model.engine_texts import without_engine_text
+from plait.migrations.engine_texts import without_engine_text
 from plait.model.entities import ANNEX_FLAGS
 from plait.store import keys
 from plait.store.kinds import BUNDLED, folder_of, kind_at, kinds_with
@@ -49,7 +49,7 @@ def _is_bundled(key: str) -> bool:
 class Redactor:
     """Removes the `known` secrets, private keys, tokens, logins in URLs, and values behind `password=`.
 
-    It also removes the errors of Docker that earlier versions have quoted.
+    It also removes the errors of Docker that old logs and journals quote.
     """
 
     def __init__(self, known: Iterable[str]) -> None:

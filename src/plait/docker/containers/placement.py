@@ -24,10 +24,10 @@ from plait.agent.frontend import Site
 from plait.docker.containers.data import DataKeeper
 from plait.docker.containers.identities import Identities
 from plait.docker.driver.endpoints import DockerEndpoints
-from plait.docker.legacy import take_over
 from plait.frontends.engines.work_queue import UNAVAILABLE, WorkQueue
 from plait.intent import IntentError
 from plait.intent.cluster.applications import container_ports
+from plait.migrations.applications import awaits_application, part_of, taken_over
 from plait.model.applications import Application, DataMount, Mode
 from plait.model.causes import application_scope
 from plait.model.checks import Invalid
@@ -214,7 +214,7 @@ class PlacementGuard:
                 return []
             fault = SERVICE_MISPLACED(state="runs here", hosts=refusal.hosts, **named)
             return [fault.caused_by(tuple(application_scope(own, origin.project) for own in projects if own))]
-        if moved and origin.service in moved.services and not take_over.has_override(origin):
+        if moved and origin.service in moved.services and not origin.has_override:
             application = self._application(moved)
             if not (is_on_plait and application and origin.service in application.services_of(self._host)):
                 return [f"was started without {OVERRIDE_FILE}: run 'plait docker move' in {moved.folder}"]
@@ -255,9 +255,7 @@ class PlacementGuard:
         return data is not None and data.is_left_behind and self._host in data.hosts
 
     def _awaits_take_over(self, origin: ComposeOrigin) -> bool:
-        """Whether the application may lack this host, because `_take_over` has not run yet."""
-        moved = self._moved.get(origin.project)
-        return moved is not None and not moved.placed_in and take_over.has_override(origin)
+        return awaits_application(self._moved.get(origin.project), origin)
 
     def _application(self, moved: MovedProject) -> Application | None:
         stored = self._records.find_all(Application, keys.placement.prefix())
@@ -307,14 +305,14 @@ class PlacementGuard:
             self.on_change()
 
     async def _take_over(self, name: str) -> bool:
-        """Store this host's part of a project that an earlier version has moved."""
+        """Store this host's part of a moved project that has no application."""
         if (moved := self._moved.get(name)) is None or moved.placed_in:
             return True
-        here, project = take_over.part_of(name, await self._engine.containers(), self._projects)
+        here, project = part_of(name, await self._engine.containers(), self._projects)
         ports = await container_ports(self._site.store, project)
         if not here or self._moved.get(name) != moved:
             return True  # The inspection of its next container repeats this step.
-        edit = partial(take_over.taken_over, moved=moved, host=self._host, here=here, ports=ports)
+        edit = partial(taken_over, moved=moved, host=self._host, here=here, ports=ports)
         try:
             await self._site.transact(project, lambda intent: intent.applications.change(name, edit))
         except IntentError:

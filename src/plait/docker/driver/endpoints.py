@@ -44,6 +44,7 @@ from plait.frontends.publishing import network_has_egress
 from plait.intent import Intent, IntentError, NotFound, PortSpec, Taken
 from plait.intent.closing import named_groups
 from plait.intent.ports.port_spec import PortSettings
+from plait.migrations.ports import ports_of_endpoint
 from plait.model import addresses, checks
 from plait.model.docker import DockerNetwork, DockerPool
 from plait.model.entities import FixedAddress, OtherNames, Port
@@ -628,12 +629,9 @@ class DockerEndpoints:
         """Return the endpoint's attachment."""
         id = short_id(endpoint)
         if id not in self._by_id:
-            # Earlier versions kept the id as the port's host name.
-            hostname = _NAMED + id
-            for port in self._site.engine.view.all(Port):
-                if port.hostname == hostname:
-                    key = key_of(port.network, port.mac)
-                    self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
+            for port in ports_of_endpoint(self._site.engine.view.all(Port), id):
+                key = key_of(port.network, port.mac)
+                self._by_id[id] = self._by_key.setdefault(key, _Endpoint(key, _State.INHERITED))
         return self._by_id[id].key if id in self._by_id else None
 
 

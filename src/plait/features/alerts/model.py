@@ -4,9 +4,7 @@ from enum import IntEnum, StrEnum
 from typing import Annotated, ClassVar
 
 import msgspec
-from msgspec.structs import replace
 
-from plait.model.engine_texts import unquoted
 from plait.model.entities import Entity, Problem
 
 NOTIFIES = "notifies"
@@ -74,8 +72,3 @@ class JournalRecord(Entity, frozen=True, kw_only=True, gc=False):
     host: str = ""
     incidents: tuple[Incident, ...] = ()
     news: tuple[Incident, ...] = ()
-
-    @property
-    def unquoted(self) -> list[Incident]:
-        """Its incidents without the texts of Docker that an earlier version may have stored."""
-        return [replace(incident, problem=unquoted(incident.problem)) for incident in self.incidents]

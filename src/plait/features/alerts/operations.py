@@ -133,8 +133,8 @@ async def history(context: Context, since_s: float | None) -> Result[list[Incide
     earliest = time.time() - (MAX_AGE_S if since_s is None else since_s)
     verdict = next(readable(JournalRecord, below(items, JOURNAL)), JournalRecord())
     of_hosts = readable(JournalRecord, {key: item for key, item in items.items() if key != JOURNAL})
-    outages = joined_outages(incident for record in of_hosts for incident in record.unquoted)
-    incidents = [*verdict.unquoted, *verdict.news, *outages]
+    outages = joined_outages(incident for record in of_hosts for incident in record.incidents)
+    incidents = [*verdict.incidents, *verdict.news, *outages]
     incidents.sort(key=lambda incident: incident.started)
     rows = [incident_row(past) for past in incidents if past.ended is None or past.ended >= earliest]
     columns = Columns(("started", "ended", "code", "object"), if_any=("maintenance",), wide=("text",))

@@ -28,6 +28,7 @@ from plait.features.alerts.journal import Journal
 from plait.features.alerts.model import JournalRecord, Receivers, Stage
 from plait.features.alerts.records import JOURNAL, outages_key
 from plait.intent.errors import some
+from plait.migrations.engine_texts import unquoted_journal
 from plait.model import fault_kinds
 from plait.model.accepted_problems import AcceptedProblems, acceptance_of, identity_of, maintenance_of
 from plait.model.applications import Application
@@ -83,7 +84,7 @@ class Watcher:
         self._host, self._store, self._receivers = host, host.store, receivers
         self._delivery = Delivery(host.name, receivers, host.faults, host.send)
         noted = host.disk.notes(_OUTAGES, JournalRecord).get("", JournalRecord())
-        self._outages = Journal(noted.unquoted)
+        self._outages = Journal(unquoted_journal(noted).incidents)
         self._journal = Journal()
         """Empty unless this host judges."""
         self._is_judge = False
@@ -175,7 +176,7 @@ class Watcher:
         # The journal in memory is ahead of the stored one, unless another host has written that since.
         revision = as_read(items, JOURNAL).revision
         if not self._is_judge or (record.host not in ("", self._host.name) and revision != self._loaded_at):
-            self._journal.incidents, self._journal.news = record.unquoted, list(record.news)
+            self._journal.incidents, self._journal.news = list(record.incidents), list(record.news)
             self._is_judge, self._loaded_at = True, revision
         await self._observe_verdict()
         self._announce(self._journal)

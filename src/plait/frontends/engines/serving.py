@@ -26,7 +26,8 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.physical_networks import find_host_uplink
 from plait.intent.lookup.uses import uses_of
-from plait.intent.services.declarations import is_declared, publication_name
+from plait.intent.services.declarations import is_declared
+from plait.intent.services.merging import publication_name
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model import addresses, fault_kinds
 from plait.model.checks import Invalid

@@ -21,10 +21,11 @@ from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import InProject
 from plait.intent.services import merging, service_spec
 from plait.intent.services.backends import Backends
+from plait.intent.services.merging import as_declared, publication_name
+from plait.migrations.declarations import adopted
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.external import Publication
-from plait.model.policy import Protocol
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service
 from plait.store import keys
 from plait.store.api import Compare, KeyAt, PrefixUnchanged, Put, Revision, Write
@@ -45,11 +46,6 @@ class _State:
 
 
 _Edit = Callable[[_State], _State]
-
-
-def publication_name(target: str, protocol: Protocol, number: int) -> str:
-    """Return the name of a port that labels publish; `target` is the id of its service or port."""
-    return f"label-{number}-{protocol}-{target}"
 
 
 def is_declared(publication: Publication) -> bool:
@@ -168,7 +164,7 @@ class Declarations(InProject):
 def _declared(state: _State, port: str, declaration: Declaration) -> _State:
     """Return the state in which the port's backend has the declaration."""
     if any(each.port == port and each.declared is None for each in state.backends):
-        state = _adopted(state, declaration)
+        state = _State(*adopted(state.service, state.backends, state.publications, declaration))
 
     def renewed(backend: Backend) -> Backend:
         before = backend.declared or declaration
@@ -179,34 +175,12 @@ def _declared(state: _State, port: str, declaration: Declaration) -> _State:
     return _State(state.service, backends, state.publications)
 
 
-def _adopted(state: _State, declaration: Declaration) -> _State:
-    """Mark the objects that an earlier version created from these labels without declarations.
-
-    The other backends get the declaration, too, because their hosts may still run that version.
-    """
-    service = state.service
-    is_same = (service.ports, service.health) == (declaration.ports, declaration.health)
-    if service.declared is None and is_same:
-        service = replace(service, declared=Declaration(ports=service.ports, health=service.health))
-    publications = [
-        replace(each, name=publication_name(service.id, each.protocol, each.number))
-        if each.name == each.id and each.holder is None and _as_declared(each) in declaration.publications
-        else each
-        for each in state.publications
-    ]
-    ready = replace(declaration, readiness=Readiness.READY)
-    backends = [
-        replace(each, declared=each.declared or ready) if each.port else each for each in state.backends
-    ]
-    return _State(service, backends, publications)
-
-
 def _settled(state: _State) -> _State:
     wanted = merging.merged(state.backends)
     kept = [
         each
         for each in state.publications
-        if not is_declared(each) or _as_declared(each) in wanted.publications
+        if not is_declared(each) or as_declared(each) in wanted.publications
     ]
     service = merging.updated(state.service, wanted, {(each.protocol, each.target_port) for each in kept})
     try:
@@ -275,8 +249,4 @@ def _differences(state: _State, declaration: Declaration) -> Iterator[IntentErro
 
 
 def _has(state: _State, wanted: DeclaredPublication) -> bool:
-    return wanted in map(_as_declared, state.publications)
-
-
-def _as_declared(of: Publication) -> DeclaredPublication:
-    return DeclaredPublication(of.network, of.protocol, of.number, of.target_port, of.listen)
+    return wanted in map(as_declared, state.publications)

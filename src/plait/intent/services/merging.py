@@ -13,11 +13,21 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.services import Backend, Declaration, DeclaredPublication, Readiness, Service, ServicePort
 
 Number = tuple[Protocol, int]
 _RANK = {Readiness.READY: 2, Readiness.STOPPING: 1, Readiness.UNREADY: 0}
+
+
+def publication_name(target: str, protocol: Protocol, number: int) -> str:
+    """Return the name of a port that labels publish; `target` is the id of its service or port."""
+    return f"label-{number}-{protocol}-{target}"
+
+
+def as_declared(of: Publication) -> DeclaredPublication:
+    return DeclaredPublication(of.network, of.protocol, of.number, of.target_port, of.listen)
 
 
 def merged(backends: Iterable[Backend]) -> Declaration:

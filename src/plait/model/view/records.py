@@ -292,7 +292,7 @@ class RouteClaim(msgspec.Struct, frozen=True, gc=False):
 class EarlierAddresses(msgspec.Struct, frozen=True):
     """The (network, address) that a port may learn and serve although it is another port's, as in 0.5.0.
 
-    The record's id is empty. See `agent/punts/earlier_addresses.py`.
+    The record's id is empty. See `migrations/virtual_ips.py`.
     """
 
     places: frozenset[tuple[str, str]] = frozenset()

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from plait.model.applications import DataMount
-from plait.model.docker import INTERFACE_NAME
+from plait.model.docker import INTERFACE_NAME, OVERRIDE_FILE
 from plait.model.service_data import is_data, source_name
 from plait.net.docker.objects import EngineObject
 
@@ -60,6 +60,10 @@ class ComposeOrigin(NamedTuple):
 
         files = tuple(filter(None, label("project.config_files").split(",")))
         return cls(label("project"), label("service"), files, label("project.working_dir"))
+
+    @property
+    def has_override(self) -> bool:
+        return any(file.rpartition("/")[2] == OVERRIDE_FILE for file in self.files)
 
 
 class Binding(NamedTuple):

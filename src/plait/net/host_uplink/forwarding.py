@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from plait.migrations.forwarding import guarded_devices
 from plait.net import links
 from plait.net.host_uplink import link
 from plait.net.host_uplink.link import DEVICE, SYSCTL
@@ -23,7 +24,6 @@ _SWITCH = {4: SYSCTL / "ipv4/ip_forward", 6: SYSCTL / "ipv6/conf/all/forwarding"
 _OF_DEVICES = {4: "ipv4/conf/*/forwarding", 6: "ipv6/conf/*/force_forwarding"}
 """IPv6 has this setting since Linux 6.17."""
 _OFF, _FOR_ALL, _FOR_PLAIT = "0", "1", "2"
-_FORMER_KEYS = {"guards-v4": 4, "guards-v6": 6}
 
 
 def settings() -> dict[int, str]:
@@ -43,7 +43,7 @@ def guard(needed: Iterable[int]) -> Guard:
         versions=versions,
         routers=tuple((version, own.parent.name) for version in versions for own in _routers(version)),
         bridges=tuple(_bridges()) if versions else (),
-        former=_former_devices(),
+        former=guarded_devices(links.alias_of(DEVICE)),
     )
 
 
@@ -61,8 +61,8 @@ def switch_on(versions: Iterable[int]) -> None:
 
 def switch_off() -> None:
     """Stop the forwarding that no other program has asked for. Raises OSError."""
-    # An earlier version's value does not tell, and a bridge's containers may need forwarding by now.
-    former = {} if links.bridges() else _former_devices()
+    # A bridge's containers may need forwarding by now, which the value 1 does not show.
+    former = {} if links.bridges() else guarded_devices(links.alias_of(DEVICE))
     for version, value in settings().items():
         if value == _FOR_PLAIT or version in former:
             _switch(version, _OFF)
@@ -91,13 +91,6 @@ def _bridges() -> Iterator[tuple[str, str]]:
     for name in sorted(links.bridges()):
         with suppress(OSError):  # It has just been removed.
             yield name, links.mac(name)
-
-
-def _former_devices() -> dict[int, tuple[str, ...]]:
-    """Return the NICs that an earlier version has guarded since this boot. It wrote 1, and noted them."""
-    words = (word.partition("=") for word in links.alias_of(DEVICE).split())
-    noted = ((key, names.split(":")) for key, _, names in words if key in _FORMER_KEYS)
-    return {_FORMER_KEYS[key]: tuple(filter(None, names)) for key, names in noted}
 
 
 def _takes_advertisements(device: Path) -> bool:

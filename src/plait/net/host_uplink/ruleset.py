@@ -76,7 +76,7 @@ class Guard:
     """Keeps a host from routing for others in the IP `versions` that it forwards only for Plait.
 
     `routers`: the devices that forward an IP version by a setting of their own. `bridges`: names and MACs.
-    `former`: see `forwarding.py`.
+    `former`: see `migrations/forwarding.py`.
     """
 
     versions: tuple[int, ...] = ()

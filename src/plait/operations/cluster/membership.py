@@ -96,7 +96,7 @@ def _row(admission: Admission, alive: set[str], weak_etcd: str) -> AdmittedRow:
         "state": "alive" if admission.host in alive else "dead",
         "address": admission.address,
         "certificate": time.strftime("until %Y-%m-%d", time.gmtime(admission.expires_at)),
-        "rights": "all" if admission.is_manager else limited if admission.is_limited else "not limited",
+        "rights": "all" if admission.is_manager else limited,
     }
 
 

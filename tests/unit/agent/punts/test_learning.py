@@ -12,14 +12,14 @@ from tests.unit.agent.scene import running, until
 
 from plait.agent.engine import Engine
 from plait.agent.machines.static_addresses import StaticAddresses
-from plait.agent.punts import earlier_addresses
 from plait.agent.punts.claims import Claims, RefusedSenders, note_new_sender
 from plait.agent.punts.dispatch import Punted
-from plait.agent.punts.earlier_addresses import EarlierVirtualIps
 from plait.agent.punts.learning import AT_ONCE, MAX_ADDRESSES, Learning
 from plait.agent.punts.wiring import PacketServices
 from plait.agent.switch.access import SwitchLink
 from plait.intent.commit import spares
+from plait.migrations import virtual_ips
+from plait.migrations.virtual_ips import EarlierVirtualIps
 from plait.model.entities import (
     SAFE_DEFAULTS,
     AddressPair,
@@ -391,7 +391,7 @@ def upgrade(engine: Engine, *abilities: str) -> None:
 
 @pytest.fixture
 def quickly(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(earlier_addresses, "AGAIN_S", 0.001)
+    monkeypatch.setattr(virtual_ips, "AGAIN_S", 0.001)
     engine.open_gate()
 
 

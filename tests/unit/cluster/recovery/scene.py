@@ -158,7 +158,7 @@ class Machine:
         patch.setattr(starting, "before_etcd", lambda files, own: [])
         patch.setattr(starting, "source_towards", lambda host: None)
         patch.setattr(join_protocol, "_exchange", self._exchange)
-        for module, name in ((membership, "OWN_DATA"), (etcd, "OWN_DATA"), (etcd, "_EARLIER_DATA")):
+        for module, name in ((membership, "OWN_DATA"), (etcd, "OWN_DATA"), (etcd, "_DEBIANS_DATA")):
             patch.setattr(module, name, self.etcd_data)
         for name in ("EtcdStore", "EtcdAdmin"):
             patch.setattr(etcd, name, lambda servers, tls: self._connect(servers[0]))

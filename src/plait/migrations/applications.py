@@ -1,19 +1,19 @@
-"""The application of a project that an earlier version has moved, and has stored none for. Pure.
+"""The application of a project that version 0.2 has moved, and has stored none for. Pure.
 
 The agent can't read users' folders, so the containers that the override file allowed show a host's part.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from pathlib import PurePath
 
 from plait.model.applications import Application, ApplicationService, Mode, hosts_of, running_ports
-from plait.model.docker import OVERRIDE_FILE, MovedProject
+from plait.model.docker import MovedProject
 from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.net.docker.containers import ComposeOrigin, ListedContainer
 
 
-def has_override(origin: ComposeOrigin) -> bool:
-    return any(PurePath(file).name == OVERRIDE_FILE for file in origin.files)
+def awaits_application(moved: MovedProject | None, origin: ComposeOrigin) -> bool:
+    """Whether a container's application may lack its host, because the migration has not run yet."""
+    return moved is not None and not moved.placed_in and origin.has_override
 
 
 def part_of(
@@ -23,7 +23,7 @@ def part_of(
     here, used = set[str](), set[str]()
     for listed in containers:
         origin = ComposeOrigin.of(listed.labels)
-        if origin.project == name and has_override(origin) and "none" not in listed.networks:
+        if origin.project == name and origin.has_override and "none" not in listed.networks:
             here.add(origin.service)
             used.update(projects.get(endpoint.network_id, "") for endpoint in listed.networks.values())
     return here, min(used - {""}, default=DEFAULT_PROJECT)
