@@ -16,7 +16,7 @@ Source: moby, daemon/commit.go (`merge`); docker/compose, pkg/compose/pre_start.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from plait.agent.options.services import ImageLabels
 from plait.frontends.engines import labels
@@ -30,7 +30,8 @@ Labels = Mapping[str, str]
 
 _COMPOSE, _SWARM = "com.docker.compose.", "com.docker.swarm."
 _OF_COMPOSE = (_COMPOSE, "io.podman.compose.")
-_SERVICE = (f"{_COMPOSE}project", f"{_COMPOSE}service")
+_SERVICE_NAME = f"{_COMPOSE}service"
+_SERVICE = (f"{_COMPOSE}project", _SERVICE_NAME)
 _OF_BUILDS = (*_SERVICE, f"{_COMPOSE}version")
 """Compose writes these into the images that it builds. Alone they name no workload."""
 _OF_CONTAINERS = (f"{_COMPOSE}config-hash", f"{_COMPOSE}container-number", f"{_COMPOSE}oneoff")
@@ -106,42 +107,76 @@ def identify(
 ) -> Identity:
     """Return a container's identity.
 
+    Say that `docker run --name web --label plait.service=shop IMAGE` gets `plait.groups=admin` from its
+    image. Then the workload is `web`, and `of_image` has `plait.groups`. Under the policy "refuse" the
+    container is refused, and under the others both labels are in force.
+
     `volumes_of`: the last container of its `--volumes-from`. `in_files` returns the labels that the Compose
     files give a workload. `is_spared`: the labels that the option refuses stay in force.
     """
     in_force = _without_false_origin(shown)
-    service = volumes_of if volumes_of is not None and _is_hook_of(shown, volumes_of) else None
-    inherited = _inherited(shown, service) if service else {}
-    if service:
+    hooked = volumes_of if volumes_of is not None and _is_hook_of(shown, volumes_of) else None
+    inherited: Labels = {}
+    if hooked:
+        inherited = _inherited(shown, hooked)
         in_force = _without(in_force, lambda name: not labels.may_filter({name: ""})) | inherited
     workload = labels.workload_of(in_force, shown.name)
-    of_compose = workload if workload and (service or shown.is_composed) else ""
-    own = _without(in_force, lambda name: name in inherited or not labels.gives_rights(name))
-    doubted = _doubted(shown, own, of_compose, in_files)
+    compose_service = workload if workload and (hooked or shown.is_composed) else ""
+
+    # A hook's inherited labels were judged with its service, whose result it takes over.
+    to_judge = _without(in_force, lambda name: name in inherited or not labels.gives_rights(name))
+    doubted = _doubted(shown, to_judge, compose_service, in_files)
     of_image = [given for given in doubted if labels.is_for_agent(given.label)]
-    if shown.is_image_gone and shown.of_image is None:
-        naming = (_SERVICE[1], labels.SWARM_SERVICE) if of_compose else (labels.SWARM_SERVICE,)
-        of_image += (ImageLabel(shown.image, name, False, of_compose) for name in naming if name in in_force)
-    of_image += service.of_image if service else ()
-    of_routes = None
-    if policy is ImageLabels.REFUSE and traefik.is_enabled(in_force):
-        of_routes = next((given for given in doubted if traefik.is_traefiks(given.label)), None)
-    if of_routes is not None and not of_routes.is_certain:
-        of_image, of_routes = [*of_image, of_routes], None
-    is_refused = policy is ImageLabels.REFUSE and not is_spared and bool(certain(of_image))
-    if is_refused:
-        in_force = _without(in_force, labels.is_ours)
-    if of_routes is not None and not is_spared:
-        in_force = _without(in_force, traefik.is_traefiks)
-    of_image.sort(key=lambda given: not given.is_certain)
-    return Identity(
-        workload=workload,
-        labels=in_force,
-        of_image=tuple(dict.fromkeys(of_image))[:_MOST_REPORTED],
-        of_routes=of_routes,
-        is_hook=service is not None,
-        is_refused=is_refused,
+    of_image += _doubted_names(shown, in_force, compose_service)
+    if hooked:
+        of_image += hooked.of_image
+
+    identity = Identity(
+        workload=workload, labels=in_force, of_image=_reported(of_image), is_hook=hooked is not None
     )
+    if policy is not ImageLabels.REFUSE:
+        return identity
+    identity = _with_doubted_routes(identity, doubted)
+    return identity if is_spared else _enforced(identity)
+
+
+def _doubted_names(shown: Shown, in_force: Labels, compose_service: str) -> list[ImageLabel]:
+    """Return the labels that name the workload, if no image is left to check them against by rule 2."""
+    if not shown.is_image_gone or shown.of_image is not None:
+        return []
+    names = (_SERVICE_NAME, labels.SWARM_SERVICE) if compose_service else (labels.SWARM_SERVICE,)
+    return [
+        ImageLabel(shown.image, name, is_certain=False, service=compose_service)
+        for name in names
+        if name in in_force
+    ]
+
+
+def _reported(of_image: Iterable[ImageLabel]) -> tuple[ImageLabel, ...]:
+    """Return each label once, and not too many. The certain ones come first, because only they refuse."""
+    certain_first = sorted(dict.fromkeys(of_image), key=lambda given: not given.is_certain)
+    return tuple(certain_first[:_MOST_REPORTED])
+
+
+def _with_doubted_routes(identity: Identity, doubted: Iterable[ImageLabel]) -> Identity:
+    """Add the first of the `doubted` labels that is for Traefik. Only a certain one costs the routes."""
+    if not traefik.is_enabled(identity.labels):
+        return identity
+    first = next((given for given in doubted if traefik.is_traefiks(given.label)), None)
+    if first is None:
+        return identity
+    if first.is_certain:
+        return replace(identity, of_routes=first)
+    return replace(identity, of_image=_reported((*identity.of_image, first)))
+
+
+def _enforced(identity: Identity) -> Identity:
+    """Take the labels out of force that rule 4 refuses."""
+    if certain(identity.of_image):
+        identity = replace(identity, labels=_without(identity.labels, labels.is_ours), is_refused=True)
+    if identity.of_routes is not None:
+        identity = replace(identity, labels=_without(identity.labels, traefik.is_traefiks))
+    return identity
 
 
 def _without(given: Labels, is_dropped: Callable[[str], bool]) -> dict[str, str]:
@@ -151,8 +186,12 @@ def _without(given: Labels, is_dropped: Callable[[str], bool]) -> dict[str, str]
 def _without_false_origin(shown: Shown) -> dict[str, str]:
     """Return a container's labels by rule 2."""
     is_task = any(name.startswith(_SWARM) and shown.is_operators(name) for name in shown.labels)
-    dropped = (*(() if shown.is_composed else _OF_COMPOSE), *(() if is_task else (_SWARM,)))
-    return _without(shown.labels, lambda name: name.startswith(dropped) and name not in _OF_BUILDS)
+    false_prefixes: tuple[str, ...] = ()
+    if not shown.is_composed:
+        false_prefixes += _OF_COMPOSE
+    if not is_task:
+        false_prefixes += (_SWARM,)
+    return _without(shown.labels, lambda name: name.startswith(false_prefixes) and name not in _OF_BUILDS)
 
 
 def _inherited(hook: Shown, service: Identity) -> dict[str, str]:
@@ -173,7 +212,7 @@ def _doubted(
     declared = in_files(service) if names and service else {}
     names.sort(key=lambda name: (shown.is_operators(name), name not in labels.ALL, name))
     return [
-        ImageLabel(shown.image, name, False, service)
+        ImageLabel(shown.image, name, is_certain=False, service=service)
         if shown.is_operators(name)
         else ImageLabel(shown.image, name)
         for name in names
@@ -182,11 +221,13 @@ def _doubted(
 
 
 def _is_hook_of(shown: Shown, service: Identity) -> bool:
-    if not shown.may_be_hook or service.labels.keys().isdisjoint(_OF_CONTAINERS):
+    """Whether a container is a hook of the one whose volumes it has, by rule 3."""
+    is_service_composed = any(name in service.labels for name in _OF_CONTAINERS)
+    if not shown.may_be_hook or not is_service_composed:
         return False
     if any(shown.labels[name] != service.labels.get(name) for name in _SERVICE):
         return False
-    return any(map(shown.is_operators, _SERVICE)) or shown.labels[_SERVICE[1]] in shown.aliases
+    return any(map(shown.is_operators, _SERVICE)) or shown.labels[_SERVICE_NAME] in shown.aliases
 
 
 def certain(of_image: Iterable[ImageLabel]) -> list[ImageLabel]:

@@ -28,7 +28,7 @@ from plait.intent.ports.draft import PortDraft, refuse_more_than_fit, refuse_tak
 from plait.intent.ports.known_groups import KnownGroups, forget, look_up, refuse_mixed
 from plait.intent.ports.port_spec import PortSpec
 from plait.intent.ports.subports import Parent, find_parent, refuse_own_place
-from plait.model import addresses, spelling
+from plait.model import spelling
 from plait.model.checks import Invalid, IPAddress
 from plait.model.codec import decode, encode
 from plait.model.entities import INDEXED_ALIASES, LiveHost, Port, Subnet
@@ -234,9 +234,9 @@ class PortCreation:
         for draft, port in zip(drafts, last, strict=True):
             if failed.isdisjoint(records_of(port)):
                 continue
-            chosen = {addresses.text(subnet, number) for subnet, number in draft.chosen.values()}
+            chosen = draft.chosen_addresses
             if draft.spec.mac is None:
-                chosen |= {key.rpartition("/")[2] for key in draft.of_mac(port)}
+                chosen |= {key.rpartition("/")[2] for key in draft.mac_claims(port)}
             await refuse_taken(self._store, port, failed, chosen=chosen, chosen_mac=draft.spec.mac is None)
             await draft.learn(port, failed, self._searches)
 

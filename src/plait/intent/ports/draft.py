@@ -1,6 +1,8 @@
 """A port that is being created: its request, the values that were chosen so far, and their conflicts.
 
-A draft outlives the attempts at committing it; only the values that collided are chosen again.
+A draft outlives the attempts at committing it; only the values that collided are chosen again. For example,
+`port` chooses an id, a MAC and 10.0.0.5, and the commit fails because another writer took that address
+first. After `learn`, `port` returns the same id and MAC with another address.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -30,7 +32,9 @@ class PortDraft:
     spec: PortSpec
     position: int
     id: str = ""
+    """Empty until it is chosen, and again after a collision."""
     mac_attempt: int = 0
+    """The number of MACs that collided. The next one is derived from the id and this number."""
     chosen: dict[int, tuple[Subnet, int]] = field(default_factory=dict)
     """Index of a requested address -> the address, as a number of the subnet's space."""
     full: set[Subnet] = field(default_factory=set)
@@ -43,6 +47,10 @@ class PortDraft:
         """The subnets whose cursors are to be written with the port."""
         return {subnet for subnet, _ in self.chosen.values()} | self.full
 
+    @property
+    def chosen_addresses(self) -> set[str]:
+        return {addresses.text(subnet, number) for subnet, number in self.chosen.values()}
+
     async def port(
         self,
         view: NetworkView,
@@ -50,13 +58,13 @@ class PortDraft:
         groups: Mapping[str, str],
         kept_free: Iterable[str],
     ) -> Port:
-        """The port as it would be now. Raises Full, NotFound (subnet), Invalid.
+        """Return the port as it would be now. Raises Full, NotFound (subnet), Invalid.
 
         `groups`: ids by the requested names. `kept_free`: prefixes from which no address is chosen.
         """
         spec, network = self.spec, view.network
         check_counts(len(spec.addresses or ()) + len(spec.subnets), len(spec.multicast))
-        if not self.id.startswith(network.id):
+        if not self.id.startswith(network.id):  # It has none yet, or one of a network that was replaced.
             self.id = names.new_id(network.id)
         mac = addresses.mac_of(self.id, self.mac_attempt) if spec.mac is None else checks.mac(spec.mac)
         flags: dict[str, Any] = {ANNEX_FLAGS[each.kind]: True for each in spec.annexes}
@@ -79,15 +87,18 @@ class PortDraft:
     ) -> list[FixedAddress]:
         """Return the requested addresses and the chosen ones. Raises as `port`."""
         fixed = explicit_addresses(self.spec.addresses or (), view, mac)
-        if self.spec.addresses is not None and not self.spec.subnets:
+        is_all_explicit = self.spec.addresses is not None and not self.spec.subnets
+        if is_all_explicit:
             return fixed
-        free = tuple(_Range.of(prefix) for prefix in (*kept_free, *view.foreign, *self.spec.avoided))
+        excluded = tuple(_Range.of(prefix) for prefix in (*kept_free, *view.foreign, *self.spec.avoided))
         for index, candidates in enumerate(candidate_subnets(self.spec, view)):
-            own = next((each for each in candidates[:1] if each.is_autonomous), None)
-            if own is not None:
-                fixed.append(FixedAddress(own.id, addresses.autonomous(own, mac)))
+            best = candidates[0]
+            if best.is_autonomous:  # The endpoint derives this address from its MAC, so there is no choice.
+                fixed.append(FixedAddress(best.id, addresses.autonomous(best, mac)))
                 continue
-            subnet, number = await self._choice(index, candidates, view.network, searches, free)
+            if not self._is_still_usable(index, candidates, excluded):
+                self.chosen[index] = await self._choose(candidates, view.network, searches, excluded)
+            subnet, number = self.chosen[index]
             fixed.append(FixedAddress(subnet.id, addresses.text(subnet, number)))
         if len(set(fixed)) != len(fixed):
             raise Invalid(f"an ipv6 mode like {Ipv6Mode.SLAAC} gives a port one address", "ask for it once")
@@ -95,71 +106,75 @@ class PortDraft:
 
     async def learn(self, port: Port, failed: Failed, searches: AddressSearches) -> None:
         """Choose again the values of `port` that another writer took first: their keys are in `failed`."""
-        own_name = keys.name(Port.kind, port.project, port.id)
-        if keys.port(port.network, port.id) in failed or own_name in failed:
-            self.id = ""
-        elif self.spec.mac is None and not failed.isdisjoint(self.of_mac(port)):
+        id_as_name = keys.name(Port.kind, port.project, port.id)
+        is_id_taken = keys.port(port.network, port.id) in failed or id_as_name in failed
+        if is_id_taken:
+            self.id = ""  # A new id brings a new MAC, too.
+        elif self.spec.mac is None and not failed.isdisjoint(self.mac_claims(port)):
             self.mac_attempt += 1
         await self.choose_again(failed, searches)
 
     async def choose_again(self, taken: Container[str], searches: AddressSearches) -> None:
-        """Let go of chosen addresses whose claims are among `taken`."""
+        """Forget the chosen addresses whose claims are among `taken`."""
         for index, (subnet, number) in list(self.chosen.items()):
             address = addresses.text(subnet, number)
             if keys.address(subnet.id, address) not in taken:
                 continue
             del self.chosen[index]
             if address in self.spec.preferred and address not in self.lost:
-                self.lost.add(address)
+                self.lost.add(address)  # No search has proposed it.
             else:
                 await searches[subnet].collided(number)
 
-    def of_mac(self, port: Port) -> set[str]:
-        """The claims that follow from the port's MAC: itself, and the addresses that it makes."""
-        others = {addresses.text(subnet, number) for subnet, number in self.chosen.values()}
-        others.update(str(spelling.address(each)) for each in self.spec.addresses or ())
-        own = {
-            keys.address(fixed.subnet, fixed.address)
-            for fixed in port.addresses
-            if fixed.address not in others
+    def mac_claims(self, port: Port) -> set[str]:
+        """Return the claims of the port's MAC, and of the addresses that are derived from it."""
+        explicit = {str(spelling.address(text)) for text in self.spec.addresses or ()}
+        independent = self.chosen_addresses | explicit
+        derived = (fixed for fixed in port.addresses if fixed.address not in independent)
+        return {
+            keys.mac(port.network, port.mac),
+            *(keys.address(fixed.subnet, fixed.address) for fixed in derived),
         }
-        return {keys.mac(port.network, port.mac), *own}
 
-    async def _choice(
+    def _is_still_usable(
+        self, index: int, candidates: Sequence[Subnet], excluded: Sequence["_Range"]
+    ) -> bool:
+        """Whether an earlier attempt has chosen this address, and the network still allows it."""
+        if index not in self.chosen:
+            return False
+        subnet, number = self.chosen[index]
+        return subnet in candidates and _excluding(subnet, number, excluded) is None
+
+    async def _choose(
         self,
-        index: int,
         candidates: tuple[Subnet, ...],
         network: Network,
         searches: AddressSearches,
-        kept_free: Sequence["_Range"],
+        excluded: Sequence["_Range"],
     ) -> tuple[Subnet, int]:
-        kept = self.chosen.get(index)
-        if kept is not None and kept[0] in candidates and _inside(kept[0], kept[1], kept_free) is None:
-            return kept
+        """Return a preferred address, or else the next free one. Raises Full."""
         managed = [subnet for subnet in choosable(candidates) if not subnet.is_autonomous]
-        if (preferred := self._preferred(managed, kept_free)) is not None:
-            self.chosen[index] = preferred
+        if (preferred := self._preferred(managed, excluded)) is not None:
             return preferred
         # A subnet whose cursor is at its end is tried last: it is most likely full, and to find that out
         # costs a read of all its claims.
-        for subnet in sorted(managed, key=lambda each: searches[each].is_at_end):
+        for subnet in sorted(managed, key=lambda subnet: searches[subnet].is_at_end):
             try:
-                self.chosen[index] = subnet, await _propose(subnet, searches[subnet], kept_free)
-                return self.chosen[index]
+                return subnet, await _propose(subnet, searches[subnet], excluded)
             except SpaceExhausted:
                 self.full.add(subnet)
         raise await _full(candidates, network, searches)
 
     def _preferred(
-        self, subnets: Sequence[Subnet], kept_free: Sequence["_Range"]
+        self, subnets: Sequence[Subnet], excluded: Sequence["_Range"]
     ) -> tuple[Subnet, int] | None:
         """Return a preferred address that a search of these subnets might propose, too."""
-        for address in (checks.ip(each) for each in self.spec.preferred if each not in self.lost):
+        for address in (checks.ip(text) for text in self.spec.preferred if text not in self.lost):
+            number = int(address)
             for subnet in subnets:
-                number = int(address)
                 is_in_pool = address.version == subnet.version and number in addresses.space(subnet)
                 is_new = (subnet, number) not in self.chosen.values()
-                if is_in_pool and is_new and _inside(subnet, number, kept_free) is None:
+                if is_in_pool and is_new and _excluding(subnet, number, excluded) is None:
                     return subnet, number
         return None
 
@@ -187,49 +202,52 @@ class _Range(NamedTuple):
         parsed = checks.prefix(prefix)
         return cls(parsed.version, int(parsed.network_address), int(parsed.broadcast_address))
 
+    def holds(self, number: int) -> bool:
+        return self.first <= number <= self.last
 
-def _inside(subnet: Subnet, number: int, ranges: Sequence[_Range]) -> _Range | None:
-    """The first of `ranges` that an address of `subnet` lies in.
 
-    A range with the gateway in it, or the subnet's first address if there is none, keeps nothing free: all
-    addresses may lie in it.
+def _excluding(subnet: Subnet, number: int, excluded: Sequence[_Range]) -> _Range | None:
+    """Return the first of the ranges that excludes an address of `subnet` from being chosen.
+
+    A range like 0.0.0.0/0 would leave no address. So a range excludes nothing if it holds the gateway, or
+    the first address of a subnet without one.
     """
-    for each in ranges:
-        if each.version == subnet.version and each.first <= number <= each.last:
-            covered = int(checks.ip(subnet.gateway or subnet.prefix.partition("/")[0]))
-            if not each.first <= covered <= each.last:
-                return each
+    for span in excluded:
+        if span.version == subnet.version and span.holds(number):
+            gateway = checks.ip(subnet.gateway or subnet.prefix.partition("/")[0])
+            if not span.holds(int(gateway)):
+                return span
     return None
 
 
-async def _propose(subnet: Subnet, search: NumberSearch, kept_free: Sequence[_Range]) -> int:
-    """A number that lies in none of the ranges. Raises SpaceExhausted."""
-    for _ in range(2 * len(kept_free) + 1):
+async def _propose(subnet: Subnet, search: NumberSearch, excluded: Sequence[_Range]) -> int:
+    """Return a number that none of the ranges excludes. Raises SpaceExhausted."""
+    for _ in range(2 * len(excluded) + 1):  # The search may meet each range again after it has wrapped.
         number = await search.propose()
-        reserved = _inside(subnet, number, kept_free)
-        if reserved is None:
+        span = _excluding(subnet, number, excluded)
+        if span is None:
             return number
-        search.step_over(reserved.last)
+        search.step_over(span.last)
     raise SpaceExhausted(addresses.space(subnet).size)
 
 
 def explicit_addresses(asked: tuple[str, ...], view: NetworkView, mac: str) -> list[FixedAddress]:
-    """The addresses that were asked for, with the subnets that they lie in. Raises IntentError, Invalid."""
+    """Return the requested addresses, with the subnets that they lie in. Raises IntentError, Invalid."""
     fixed: list[FixedAddress] = []
     for text in asked:
         address = spelling.address(text)
         subnet = subnet_around(address, view)
         canonical = str(address)
-        if canonical == subnet.gateway and not subnet.has_gateway_port:
+        if canonical != subnet.gateway:
+            addresses.check_choice(subnet, address)
+        elif not subnet.has_gateway_port:
             raise Invalid(
                 f"address {address} is the gateway of {subnet.prefix}",
                 f"choose another, or run 'plait subnet set {subnet.name} --gateway-port'",
             )
-        if canonical != subnet.gateway:
-            addresses.check_choice(subnet, address)
         if subnet.is_autonomous:
             addresses.check_autonomous(subnet, canonical, mac)
-        if fixed and any(each.address == canonical for each in fixed):
+        if any(earlier.address == canonical for earlier in fixed):
             raise Invalid(f"address {address} is given twice", "once is enough")
         fixed.append(FixedAddress(subnet.id, canonical))
     return fixed
@@ -312,35 +330,33 @@ async def _full(candidates: tuple[Subnet, ...], network: Network, searches: Addr
 async def refuse_taken(
     store: Store, port: Port, failed: Failed, *, chosen: Container[str] = (), chosen_mac: bool = False
 ) -> None:
-    """Raises Taken if the last attempt failed at something asked for that another port still has.
+    """Raises Taken if the last attempt failed at a requested value that another port still has.
 
     Automatic choices (addresses in `chosen`, the MAC if `chosen_mac`) are no reason: the next attempt chooses
     again.
     """
-    wanted: dict[str, tuple[str, str]] = {}
-    if port.name != port.id:
-        wanted[keys.name("port", port.project, port.name)] = (
-            f"port name {port.name!r}",
-            "choose another name",
-        )
-    if not chosen_mac:
-        wanted[keys.mac(port.network, port.mac)] = (f"MAC {port.mac}", "choose another or leave it out")
-    for fixed in port.addresses:
-        if fixed.address not in chosen:
-            wanted[keys.address(fixed.subnet, fixed.address)] = (
-                f"address {fixed.address}",
-                "choose another or leave it out",
-            )
-    if port.host is not None and port.device is not None:
-        wanted[keys.device(port.host, port.device)] = (
-            f"device {port.device!r} of host {port.host!r}",
-            "choose another device, or delete that port",
-        )
-    suspects = [key for key in wanted if key in failed]
+    requested = _requested_claims(port, chosen=chosen, chosen_mac=chosen_mac)
+    suspects = [key for key in requested if key in failed]
     if not suspects:
         return
-    holders = (await store.get(suspects)).items
-    for key, item in holders.items():
-        if item.value.decode() != port.id:
-            what, way_out = wanted[key]
-            raise await names.claimed_error(store, key, item.value, what, way_out)
+    for key, holder in (await store.get(suspects)).items.items():
+        if holder.value.decode() != port.id:
+            value, remedy = requested[key]
+            raise await names.claimed_error(store, key, holder.value, value, remedy)
+
+
+def _requested_claims(port: Port, *, chosen: Container[str], chosen_mac: bool) -> dict[str, tuple[str, str]]:
+    """Return, by the key of its claim, each requested value in words, and the remedy if it is taken."""
+    claims: dict[str, tuple[str, str]] = {}
+    optional = "choose another or leave it out"
+    if port.name != port.id:
+        claims[keys.name("port", port.project, port.name)] = f"port name {port.name!r}", "choose another name"
+    if not chosen_mac:
+        claims[keys.mac(port.network, port.mac)] = f"MAC {port.mac}", optional
+    for fixed in port.addresses:
+        if fixed.address not in chosen:
+            claims[keys.address(fixed.subnet, fixed.address)] = f"address {fixed.address}", optional
+    if port.host is not None and port.device is not None:
+        device = f"device {port.device!r} of host {port.host!r}"
+        claims[keys.device(port.host, port.device)] = device, "choose another device, or delete that port"
+    return claims

@@ -300,7 +300,7 @@ class SecondaryAddresses(InProject):
         async def make(failed: Failed) -> Plan[Port]:
             nonlocal last
             if last is not None and failed:
-                chosen = {addresses.text(each, number) for each, number in draft.chosen.values()}
+                chosen = draft.chosen_addresses
                 await refuse_taken(self.store, last, failed, chosen=chosen)
                 await draft.learn(last, failed, searches)
             before, revision = await self._resolve(Port, port)

@@ -243,7 +243,7 @@ class _Making:
         for key, address in own.items():
             if address in asked and key in failed:
                 await names.refuse_claimed(self._store, key, f"address {address}")
-        chosen = {addresses.text(each, number) for each, number in self._draft.chosen.values()}
+        chosen = self._draft.chosen_addresses
         if any(key in failed and address not in chosen | asked for key, address in own.items()):
             self._mac_attempt += 1  # an address that follows from the MAC
         await self._draft.choose_again(failed, self._searches)
