@@ -81,7 +81,7 @@ class Printer:
         if self.form == "name":
             self.lines(_names(value, of))
         elif self.form == "yaml":
-            from plait.operations.yaml_text import to_yaml
+            from plait.manifest.text.yaml_text import to_yaml
 
             self._echo(to_yaml(value))
         else:

@@ -15,7 +15,7 @@ from plait.intent import audit
 from plait.manifest.applying import Disturbing
 from plait.manifest.plan import commits
 from plait.manifest.text.writing import schema
-from plait.operations.yaml_text import to_yaml
+from plait.manifest.text.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 
 SCHEMA = jsonschema.Draft7Validator(schema())

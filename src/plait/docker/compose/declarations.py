@@ -3,11 +3,11 @@
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from json import dumps
 from posixpath import normpath
 
 from plait.docker.compose.facts import ClusterFacts, Project
 from plait.docker.compose.request import Request
+from plait.manifest.text.yaml_text import to_yaml
 from plait.model.applications import Application, DataMount
 from plait.model.messages import Message
 from plait.model.volume_files import MountInFiles, VolumeFacts
@@ -26,7 +26,7 @@ def label_line(project: Project, service: str, paths: Iterable[str]) -> str:
     """Return the line for a service's `labels` that declares these paths, too."""
     before = entries(project.config.services[service].labels.get(NO_DATA, ""))
     value = ",".join(dict.fromkeys((*before, *(path.replace("$", "$$") for path in paths))))
-    return f"{NO_DATA}: {value if re.fullmatch(r'[A-Za-z0-9/,._-]+', value) else dumps(value)}"
+    return to_yaml({NO_DATA: value})
 
 
 def offer(project: Project, service: str, paths: Iterable[str]) -> str:

@@ -1,13 +1,13 @@
 """Override files: one that gives a project's networks to Plait, and one with the services of a host."""
 
 import json
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from plait.docker.compose.client import OVERRIDE, RESET, Config, Network, Service
 from plait.frontends.engines.options import GATEWAY
 from plait.frontends.engines.options import read as read_options
+from plait.manifest.text.yaml_text import to_yaml, yaml_scalar
 from plait.model.checks import Invalid
 from plait.model.docker import plait_name
 from plait.model.host_address import RESOLVERS, any_resolver
@@ -21,10 +21,6 @@ _REFUSED_POOL_KEYS = {
     "ip_range": "remove it, and keep fixed addresses free with 'plait subnet set --pool'",
     "aux_addresses": "remove them, and reserve each with 'plait port create --address'",
 }
-_PLAIN = re.compile(
-    r"(?!(?i:y|n|yes|no|on|off|true|false|null)\Z)[A-Za-z][A-Za-z0-9_.-]*|\d+(\.\d+){3}", re.ASCII
-)
-"""Texts that every YAML reads as texts without quotes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,10 +87,9 @@ def _network_lines(key: str, network: Network, gateway: str) -> Iterator[str]:
             name: value for name, value in network.driver_opts.items() if name != _BRIDGE_NAME
         } | options
         tag = f"{OVERRIDE} "
-    listed = ", ".join(f"{_scalar(name)}: {_scalar(value)}" for name, value in options.items())
-    yield f"  {_scalar(key)}:"
+    yield f"  {yaml_scalar(key)}:"
     yield f"    driver: {_DRIVER}"
-    yield f"    driver_opts: {tag}{{{listed}}}"
+    yield f"    driver_opts: {tag}{to_yaml(options, flow_style=True)}"
     yield f"    ipam: {{driver: {_DRIVER}}}"
 
 
@@ -109,7 +104,7 @@ def _sections(config: Config, fields: Mapping[str, Sequence[str]]) -> list[str]:
     lines: dict[str, list[str]] = {"services:": [], "jobs:": []}
     for name in filter(fields.get, fields):
         section = lines["jobs:" if config.services[name].is_job else "services:"]
-        section += (f"  {_scalar(name)}:", *(f"    {field}" for field in fields[name]))
+        section += (f"  {yaml_scalar(name)}:", *(f"    {field}" for field in fields[name]))
     return [line for key, section in lines.items() if section for line in (key, *section)]
 
 
@@ -209,11 +204,4 @@ def _elsewhere(service: Service, containers: Sequence[Container]) -> Iterator[st
 
 
 def _list_line(key: str, *items: str) -> str:
-    return f"{key}: {OVERRIDE} [{', '.join(map(_scalar, items))}]"
-
-
-def _scalar(text: str) -> str:
-    if _PLAIN.fullmatch(text):
-        return text
-    quoted = json.dumps(text, ensure_ascii=False)
-    return "".join(each if each.isprintable() else f"\\U{ord(each):08x}" for each in quoted)
+    return f"{key}: {OVERRIDE} {to_yaml(items, flow_style=True)}"

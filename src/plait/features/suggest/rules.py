@@ -1,6 +1,5 @@
 """A recording as a manifest with the least rules, each with a comment on its connections. Pure."""
 
-import json
 import textwrap
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -23,9 +22,9 @@ from plait.features.suggest.recording import (
 )
 from plait.intent.errors import counted, some
 from plait.manifest.text.reading import ADDITIVE
+from plait.manifest.text.yaml_text import to_yaml
 from plait.model import domains
 from plait.model.checks import Invalid
-from plait.operations.yaml_text import to_yaml
 
 _OF_PLAIT = "plait-"
 _MANY_SIBLINGS = 5
@@ -160,13 +159,14 @@ class Suggestion:
             yield from ["    rules:"] if group.get("rules") else ()
             for rule in group.get("rules", ()):
                 yield from (f"    {_comment(each)}" for each in self._comments[name, rule["name"]])
-                yield f"    - {{{', '.join(f'{field}: {_scalar(value)}' for field, value in rule.items())}}}"
+                port = {"port": int(rule["port"])} if rule.get("port", "").isdigit() else {}
+                yield f"    - {to_yaml(rule | port, flow_style=True)}"
         if "ports" in self.document:
             yield from to_yaml({"ports": self.document["ports"]}).split("\n")
         if "addresses" in self.document:
             yield from ("addresses:", "  # All addresses but private ones, which containers have.")
             yield from textwrap.wrap(
-                f"{INTERNET.name}: {json.dumps(_public_prefixes())}",
+                f"{INTERNET.name}: {to_yaml(_public_prefixes(), flow_style=True)}",
                 110,
                 initial_indent="  ",
                 subsequent_indent="    ",
@@ -231,11 +231,6 @@ def _seen(edge: Edge, connections: Sequence[Connection]) -> str:
 def _comment(text: str) -> str:
     """Return one line of printable ASCII, so that no name can end the comment."""
     return "# " + "".join(each if " " <= each <= "~" else ascii(each)[1:-1] for each in text)
-
-
-def _scalar(text: str) -> str:
-    is_plain = text.isascii() and text.replace("-", "").replace(".", "").isalnum()
-    return text if is_plain and (text.isdigit() or to_yaml(text) == text) else json.dumps(text)
 
 
 def _public_prefixes() -> list[str]:

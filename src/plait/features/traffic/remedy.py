@@ -19,7 +19,6 @@ from plait.model.entities import Port
 from plait.model.observation import Reason
 from plait.model.policy import CLOSED, KUBERNETES, MAX_PRIORITY, Direction, Protocol, Rule
 from plait.model.verdict import ECHO_REQUEST, Attempt, RemoteSets, judge
-from plait.operations.yaml_text import to_yaml
 
 _HTTPS = 443
 _BY_POLICY = (Reason.RULE, Reason.DEFAULT, Reason.NAME_REFUSED)
@@ -143,5 +142,7 @@ def _change(
             name: int(each) if name in ("port", "priority") else each for name, each in rule.fields.items()
         }
         groups.setdefault(rule.group, {}).setdefault("rules", []).append(fields)
+    from plait.manifest.text.yaml_text import to_yaml  # Most importers of this module print no YAML.
+
     in_project = [each.replace("plait", f"plait -p {shlex.quote(project)}", 1) for each in commands]
     return {"commands": in_project, "yaml": to_yaml({"groups": groups}), "note": " ".join(notes)}

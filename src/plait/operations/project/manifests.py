@@ -22,12 +22,12 @@ from plait.manifest.plan.desired import LEFT_OUT, UNLISTED, Prune
 from plait.manifest.text import reading, writing
 from plait.manifest.text.ambiguities import ambiguities
 from plait.manifest.text.nodes import Position
+from plait.manifest.text.yaml_text import to_yaml
 from plait.model.checks import Invalid
 from plait.model.policy import Group
 from plait.operations.operation import BadParameter, Context, Decorated, UsageError, operation, wait_options
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Block, Headline, Result
-from plait.operations.yaml_text import to_yaml
 from plait.store.api import StoreUnavailable
 from plait.store.memory import MemoryStore
 
