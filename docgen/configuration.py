@@ -8,7 +8,8 @@ INTRODUCTION = (
     f"`--lease-ttl-s`, else from the environment\n(`{ENVIRONMENT_PREFIX}LEASE_TTL_S`), else from a file in "
     f"[TOML](https://toml.io): `{DEFAULT_FILE}`, or the\none that `--config` or `${FILE_VARIABLE}` names. "
     "Write several values as a list, or separate them with commas. An unknown\noption in the file is an "
-    "error. All files that Plait reads are UTF-8 or, with a byte-order mark, UTF-16.\n\nNo option is "
+    "error. Plait reads files as UTF-8, with or without a byte-order mark. Only YAML and JSON may also be "
+    "UTF-16.\n\nNo option is "
     "needed on a single machine. For a cluster, `store` is:\n\n```toml\nstore = "
     '"etcd://10.0.0.11:2379,10.0.0.12:2379,10.0.0.13:2379"\nunderlay_address = "10.0.0.21"\ntransports = '
     '["geneve"]\nlog_format = "json"\n```\n\nGenerated from the declarations in `src/plait/agent/options` '

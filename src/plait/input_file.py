@@ -1,18 +1,14 @@
-"""Reading files that people write, with whatever editor, or name by mistake.
+"""Reading files that people write, or name by mistake.
 
 Rule 1: no more is read than such a file can reasonably hold.
-Rule 2: nothing is waited for longer than `PATIENCE_S`. A pipe with a writer is as good as a file.
-Rule 3: a byte-order mark determines the encoding; without one the text is UTF-8. Notepad and spreadsheets
-write marks, PowerShell writes UTF-16.
+Rule 2: text is UTF-8, with or without a byte-order mark. Only YAML and JSON define further encodings.
+Rule 3: a refusal is an OSError, whose `strerror` has the cause and the remedy.
 """
 
 import codecs
 import errno
+import json
 import os
-import select
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
-from io import BufferedReader, TextIOWrapper
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,84 +16,82 @@ if TYPE_CHECKING:
     from ssl import SSLContext
 
 MAX_CONFIGURATION_BYTES = 1 << 20
-PATIENCE_S = 5.0
-_PORTION_BYTES = 1 << 16
-_MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-"""The first that fits counts: UTF-32's mark begins like UTF-16's."""
+_MAX_PEM_BYTES = 16 << 20
 
 
-def read_text(path: Path) -> str:
-    """Return the text of a file. Raises OSError, with the remedy in `strerror`, and UnicodeDecodeError."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
+def read_bytes(path: str | Path, most_bytes: int = MAX_CONFIGURATION_BYTES) -> bytes:
+    with open(path, "rb") as file:
+        content = file.read(most_bytes + 1)
+    if len(content) > most_bytes:
+        reason = f"it has more than {most_bytes:,} bytes: shorten it, or name another file"
+        raise OSError(errno.EFBIG, reason, str(path))
+    return content
+
+
+def read_text(path: str | Path) -> str:
+    return decoded(read_bytes(path), str(path))
+
+
+def decoded(content: bytes, name: str) -> str:
+    """Return the text of the file `name`."""
+    if b"\0" in content:  # Without a mark, UTF-16 may be valid UTF-8.
+        raise OSError(errno.EILSEQ, "it is UTF-16 or binary: save it as UTF-8 text", name)
     try:
-        content = _read(descriptor)
-    finally:
-        os.close(descriptor)
-    return decoded(content)
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise OSError(errno.EILSEQ, f"line {line} is not UTF-8: save it as UTF-8 text", name) from None
 
 
-def decoded(content: bytes) -> str:
-    """Return the text of a file's content. Raises UnicodeDecodeError."""
-    return content.decode(_encoding(content))
-
-
-def as_utf8(content: bytes) -> bytes:
-    """Return a file's content for a reader of UTF-8. Content without a mark stays as it is."""
-    encoding = _encoding(content)
-    return content if encoding == "utf-8" else content.decode(encoding, errors="replace").encode()
-
-
-def encoded_like(text: str, former: bytes) -> bytes:
-    """Return a file's new text with the mark and the encoding of its `former` content."""
-    orders = ("utf-32-le", "utf-32-be", "utf-8", "utf-16-le", "utf-16-be")
-    marked = next((encoding for encoding in orders if former.startswith("\ufeff".encode(encoding))), None)
-    return text.encode() if marked is None else f"\ufeff{text}".encode(marked)
-
-
-def text_of(file: BufferedReader) -> TextIOWrapper:
-    """Return the text of an open file, to be read bit by bit. Reading raises UnicodeDecodeError."""
-    return TextIOWrapper(file, encoding=_encoding(file.peek(4)))
+def document_text(content: bytes, errors: str = "strict") -> str:
+    """Decode JSON or YAML as `json.loads` does, which YAML 1.2 adopts (5.2). Raises UnicodeDecodeError."""
+    return content.decode(json.detect_encoding(content), errors)
 
 
 def read_pem(path: str | Path) -> bytes:
-    """Return a certificate or key as OpenSSL reads it, without a mark. Raises OSError."""
-    return as_utf8(Path(path).read_bytes())
+    """Return a certificate or key without a mark, which OpenSSL skips and gRPC does not.
 
-
-def pem_file(path: str | Path) -> AbstractContextManager[str]:
-    """Provide an in-memory path at which OpenSSL finds the result of `read_pem`. Raises OSError."""
-    return _in_memory(read_pem(path))
+    It is not decoded, because the comments around its blocks may have any encoding.
+    """
+    content = read_bytes(path, _MAX_PEM_BYTES)
+    if b"-\0-\0-\0-\0-" in content:
+        raise OSError(errno.EILSEQ, "it is UTF-16: save it as UTF-8 text", str(path))
+    return content.removeprefix(codecs.BOM_UTF8)
 
 
 def read_key_pair(certificate: str | Path, key: str | Path) -> tuple[bytes, bytes]:
-    """Return a certificate and its key, as they were at one moment. Raises OSError.
+    """Return a certificate and its key, as they were at one moment.
 
     A renewal may replace both between the two reads. Then the path leads to another certificate than the open
     one, and both are read again.
     """
     while True:
         with open(certificate, "rb") as opened:
-            pair = as_utf8(opened.read()), read_pem(key)
+            pair = read_pem(certificate), read_pem(key)
             if os.path.samestat(os.fstat(opened.fileno()), os.stat(certificate)):
                 return pair
 
 
+def load_authorities(context: "SSLContext", file: str | Path) -> None:
+    """Make `context` trust the CAs in a file. Raises OSError, which includes `ssl.SSLError`."""
+    try:
+        context.load_verify_locations(file)
+    except OSError:
+        read_pem(file)  # Its refusal names the cause.
+        raise
+
+
 def load_key_pair(context: "SSLContext", certificate: str | Path, key: str | Path) -> None:
-    """Load the result of `read_key_pair` into `context`. Raises OSError, which includes `ssl.SSLError`."""
-    public, private = read_key_pair(certificate, key)
-    with _in_memory(public) as chain, _in_memory(private) as secret:
+    """Load a certificate and its key into `context`. Raises OSError, which includes `ssl.SSLError`."""
+    while True:
+        pair = read_key_pair(certificate, key)
         try:
             # Without a password OpenSSL would ask the terminal for that of an encrypted key.
-            context.load_cert_chain(chain, secret, password="")
+            return context.load_cert_chain(certificate, key, password="")
         except OSError as error:
-            error.strerror = _pair_problem(public, private, error) or error.strerror
-            raise
+            if pair == read_key_pair(certificate, key):  # Otherwise a renewal came between OpenSSL's reads.
+                error.strerror = _pair_problem(*pair, error) or error.strerror
+                raise
 
 
 def _pair_problem(certificate: bytes, key: bytes, error: OSError) -> str:
@@ -111,34 +105,3 @@ def _pair_problem(certificate: bytes, key: bytes, error: OSError) -> str:
     if "MISMATCH" in str(error):
         return "the key is not that of the chain's first certificate"
     return "a block is damaged, indented, or lacks a line break" if "PEM lib" in str(error) else ""
-
-
-@contextmanager
-def _in_memory(content: bytes) -> Iterator[str]:
-    copy = os.memfd_create("pem")
-    try:
-        with os.fdopen(os.dup(copy), "wb") as writer:
-            writer.write(content)
-        yield f"/proc/self/fd/{copy}"
-    finally:
-        os.close(copy)
-
-
-def _encoding(beginning: bytes) -> str:
-    return next((encoding for mark, encoding in _MARKS if beginning.startswith(mark)), "utf-8")
-
-
-def _read(descriptor: int) -> bytes:
-    content = bytearray()
-    waiting = select.poll()
-    waiting.register(descriptor, select.POLLIN)
-    while True:
-        if not waiting.poll(PATIENCE_S * 1000):
-            raise OSError(errno.ETIMEDOUT, f"it gave nothing for {PATIENCE_S:g} s: name a regular file")
-        portion = os.read(descriptor, _PORTION_BYTES)
-        if not portion:
-            return bytes(content)
-        content += portion
-        if len(content) > MAX_CONFIGURATION_BYTES:
-            most = f"{MAX_CONFIGURATION_BYTES:,} bytes"
-            raise OSError(errno.EFBIG, f"it has more than {most}: shorten it, or name another file")

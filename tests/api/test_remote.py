@@ -63,7 +63,7 @@ def test_a_command_prints_the_same_as_at_the_store(served, plait, monkeypatch, l
 
 def test_files_come_from_the_client(plait, tmp_path):
     (tmp_path / "data").write_bytes(bytes(range(256)))
-    (tmp_path / "key").write_text(KEY, "utf-16")
+    (tmp_path / "key").write_text(KEY, "utf-8-sig")
     assert plait("metadata set db-1 --user-data data --ssh-key key")[0] == 0
     assert plait("metadata show db-1 --user-data") == (0, bytes(range(256)), b"")
     (tmp_path / "net").mkdir()

@@ -142,7 +142,7 @@ async def test_tls_with_client_certificates_and_a_login(tmp_path, authority, ope
     client_cert, client_key = authority.issue("client")
     server = EtcdServer(tmp_path / "etcd", tls=ServerTls(cert, key, client_ca=authority.ca))
     server.start()
-    for file, encoding in ((client_cert, "utf-16"), (client_key, "utf-8-sig")):
+    for file, encoding in ((client_cert, "utf-8-sig"), (client_key, "utf-8-sig")):
         file.write_text(file.read_text(), encoding=encoding, newline="\r\n")
     try:
         url = f"{server.url}?ca={authority.ca}&cert={client_cert}&key={client_key}"

@@ -45,6 +45,7 @@ BREAKS: dict[str, tuple[str, ...]] = {
     "In a Python program, import Plait's types from `plait.intent`": (),
     "End a container's restrictions by a command": (),
     "Write `port:NAME` to restrict a CNI container until its restart": (),
+    "Convert files in UTF-16 to UTF-8 before the upgrade": (),
     "Install Compose 2.24.4 or newer where you run `plait docker override`": (),
     "Run `plait application end` only while all hosts have one version": (),
     "Add `--all-hosts` to a script that ends a stopped project on several hosts": (),

@@ -163,7 +163,7 @@ def env_texts(*folders: Path, names: Collection[str]) -> list[str]:
         *(name for name in names if re.search(r"(^|[/.])env(\.(?!example|sample)[^/]*)?$", name)),
     }
     paths = (folder / name for folder in folders for name in chosen)
-    return [path.read_text(errors="replace").lstrip("\ufeff") for path in paths if path.is_file()]
+    return [path.read_text("utf-8-sig", errors="replace") for path in paths if path.is_file()]
 
 
 def save(folder: Path, record: Mapping[str, Any]) -> None:

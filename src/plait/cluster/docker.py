@@ -20,7 +20,7 @@ from plait.cluster import services
 from plait.cluster.files import write
 from plait.cluster.services import MachineError
 from plait.cluster.steps import Say, Step
-from plait.input_file import as_utf8, decoded, encoded_like
+from plait.input_file import document_text
 from plait.intent.errors import counted
 from plait.model import formats
 from plait.model.docker import DRIVER
@@ -95,7 +95,9 @@ class Configuration:
     def may_have_resolver(self) -> bool:
         """Whether `remove_resolver` may have work to do. Raises nothing."""
         try:
-            return self._record_file.exists() or LINK_LOCAL_V4.encode() in as_utf8(self.file.read_bytes())
+            if self._record_file.exists():
+                return True
+            return LINK_LOCAL_V4 in document_text(self.file.read_bytes(), "replace")
         except OSError:
             return False
 
@@ -128,7 +130,7 @@ class Configuration:
 
     def _read_text(self) -> str | None:
         try:
-            return decoded(self.file.read_bytes())
+            return document_text(self.file.read_bytes())
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -362,12 +364,12 @@ def _as_text(settings: dict[str, Any]) -> str:
 
 
 def _replace_file(file: Path, text: str | None, *, mode: int = 0o644) -> None:
-    """Write a file atomically, or remove it (None). A file keeps its mode and encoding, and a link stays."""
+    """Write a file atomically, or remove it (None). A file keeps its mode, and a link stays."""
     try:
         if text is None:
             file.unlink(missing_ok=True)
         elif file.exists():
-            write(file.resolve(), encoded_like(text, file.read_bytes()), mode=file.stat().st_mode & 0o777)
+            write(file.resolve(), text.encode(), mode=file.stat().st_mode & 0o777)
         else:
             write(file.resolve(), text.encode(), mode=mode)
     except OSError as error:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar, assert_never
 
-from plait.input_file import load_key_pair, pem_file
+from plait.input_file import load_authorities, load_key_pair
 
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 
@@ -169,8 +169,7 @@ def _tls_context(target: str, tls: TlsFiles | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     try:
-        with pem_file(tls.ca) as ca:
-            context.load_verify_locations(ca)
+        load_authorities(context, tls.ca)
     except OSError as error:  # ssl.SSLError is one
         raise Unreachable(target, f"no CA certificate in {tls.ca}: {error}") from None
     try:

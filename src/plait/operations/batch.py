@@ -1,12 +1,12 @@
 """Names for commands that take many: from the command line, from a file, or from standard input."""
 
-from collections.abc import Iterator, Sequence
-from io import BufferedReader, BytesIO
-from typing import NamedTuple, NotRequired, TextIO, TypedDict
+from collections.abc import Sequence
+from io import StringIO
+from itertools import islice
+from typing import NamedTuple, NotRequired, TypedDict
 
 import click
 
-from plait.input_file import text_of
 from plait.operations.operation import UsageError
 from plait.operations.parameters import File, FileContent
 from plait.operations.results import Result
@@ -19,12 +19,20 @@ class NamesFile(FileContent):
     """A file with one name a line."""
 
     most_bytes = 4 * MOST_LINES * (LONGEST_LINE + 2)
-    """In UTF-32, with the line ends of Windows."""
+    """In characters of four bytes, with the line ends of Windows."""
 
-    def parse(self, files: Sequence[File]) -> TextIO:
-        content = BytesIO(files[0].content)
-        content.name = files[0].name
-        return text_of(BufferedReader(content))
+    def parse(self, files: Sequence[File]) -> list[str]:
+        name = files[0].name
+        lines = list(islice(StringIO(files[0].text(), newline=None), MOST_LINES + 1))
+        if len(lines) > MOST_LINES:
+            raise UsageError(f"{name} has more than {MOST_LINES:,} lines", "give it in parts")
+        for number, line in enumerate(lines, 1):
+            if len(line) > LONGEST_LINE:
+                raise UsageError(
+                    f"line {number} of {name} has more than {LONGEST_LINE} characters",
+                    "write one name a line",
+                )
+        return lines
 
 
 from_option = click.option(
@@ -34,24 +42,6 @@ from_option = click.option(
     metavar="FILE",
     help="A file with more of them, one on each line; - is standard input.",
 )
-
-
-def _lines(file: TextIO) -> Iterator[str]:
-    """Read the lines of a file of names. Raises UsageError at the first sign that it is no such file."""
-    number = 0
-    try:
-        while line := file.readline(LONGEST_LINE + 1):
-            number += 1
-            if number > MOST_LINES:
-                raise UsageError(f"{file.name} has more than {MOST_LINES:,} lines", "give it in parts")
-            if len(line) > LONGEST_LINE:
-                raise UsageError(
-                    f"line {number} of {file.name} has more than {LONGEST_LINE} characters",
-                    "write one name a line",
-                )
-            yield line
-    except UnicodeDecodeError:
-        raise UsageError(f"{file.name} is not text", "name a file with one name a line") from None
 
 
 class Counts(TypedDict):
@@ -70,9 +60,9 @@ class MemberNouns(NamedTuple):
     of: str
     remedy: str
 
-    def named(self, given: tuple[str, ...], lines: TextIO | None) -> list[str]:
+    def named(self, given: tuple[str, ...], lines: list[str] | None) -> list[str]:
         """Return the names from the command line and the file. Raises UsageError if there are none."""
-        wanted = [each.strip() for each in (*given, *(() if lines is None else _lines(lines)))]
+        wanted = [each.strip() for each in (*given, *(lines or ()))]
         if not any(wanted):
             raise UsageError(f"no {self.one} is named", self.remedy)
         return [each for each in wanted if each]

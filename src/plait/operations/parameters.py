@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 import click
 
+from plait.input_file import decoded
 from plait.model import spelling
 from plait.model.checks import Invalid
 from plait.model.policy import Protocol
@@ -108,6 +109,13 @@ class File(NamedTuple):
 
     name: str
     content: bytes
+
+    def text(self) -> str:
+        """Raises UsageError unless the content is UTF-8."""
+        try:
+            return decoded(self.content, self.name)
+        except OSError as error:
+            raise click.UsageError(f"{self.name!r} can't be read: {error.strerror}") from None
 
 
 class Files:

@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from plait.input_file import load_key_pair, read_text
+from plait.input_file import load_authorities, load_key_pair, read_text
 from plait.store.api import StoreError
 from plait.store.open import TLS_SUFFIX, options_of, split_url
 
@@ -59,7 +59,7 @@ class Tls(msgspec.Struct, frozen=True):
         context.check_hostname = self.verify == "full"
         try:
             if self.ca:
-                context.load_verify_locations(self.ca)
+                load_authorities(context, self.ca)
             else:
                 context.load_default_certs()
             if self.cert and self.key:

@@ -317,7 +317,7 @@ def test_own_directives_apply_to_one_site_and_bad_ones_harm_no_other(
     file, (root, _) = tmp_path / "site.caddy", self_signed(tmp_path, "localhost")
 
     def configure(site: str, text: str, status: int = 0) -> str:
-        file.write_text(text, encoding="latin-1")
+        file.write_text(text, encoding="utf-8-sig")
         return plait(h1, "proxy", "configure", site, f"--file={file}", status=status)
 
     def statuses(site: str) -> list[int]:

@@ -152,9 +152,11 @@ def test_more_ports_than_a_network_has_addresses_are_refused_before_the_first_is
 def test_a_file_that_has_no_names_is_refused(plait, refused, tmp_path) -> None:
     plait.ok("group", "create", "g")
     add = ("group", "member", "add", "g", "--from")
-    refused(*add, "/dev/zero", code=2, says="line 1 of /dev/zero has more than 255 characters")
+    refused(*add, "/dev/zero", code=2, says="'/dev/zero' can't be read: it is UTF-16 or binary")
+    (tmp_path / "long").write_text("a\n" + "b" * 256)
+    refused(*add, str(tmp_path / "long"), code=2, says="long has more than 255 characters")
     (tmp_path / "binary").write_bytes(b"\xff\n")
-    refused(*add, str(tmp_path / "binary"), code=2, says="is not text: name a file with one name a line")
+    refused(*add, str(tmp_path / "binary"), code=2, says="save it as UTF-8 text")
     (tmp_path / "log").write_text("a\n" * 100_001)
     refused(*add, str(tmp_path / "log"), code=2, says="has more than 100,000 lines: give it in parts")
 

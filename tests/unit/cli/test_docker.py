@@ -165,4 +165,4 @@ def test_setup_reads_what_dockerd_reads_and_restores_it(plait, tmp_path: Path, e
     assert json.loads(file.read_bytes())["dns"][0] == "169.254.169.253"
     assert servers == "null" or docker_dns.next_server(file) == "192.0.2.53"
     assert plait("docker", "setup", "--undo", "--file", str(file)).code == 0
-    assert file.read_bytes() == content
+    assert file.read_text() == content.decode(encoding).removeprefix("\ufeff")

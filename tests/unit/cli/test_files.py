@@ -260,8 +260,8 @@ def test_apply_and_diff_name_the_rule_of_a_command_that_stays_in_force(plait: Cl
     assert plait.ok("diff", "-f", file).out == f"{other}\n"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
-def test_standard_input_is_read_in_the_encoding_of_its_mark(
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
+def test_standard_input_is_read_in_each_encoding_of_yaml(
     plait: Cli, encoding: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(WEB.replace("\n", "\r\n").encode(encoding))))

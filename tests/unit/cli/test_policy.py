@@ -75,7 +75,7 @@ def test_rules_are_listed_with_what_decides_first_on_top(plait) -> None:
 def test_address_groups_are_filled_and_emptied(plait, tmp_path: Path) -> None:
     prefixes = tmp_path / "prefixes"
     # As a spreadsheet saves a column.
-    prefixes.write_text("198.51.100.0/24 \t\n\n", encoding="utf-16", newline="\r\n")
+    prefixes.write_text("198.51.100.0/24 \t\n\n", encoding="utf-8-sig", newline="\r\n")
     assert (
         plait.ok("addresses", "add", "bad", "--from", str(prefixes)).out
         == "1 prefix added, address group bad\n"

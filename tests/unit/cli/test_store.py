@@ -39,12 +39,9 @@ def test_a_configuration_file_that_was_named_has_to_be_there(refused, config) ->
     refused("network", "list", says=f"{config} can't be read: No such file")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
-def test_a_configuration_is_read_as_editors_save_it_with_options_of_the_agent(
-    plait, config, encoding
-) -> None:
+def test_a_configuration_is_read_as_editors_save_it_with_options_of_the_agent(plait, config) -> None:
     text = f'store = "{plait.url}" \t\n\ndocker = true\nport_io = "packet"\n'
-    config.write_text(text, encoding=encoding, newline="\r\n")
+    config.write_text(text, encoding="utf-8-sig", newline="\r\n")
     plait.ok("network", "list")
 
 
@@ -62,7 +59,13 @@ def test_characters_of_a_word_processor_are_named(refused, config, text, says) -
 
 def test_a_configuration_in_another_encoding_is_refused_with_the_line(refused, config) -> None:
     config.write_text('host = "h1"\n# für das Büro\n', encoding="cp1252")
-    refused("network", "list", says=f"{config} is not UTF-8 in line 2: save it as UTF-8")
+    refused("network", "list", says=f"{config} can't be read: line 2 is not UTF-8: save it as UTF-8")
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+def test_a_configuration_in_utf_16_is_refused_with_the_cause(refused, config, encoding) -> None:
+    config.write_text('host = "h1"', encoding=encoding)
+    refused("network", "list", says=f"{config} can't be read: it is UTF-16 or binary: save it as UTF-8")
 
 
 @pytest.mark.parametrize(

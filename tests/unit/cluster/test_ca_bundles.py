@@ -95,7 +95,7 @@ def test_a_ca_with_trust_settings_or_a_byte_order_mark_is_read(tmp_path: Path) -
     text = base64.encodebytes(ssl.PEM_cert_to_DER_cert(ENDING.certificate.decode()) + for_servers)
     trusted = b"-----BEGIN TRUSTED CERTIFICATE-----\n" + text + b"-----END TRUSTED CERTIFICATE-----\n"
     assert reported(tmp_path, trusted) == ENDS
-    assert reported(tmp_path, ENDING.certificate.decode().encode("utf-16")) == ENDS
+    assert reported(tmp_path, ENDING.certificate.decode().encode("utf-8-sig")) == ENDS
 
 
 @pytest.fixture

@@ -99,10 +99,11 @@ def test_a_reader_gets_one_pair_when_renewals_come_between_its_two_reads(
     write_old(pair)
 
     def overtaken(path: Path) -> bytes:
+        content = read_pem(path)
         monkeypatch.undo()
         for identity in due:
             pair.write(identity)
-        return read_pem(path)
+        return content
 
     monkeypatch.setattr(input_file, "read_pem", overtaken)
     assert pair.read() == NEW

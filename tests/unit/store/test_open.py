@@ -88,7 +88,7 @@ def login_of(url):
 def test_a_password_comes_from_the_url_or_a_file_or_the_environment(tmp_path, monkeypatch):
     monkeypatch.setenv("PLAIT_STORE_PASSWORD", "of the environment")
     file = tmp_path / "password"
-    file.write_text("of the file\n", encoding="utf-16")
+    file.write_text("of the file\n", encoding="utf-8-sig")
     assert login_of("etcd://me:p%40ss@host").password == "p@ss"
     assert login_of(f"etcd://me@host?password-file={file}").password == "of the file"
     assert login_of("etcd://me@host").password == "of the environment"

@@ -178,11 +178,6 @@ def read_toml(file: Path) -> dict[str, Any]:
         raise ConfigError(problem, "run this with sudo, or name another file in $PLAIT_CONFIG") from None
     except OSError as error:
         raise ConfigError(f"configuration file {file} can't be read: {error.strerror}") from None
-    except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        raise ConfigError(
-            f"configuration file {file} is not UTF-8 in line {line}", "save it as UTF-8"
-        ) from None
     except (tomllib.TOMLDecodeError, RecursionError) as error:
         raise ConfigError(f"configuration file {file} is not TOML: {error}{_typography_hint(text)}") from None
 

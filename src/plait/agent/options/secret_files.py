@@ -1,6 +1,6 @@
 """The agent closes a configuration file that has a secret, because the package installs it for all users.
 
-It searches the text, so that a file with a mistake is closed, too.
+It searches the file's ASCII, so that a file with a mistake or in a refused encoding is closed, too.
 """
 
 import os
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from plait.agent.options.config import Config, config_files
 from plait.agent.options.option import declared
-from plait.input_file import read_text
+from plait.input_file import read_bytes
 from plait.model.fault_kinds import READABLE_SECRET
 from plait.model.faults import Fault
 
@@ -38,6 +38,7 @@ def close_secret_files(file: Path | None = None, environment: Mapping[str, str] 
 
 
 def _shows_secret(path: Path) -> bool:
-    with suppress(OSError, UnicodeDecodeError):  # Loading the options reports such a file.
-        return bool(path.is_file() and path.stat().st_mode & stat.S_IROTH and _SECRET.search(read_text(path)))
+    with suppress(OSError):  # Loading the options reports such a file.
+        if path.is_file() and path.stat().st_mode & stat.S_IROTH:
+            return bool(_SECRET.search(read_bytes(path).replace(b"\0", b"").decode("ascii", "ignore")))
     return False

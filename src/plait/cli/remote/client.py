@@ -17,7 +17,7 @@ import msgspec
 from plait.api.protocol import FOLDER, HEARTBEAT_S, PATH, Call, Exit, Output
 from plait.cli.commands import OperationCommand, check_options
 from plait.cli.session import Session
-from plait.input_file import pem_file, read_text
+from plait.input_file import read_text
 from plait.operations.parameters import File
 
 DEFAULT_PORT = 7951
@@ -217,11 +217,10 @@ def tls_context() -> ssl.SSLContext:
     if not (authority := os.environ.get("PLAIT_CA")):
         return ssl.create_default_context()
     try:
-        with pem_file(Path(authority).expanduser()) as file:
-            return ssl.create_default_context(cafile=file)
+        return ssl.create_default_context(cafile=Path(authority).expanduser())
     except OSError:
         raise click.ClickException(
-            f"PLAIT_CA={authority} is not a readable certificate: name a PEM file"
+            f"PLAIT_CA={authority} is not a readable certificate: name a PEM file, in UTF-8 and not UTF-16"
         ) from None
 
 
@@ -230,10 +229,8 @@ def authorization() -> dict[str, str]:
     if not token and (path := os.environ.get("PLAIT_TOKEN_FILE")):
         try:
             token = read_text(Path(path).expanduser()).strip()
-        except (OSError, UnicodeDecodeError):
-            raise click.ClickException(
-                f"PLAIT_TOKEN_FILE={path} can't be read: name a file with the token"
-            ) from None
+        except OSError as error:
+            raise click.ClickException(f"PLAIT_TOKEN_FILE={path} can't be read: {error.strerror}") from None
     if not (token.isascii() and token.isprintable()):
         raise click.ClickException(
             "the token is not one line of ASCII: copy it from 'plait api token create'"

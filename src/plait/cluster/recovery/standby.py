@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from plait.input_file import as_utf8
+from plait.input_file import document_text
 from plait.model.copy_age import CopyAge
 from plait.model.formats import NewerFormat
 from plait.model.membership import Recovery
@@ -114,7 +114,7 @@ def encode(copy: Copy) -> bytes:
 
 def read(file: Path) -> Copy:
     """Return a standby copy or a dump. Raises OSError, NewerFormat, and StoreError unless it is whole."""
-    data = as_utf8(file.read_bytes())
+    data = document_text(file.read_bytes(), "replace").encode()
     dump = dump_file.decode(data, str(file))
     with suppress(msgspec.DecodeError):
         header = msgspec.json.decode(data.partition(b"\n")[0], type=_Header)

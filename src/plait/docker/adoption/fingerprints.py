@@ -13,7 +13,7 @@ from pathlib import Path
 from plait.docker.adoption.records import ProjectSource
 from plait.docker.compose import env_file
 from plait.docker.compose.client import OVERRIDE, RESET
-from plait.input_file import read_text
+from plait.input_file import document_text, read_bytes
 from plait.manifest.text.nodes import Misstated, Node, YamlParser
 from plait.model.checks import Invalid
 from plait.model.docker import OVERRIDE_FILE
@@ -133,9 +133,9 @@ class ProjectFiles:
         self._exists(file)
         try:
             with foreign_files.regular_file(self.root, file) as found:
-                text = read_text(found)
-        except UnicodeDecodeError as error:  # Compose takes any bytes in an env file.
-            text = error.object.decode(errors="surrogateescape")
+                text = document_text(read_bytes(found), "surrogateescape")  # An env file may have any bytes.
+        except UnicodeDecodeError as error:
+            raise Invalid(f"{str(file)!r}: {error.reason}") from None
         except OSError as error:
             raise Invalid(f"{str(file)!r}: {error.strerror}") from None
         self._reads, self._characters = self._reads + 1, self._characters + len(text)

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from plait.docker.compose import env_file
 from plait.docker.compose.client import Compose
 from plait.docker.compose.sources import ask_sources
-from plait.input_file import read_text
+from plait.input_file import read_bytes
 from plait.model import formats
 from plait.model.checks import Invalid
 from plait.model.docker import OVERRIDE_FILE
@@ -363,10 +363,9 @@ def _read(file: Path) -> str:
     if not file.is_file():
         return ""
     try:
-        with suppress(UnicodeDecodeError):  # Compose takes any bytes in an env file.
-            read_text(file)  # It refuses a file that is too large.
+        content = read_bytes(file)
     except OSError as error:
         raise Invalid(f"{file} can't be read: {error.strerror}") from None
-    if (content := file.read_bytes()).startswith((b"\xff\xfe", b"\xfe\xff")):
+    if b"\0" in content:
         raise Invalid(f"{file} is in UTF-16", "save it as UTF-8")
-    return content.decode(errors="surrogateescape")
+    return content.decode(errors="surrogateescape")  # Compose takes any other bytes in an env file.

@@ -16,7 +16,7 @@ import msgspec
 
 from plait.docker.traefik.constraints import Constraints
 from plait.docker.traefik.routes import USUAL_RULE
-from plait.input_file import read_text
+from plait.input_file import document_text, read_bytes
 from plait.manifest.text.nodes import Node, YamlParser
 from plait.model.checks import Invalid
 from plait.model.traefik import Version
@@ -127,7 +127,7 @@ def _usual_files(named: str, environment: Mapping[str, str]) -> Iterator[str]:
 
 def _of_file(path: str, file: Path) -> dict[str, str]:
     try:
-        text = read_text(file)
+        text = document_text(read_bytes(file))
         if path.lower().endswith(".toml"):
             return dict(_flattened(tomllib.loads(text)))
         return dict(_flattened(next(iter(YamlParser().documents(path, text)), None)))

@@ -16,7 +16,6 @@ from plait.features.devices.client_file import NO_KEY, client_file, endpoint_of,
 from plait.features.devices.fields import DeviceFields, DeviceRow, device_rows, expiry
 from plait.features.devices.model import Device, DeviceHost, split_endpoint
 from plait.features.devices.states import CONDITIONS, read_reports
-from plait.input_file import decoded
 from plait.intent import NotFound, NotUp
 from plait.intent.cluster.silent_hosts import silent_among
 from plait.intent.lookup.reading import ViewReader
@@ -68,10 +67,7 @@ class _ClientFile(FileContent):
     most_bytes = 1 << 20
 
     def parse(self, files: Sequence[File]) -> str:
-        try:
-            return private_key_in(decoded(files[0].content))
-        except UnicodeDecodeError:
-            return private_key_in("")
+        return private_key_in(files[0].text())
 
 
 device = Operations(

@@ -18,7 +18,7 @@ from plait.cli.commands import local_command
 from plait.cli.session import Session, shared_options, socket_option
 from plait.features.https import syntax
 from plait.features.https.settings import LETS_ENCRYPT, ProxySettings
-from plait.input_file import read_text
+from plait.input_file import read_pem, read_text
 from plait.model.checks import Invalid
 from plait.operations.results import Result, named
 
@@ -214,7 +214,7 @@ def configure(session: Session, name: str, file: Path | None, is_removed: bool) 
         raise click.ClickException(_OLDER_AGENT)
     if file is not None:
         with refusals():
-            custom[name] = msgspec.to_builtins(translate(_directives(file), str(file)))
+            custom[name] = msgspec.to_builtins(translate(read_text(file), str(file)))
     elif name not in custom:
         raise click.ClickException(f"{name} has no own configuration on this host: --file adds one")
     elif is_removed:
@@ -250,16 +250,6 @@ def _ask(session: Session, what: str, **request: Any) -> Any:
     return session.wait(session.ask(what, **request))
 
 
-def _directives(file: Path) -> str:
-    """Caddy, too, reads a byte that is not UTF-8 as U+FFFD. Raises OSError."""
-    try:
-        return read_text(file)
-    except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        say(f"warning: line {line} of {file} is not UTF-8: unless it is a comment, save the file as UTF-8")
-        return error.object.decode(error.encoding, errors="replace")
-
-
 def _certificate(file: Path) -> bytes:
     """Return the certificates in a PEM file, without any key that it may have. Raises ClickException."""
     from cryptography import x509
@@ -267,11 +257,7 @@ def _certificate(file: Path) -> bytes:
 
     try:
         with refusals():
-            try:
-                content = read_text(file).encode()
-            except UnicodeDecodeError as error:  # Comments may have any encoding.
-                content = error.object
-            found = x509.load_pem_x509_certificates(content)
+            found = x509.load_pem_x509_certificates(read_pem(file))
     except ValueError:
         raise click.ClickException(f"--ca-file {file} has no certificate in PEM: give the CA's") from None
     return b"".join(each.public_bytes(Encoding.PEM) for each in found)

@@ -11,7 +11,7 @@ import click
 from plait.api.resource import ApiExtension, P, Resource
 from plait.features.metadata.model import MAX_USER_DATA_BYTES, Metadata, MetadataSettings, ssh_key
 from plait.fields.table import NamedRow
-from plait.input_file import read_text
+from plait.input_file import read_bytes
 from plait.intent import Intent
 from plait.operations.objects import Settings, replaces_lists
 from plait.operations.operation import Context, Operations, UsageError, Work, names_of
@@ -52,16 +52,12 @@ class SshKeys(FileContent):
         if " " in value.strip() and not os.path.exists(value):
             return [File(value, ssh_key(value.strip()).encode())]
         try:
-            return [File(value, read_text(Path(value).expanduser()).encode())]
+            return [File(value, read_bytes(Path(value).expanduser()))]
         except OSError as error:
             raise click.UsageError(f"SSH key file {value!r} can't be read: {error.strerror}") from None
-        except UnicodeDecodeError:
-            raise UsageError(
-                f"SSH key file {value!r} is not text", "name the one that ends with .pub"
-            ) from None
 
     def parse(self, files: Sequence[File]) -> list[str]:
-        name, text = files[0].name, files[0].content.decode(errors="replace")
+        name, text = files[0].name, files[0].text()
         if "PRIVATE KEY-----" in text:
             raise UsageError(f"{name!r} is a private key, which must not be shared", f"name {name}.pub")
         lines = [line.strip() for line in text.splitlines()]

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.features.suggest.edges import INTERNET, Edge, Kind, Member, Node
+from plait.input_file import document_text
 from plait.intent.errors import counted
 from plait.model import checks, domains, formats
 from plait.model.checks import Invalid
@@ -105,7 +106,7 @@ class Recording(msgspec.Struct, kw_only=True):
 def decoded(content: bytes, file: str) -> Recording:
     """Raises Invalid."""
     try:
-        return formats.decode(Recording, content, repr(file))
+        return formats.decode(Recording, document_text(content, "replace").encode(), repr(file))
     except msgspec.DecodeError as error:
         problem = f"{file!r} is not a recording ({str(error)[:200]})"
         raise Invalid(problem, "name a file of 'plait suggest --record'") from None

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from plait.input_file import as_utf8
+from plait.input_file import document_text
 from plait.model.docker import BRIDGE
 from plait.net.dockerd import Dockerd
 
@@ -28,7 +28,8 @@ def settings_of(daemon: Dockerd | None) -> DaemonSettings:
     configured: dict[str, object] = {}
     defaults: dict[str, str] = {}
     with suppress(OSError, msgspec.DecodeError):
-        configured = msgspec.json.decode(as_utf8(daemon.configuration.read_bytes()), type=dict[str, object])
+        text = document_text(daemon.configuration.read_bytes(), "replace")
+        configured = msgspec.json.decode(text, type=dict[str, object])
         by_driver = configured.get("default-network-opts") or {}
         defaults = msgspec.convert(by_driver, dict[str, dict[str, str]]).get(BRIDGE, {})
     for given in daemon.values("--default-network-opt"):

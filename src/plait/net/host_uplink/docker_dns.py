@@ -22,7 +22,7 @@ from typing import Literal
 
 import msgspec
 
-from plait.input_file import as_utf8
+from plait.input_file import document_text
 from plait.model import formats
 from plait.model.container_dns import Upstream
 from plait.model.host_address import LINK_LOCAL_V4, RESOLVERS
@@ -148,7 +148,7 @@ def upstream_of(daemon: Dockerd) -> Upstream:
 
 def _text(file: Path) -> str:
     try:
-        return as_utf8(file.read_bytes()).decode(errors="replace")
+        return document_text(file.read_bytes(), "replace")
     except OSError:
         return ""
 

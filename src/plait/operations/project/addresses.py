@@ -1,7 +1,5 @@
 """`plait addresses`: address groups, named sets of prefixes for rules."""
 
-from typing import TextIO
-
 import click
 
 from plait.fields.policy import AddressGroupFields, AddressGroupRow, address_group_rows
@@ -92,7 +90,7 @@ GROUPS.plain_delete("Delete address groups that no rule refers to.", "plait addr
 @_prefixes_argument
 @batch.from_option
 async def add(
-    context: Context, group: str, prefixes: tuple[str, ...], lines: TextIO | None
+    context: Context, group: str, prefixes: tuple[str, ...], lines: list[str] | None
 ) -> Result[batch.Counts]:
     """Add prefixes or addresses to an address group."""
     added = await context.intent.address_groups.add(group, _PREFIXES.named(prefixes, lines))
@@ -104,7 +102,7 @@ async def add(
 @_prefixes_argument
 @batch.from_option
 async def remove(
-    context: Context, group: str, prefixes: tuple[str, ...], lines: TextIO | None
+    context: Context, group: str, prefixes: tuple[str, ...], lines: list[str] | None
 ) -> Result[batch.Counts]:
     """Remove prefixes from an address group."""
     removed = await context.intent.address_groups.remove(group, _PREFIXES.named(prefixes, lines))

@@ -1,7 +1,6 @@
 """`plait group`: security groups and their members."""
 
 from collections.abc import Awaitable
-from typing import TextIO
 
 import click
 
@@ -128,7 +127,7 @@ _PORTS = batch.MemberNouns("port", "ports", of="group", remedy="give names, or a
 @_ports_argument
 @batch.from_option
 async def add(
-    context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
+    context: Context, group: str, ports: tuple[str, ...], lines: list[str] | None
 ) -> Result[batch.Counts]:
     """Add ports to a security group, effective at once.
 
@@ -149,7 +148,7 @@ async def add(
 @_ports_argument
 @batch.from_option
 async def remove(
-    context: Context, group: str, ports: tuple[str, ...], lines: TextIO | None
+    context: Context, group: str, ports: tuple[str, ...], lines: list[str] | None
 ) -> Result[batch.Counts]:
     """Remove ports from a security group, effective at once."""
     from plait.intent.restrictions import NamedRestrictions

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 import click
 
 from plait.features.suggest.parameters import RecordingFile
-from plait.input_file import decoded
+from plait.input_file import document_text
 from plait.intent import Intent
 from plait.intent.errors import NotConfirmed, counted, some
 from plait.manifest.applying import Applier
@@ -93,7 +93,7 @@ class ManifestFiles(FileContent):
         if len(file.content) > self.most_bytes:
             raise BadParameter(f"{file.name!r} has more than {self.most_bytes >> 20} MiB", "split it")
         try:
-            return decoded(file.content)
+            return document_text(file.content)
         except UnicodeDecodeError as error:
             place = Position(file.name, file.content.count(b"\n", 0, error.start) + 1)
             raise place.error(f"the text is not {error.encoding.upper()}", "save the file as UTF-8") from None
@@ -348,9 +348,7 @@ def _may_have_objects(path: Path) -> bool:
         is_candidate = (
             _is_manifest(path) and path.is_file() and path.stat().st_size <= ManifestFiles.most_bytes
         )
-        return is_candidate and reading.has_section(decoded(path.read_bytes()))
-    except UnicodeDecodeError:
-        return reading.has_section(path.read_text("latin-1"))
+        return is_candidate and reading.has_section(document_text(path.read_bytes(), "replace"))
     except OSError:
         return True
 

@@ -19,7 +19,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 import msgspec
 
-from plait.input_file import load_key_pair, pem_file, read_key_pair, read_pem
+from plait.input_file import load_authorities, load_key_pair, read_key_pair, read_pem
 from plait.retry import Retry
 from plait.store.api import StoreError, StoreUnavailable
 from plait.store.etcd.errors import (
@@ -416,8 +416,7 @@ def _tls_context(tls: Tls) -> ssl.SSLContext:
         if tls.ca is None:
             context.load_default_certs()
         else:
-            with pem_file(tls.ca) as ca:
-                context.load_verify_locations(ca)
+            load_authorities(context, tls.ca)
         at = tls.cert
         if tls.cert is not None and tls.key is not None:
             load_key_pair(context, tls.cert, tls.key)

@@ -12,7 +12,7 @@ from typing import Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from plait.input_file import as_utf8
+from plait.input_file import document_text
 from plait.model import formats
 from plait.store.api import Put, StoreError
 from plait.store.limits import check_commit
@@ -73,7 +73,7 @@ def decode(data: bytes, name: str) -> Dump:
         except (ValueError, RecursionError, msgspec.DecodeError):
             raise refusal("is not a dump" if number == 1 else f"is damaged in line {number}") from None
 
-    first, *rest = as_utf8(data).rstrip().split(b"\n")
+    first, *rest = document_text(data, "replace").encode().rstrip().split(b"\n")
     formats.check_json(name, first, field="plait_dump", known=VERSION)
     header = parse(1, first, _Header)
     lines = (parse(number, line, _Line) for number, line in enumerate(rest, 2))

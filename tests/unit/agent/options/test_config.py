@@ -142,7 +142,7 @@ def test_settings_of_the_command_line_may_stand_in_the_same_file(file: Path) -> 
         ('port_io = "dpdk"\n', "takes packet or afxdp"),
         ('underlay_address = "here"\n', "option underlay_address 'here' is not an IPv4 or IPv6 address"),
         ("host = \n", "is not TOML"),
-        ("\udcff", "is not UTF-8 in line 1"),
+        ("\udcff", "line 1 is not UTF-8"),
     ],
 )
 def test_a_wrong_file_is_refused_with_what_is_wrong_and_what_would_do(
@@ -264,14 +264,7 @@ def test_a_file_that_is_no_configuration_is_refused_without_reading_all_of_it(fi
         load(file=file, environment={})
 
 
-def test_a_pipe_is_as_good_as_a_file_if_somebody_writes_to_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    pipe = tmp_path / "pipe"
-    os.mkfifo(pipe)
-    monkeypatch.setattr("plait.input_file.PATIENCE_S", 0.01)
-    with pytest.raises(ConfigError, match=r"can't be read: it gave nothing for 0\.01 s: name a regular file"):
-        load(file=pipe, environment={})
+def test_a_pipe_is_as_good_as_a_file() -> None:
     reader, writer = os.pipe()
     os.write(writer, b'host = "piped"')
     os.close(writer)

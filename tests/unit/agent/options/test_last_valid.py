@@ -38,6 +38,13 @@ def test_no_line_of_a_refused_file_applies_however_often_the_agent_starts(
         assert (options.bridge, options.lease_ttl_s, str(refusal)) == ("br-a", 9, str(by_hand.value))
 
 
+def test_an_agent_whose_file_is_utf_16_starts_with_its_options_and_reports_the_cause(folder: Path) -> None:
+    (folder / "plait.toml").write_text((folder / "plait.toml").read_text(), encoding="utf-16")
+    options, refusal = start(folder)
+    assert (options.bridge, options.lease_ttl_s) == ("br-a", 9)
+    assert "plait.toml can't be read: it is UTF-16" in str(refusal)
+
+
 def test_the_last_valid_options_are_those_of_the_last_start_and_private(folder: Path) -> None:
     (folder / "plait.toml").write_text('bridge = "br-b"')
     start(folder)

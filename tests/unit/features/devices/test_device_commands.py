@@ -185,7 +185,7 @@ def test_pruning_keeps_a_device_whose_port_a_file_refers_to(plait, ana):
 
 @pytest.mark.parametrize(
     ("content", "says"),
-    [(b"\xff", "no private key"), (f"PrivateKey = {TWO}".encode(), "not that of device 'ana'")],
+    [(b"\xff", "line 1 is not UTF-8"), (f"PrivateKey = {TWO}".encode(), "not that of device 'ana'")],
 )
 def test_a_key_from_another_file_is_refused_and_not_quoted(plait, ana, content, says):
     ana.write_bytes(content)

@@ -34,7 +34,7 @@ LEAF, CA, KEY = certificate("shop.test", SITE_KEY), certificate("ca.test", CA_KE
 MARK = "\ufeff".encode()
 SPELLINGS = {
     "marks": MARK + LEAF + MARK + CA + MARK + KEY,
-    "utf-16": (LEAF + CA + KEY).decode().replace("\n", "\r\n").encode("utf-16"),
+    "crlf": (LEAF + CA + KEY).replace(b"\n", b"\r\n"),
     "reversed": KEY + CA + LEAF,
     "joined": LEAF.strip() + CA.strip() + KEY,
     "indented": textwrap.indent((LEAF + CA + KEY).decode(), "  ").encode(),

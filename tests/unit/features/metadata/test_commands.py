@@ -62,7 +62,7 @@ def test_file_in_the_place_of_another_is_refused(
         ("--ssh-key", "nowhere", 2, "SSH key file 'nowhere' can't be read: No such file"),
         ("--ssh-key", "id", 2, "'id' is a private key, which must not be shared: name id.pub"),
         ("--ssh-key", "empty", 2, "SSH key file 'empty' has no key"),
-        ("--ssh-key", "binary", 2, "SSH key file 'binary' is not text"),
+        ("--ssh-key", "binary", 2, "'binary' can't be read: "),
         ("--ssh-key", "ssh-nonsense", 2, "SSH key file 'ssh-nonsense' can't be read"),
         ("--ssh-key", "dsa AAAA", 1, "'dsa AAAA' is not a public SSH key"),
     ):
