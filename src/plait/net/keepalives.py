@@ -14,7 +14,8 @@ from pathlib import Path
 
 from plait.net.listeners import SocketEnd, client_connections
 from plait.net.namespaces import inside
-from plait.wire.internet import PROTO_TCP, TCP_ACK, checksum
+from plait.wire.internet import PROTO_TCP, TCP_ACK
+from plait.wire.ip_packet import payload_checksum
 
 _TCP = struct.Struct("!HHIIBBH")  # ports, sequence, acknowledgement, offset, flags, window
 _IPV4, _IPV6 = (socket.AF_INET, socket.IPPROTO_IP, 19), (socket.AF_INET6, socket.IPPROTO_IPV6, 75)
@@ -58,7 +59,8 @@ def _read_answer(capture: socket.socket, port: int) -> tuple[int, int, int]:
 def _send_ack(source: SocketEnd, target: SocketEnd, sequence: int, acknowledged: int, window: int) -> None:
     addresses = ip_address(source.address).packed + ip_address(target.address).packed
     segment = _TCP.pack(source.port, target.port, sequence, acknowledged, _TCP_BYTES << 2, TCP_ACK, window)
-    segment += struct.pack("!H2x", checksum(addresses + struct.pack("!HH", PROTO_TCP, _TCP_BYTES) + segment))
+    total = payload_checksum(addresses, PROTO_TCP, segment.ljust(_TCP_BYTES, b"\0"))
+    segment += struct.pack("!H2x", total)
     family, level, transparent = _IPV6 if ":" in target.address else _IPV4
     # Not with an own IP header: for IPv6, that kept a Linux kernel from deleting the device for 100 s.
     with socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, PROTO_TCP) as raw:

@@ -19,8 +19,8 @@ from plait.wire.internet import (
     ETHERNET_HEADER_BYTES,
     ND_NEIGHBOUR_ADVERTISEMENT,
     PROTO_ICMPV6,
-    checksum,
 )
+from plait.wire.ip_packet import LINK_HOPS, ethernet_frame, icmpv6_packet, payload_checksum
 from plait.wire.router_advertisement import ALL_NODES, ALL_NODES_MAC
 
 _ARP_BYTES = 28
@@ -58,11 +58,9 @@ def encode_announcement(announcement: Announcement) -> bytes:
         arp = _FOR_IPV4 + b"\0\1" + mac + address + bytes(6) + address
         return (b"\xff" * 6 + mac + b"\x08\x06" + arp).ljust(60, b"\0")
     body = bytes((ND_NEIGHBOUR_ADVERTISEMENT, 0, 0, 0, _OVERRIDE, 0, 0, 0)) + address + b"\x02\x01" + mac
-    addresses = address + ALL_NODES
-    total = checksum(addresses + len(body).to_bytes(4, "big") + PROTO_ICMPV6.to_bytes(4, "big") + body)
-    message = body[:2] + total.to_bytes(2, "big") + body[4:]
-    header = b"\x60\0\0\0" + len(message).to_bytes(2, "big") + bytes((PROTO_ICMPV6, 255)) + addresses
-    return ALL_NODES_MAC + mac + b"\x86\xdd" + header + message
+    return ethernet_frame(
+        mac, ALL_NODES_MAC, internet.ETH_IPV6, icmpv6_packet(address, ALL_NODES, body, hops=LINK_HOPS)
+    )
 
 
 def _arp(frame: bytes) -> bytes:
@@ -81,12 +79,11 @@ def _advertisement(frame: bytes) -> bytes:
     """Return the advertisement if it is valid (RFC 4861, 7.1.2), for all nodes and so not solicited."""
     packet = frame[ETHERNET_HEADER_BYTES:]
     message = packet[40 : 40 + int.from_bytes(packet[4:6], "big")]
-    if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != 255:
+    if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != LINK_HOPS:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, "no whole advertisement of this link")
     if message[:2] != bytes((ND_NEIGHBOUR_ADVERTISEMENT, 0)) or message[4] & _SOLICITED:
         raise MalformedMessage("icmpv6", _ICMP_AT, f"type {message[0]}, or solicited")
-    pseudo_header = packet[8:40] + len(message).to_bytes(4, "big") + PROTO_ICMPV6.to_bytes(4, "big")
-    if checksum(pseudo_header + message):
+    if payload_checksum(packet[8:40], PROTO_ICMPV6, message):
         raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
     return message[8:24]
 

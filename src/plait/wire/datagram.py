@@ -21,16 +21,19 @@ from plait.wire.internet import (
     TCP_SYN,
     checksum,
 )
+from plait.wire.ip_packet import (
+    IPV4_HEADER,
+    IPV6_HEADER,
+    ethernet_frame,
+    ipv4_packet,
+    ipv6_packet,
+    payload_checksum,
+)
 
-_V4_HEADER_BYTES, _V6_HEADER_BYTES, _UDP_HEADER_BYTES = 20, 40, 8
-
-_IPV4 = Struct("!BBHHHBBH4s4s")
-_IPV6 = Struct("!IHBB16s16s")
 _UDP = Struct("!HHHH")
 _ECHO = Struct("!BxHHH")
 _TCP = Struct("!HHIIBBHHH")
-_DONT_FRAGMENT, _MORE_OR_OFFSET = 0x4000, 0x3FFF
-_HOPS = 64
+_MORE_OR_OFFSET = 0x3FFF
 
 
 class Datagram(msgspec.Struct, frozen=True, gc=False):
@@ -43,6 +46,10 @@ class Datagram(msgspec.Struct, frozen=True, gc=False):
     source_port: int
     destination_port: int
     payload: bytes
+
+    @property
+    def addresses(self) -> bytes:
+        return self.source + self.destination
 
 
 def decode_datagram(frame: bytes) -> Datagram:
@@ -58,24 +65,24 @@ def decode_datagram(frame: bytes) -> Datagram:
             at, end, source, destination = _v6(frame)
         case other:
             raise MalformedMessage("ethertype", 12, f"{other.hex()} is not IP")
-    if end > len(frame) or at + _UDP_HEADER_BYTES > end:
+    if end > len(frame) or at + _UDP.size > end:
         raise MalformedMessage("packet", at, f"{len(frame)} bytes, which is not all of it")
     source_port, destination_port, length, _ = _UDP.unpack_from(frame, at)
-    if not _UDP_HEADER_BYTES <= length <= end - at:
+    if not _UDP.size <= length <= end - at:
         raise MalformedMessage("udp length", at + 4, f"{length} of {end - at} bytes")
-    payload = frame[at + _UDP_HEADER_BYTES : at + length]
+    payload = frame[at + _UDP.size : at + length]
     return Datagram(frame[6:12], frame[:6], source, destination, source_port, destination_port, payload)
 
 
 def _v4(frame: bytes) -> tuple[int, int, bytes, bytes]:
     """Return where the packet's payload begins and ends, source and destination."""
-    if len(frame) < ETHERNET_HEADER_BYTES + _V4_HEADER_BYTES:
+    if len(frame) < ETHERNET_HEADER_BYTES + IPV4_HEADER.size:
         raise MalformedMessage("ipv4", len(frame), "no whole header")
-    first, _, total, _, fragment, _, protocol, _, source, destination = _IPV4.unpack_from(
+    first, _, total, _, fragment, _, protocol, _, source, destination = IPV4_HEADER.unpack_from(
         frame, ETHERNET_HEADER_BYTES
     )
     header_bytes = (first & 15) * 4
-    if first >> 4 != 4 or header_bytes < _V4_HEADER_BYTES:
+    if first >> 4 != 4 or header_bytes < IPV4_HEADER.size:
         raise MalformedMessage("ipv4", ETHERNET_HEADER_BYTES, f"version and header length {first:02x}")
     if protocol != PROTO_UDP or fragment & _MORE_OR_OFFSET:
         raise MalformedMessage("ipv4", ETHERNET_HEADER_BYTES, "not UDP, or a fragment")
@@ -83,10 +90,10 @@ def _v4(frame: bytes) -> tuple[int, int, bytes, bytes]:
 
 
 def _v6(frame: bytes) -> tuple[int, int, bytes, bytes]:
-    at = ETHERNET_HEADER_BYTES + _V6_HEADER_BYTES
+    at = ETHERNET_HEADER_BYTES + IPV6_HEADER.size
     if len(frame) < at:
         raise MalformedMessage("ipv6", len(frame), "no whole header")
-    first, length, following, _, source, destination = _IPV6.unpack_from(frame, ETHERNET_HEADER_BYTES)
+    first, length, following, _, source, destination = IPV6_HEADER.unpack_from(frame, ETHERNET_HEADER_BYTES)
     if first >> 28 != 6:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, f"version {first >> 28}")
     if following != PROTO_UDP:
@@ -96,9 +103,9 @@ def _v6(frame: bytes) -> tuple[int, int, bytes, bytes]:
 
 def encode_datagram(datagram: Datagram) -> bytes:
     """Return the frame, in the IP version of its addresses. IPv4 packets get "don't fragment"."""
-    length = _UDP_HEADER_BYTES + len(datagram.payload)
+    length = _UDP.size + len(datagram.payload)
     ports = datagram.source_port, datagram.destination_port
-    total = _checksum(datagram, PROTO_UDP, _UDP.pack(*ports, length, 0) + datagram.payload)
+    total = payload_checksum(datagram.addresses, PROTO_UDP, _UDP.pack(*ports, length, 0) + datagram.payload)
     # A checksum of 0 would mean none (RFC 768).
     return _frame(datagram, PROTO_UDP, _UDP.pack(*ports, length, total or 0xFFFF) + datagram.payload)
 
@@ -114,7 +121,7 @@ def encode_opening(datagram: Datagram, *, sequence: int = 0) -> bytes:
         TCP_SYN,
         0xFFFF,
     )
-    total = _checksum(datagram, PROTO_TCP, _TCP.pack(*fields, 0, 0))
+    total = payload_checksum(datagram.addresses, PROTO_TCP, _TCP.pack(*fields, 0, 0))
     return _frame(datagram, PROTO_TCP, _TCP.pack(*fields, total, 0))
 
 
@@ -123,24 +130,11 @@ def encode_ping(datagram: Datagram) -> bytes:
     is_v6 = len(datagram.source) == 16
     kind, protocol = (ECHO_REQUEST_V6, PROTO_ICMPV6) if is_v6 else (ECHO_REQUEST, PROTO_ICMP)
     message = _ECHO.pack(kind, 0, datagram.source_port, 1) + datagram.payload
-    total = _checksum(datagram, protocol, message) if is_v6 else checksum(message)
+    total = payload_checksum(datagram.addresses, protocol, message) if is_v6 else checksum(message)
     return _frame(datagram, protocol, _ECHO.pack(kind, total, datagram.source_port, 1) + datagram.payload)
 
 
-def _checksum(ends: Datagram, protocol: int, payload: bytes) -> int:
-    """Return the checksum of a payload with the pseudo header of either IP version."""
-    numbers = protocol.to_bytes(2, "big") + len(payload).to_bytes(2, "big")
-    return checksum(ends.source + ends.destination + numbers + payload)
-
-
 def _frame(ends: Datagram, protocol: int, payload: bytes) -> bytes:
-    length = len(payload)
-    if len(ends.source) == 16:
-        ethertype = ETH_IPV6
-        header = _IPV6.pack(6 << 28, length, protocol, _HOPS, ends.source, ends.destination)
-    else:
-        ethertype = ETH_IPV4
-        fields = 0x45, 0, _V4_HEADER_BYTES + length, 0, _DONT_FRAGMENT, _HOPS, protocol
-        header = _IPV4.pack(*fields, 0, ends.source, ends.destination)
-        header = _IPV4.pack(*fields, checksum(header), ends.source, ends.destination)
-    return ends.destination_mac + ends.source_mac + ethertype.to_bytes(2, "big") + header + payload
+    ethertype, packet_of = (ETH_IPV6, ipv6_packet) if len(ends.source) == 16 else (ETH_IPV4, ipv4_packet)
+    packet = packet_of(ends.source, ends.destination, protocol, payload)
+    return ethernet_frame(ends.source_mac, ends.destination_mac, ethertype, packet)

@@ -5,6 +5,8 @@ Source: RFC 1035, sections 3.1 and 4.1.4: compression, which RFC 3397 allows, bu
 
 from collections.abc import Iterable
 
+from plait.wire.dns import encode_labels
+
 _POINTER = 0xC000
 _MAX_POINTER = 0x3FFF
 
@@ -14,7 +16,7 @@ def encode_names(names: Iterable[str]) -> bytes:
 
     Raises ValueError for an empty label or one of more than 63 bytes, and for names of more than 255.
     """
-    return b"".join(_encoded(_labels(name)) for name in names)
+    return b"".join(encode_labels(_labels(name)) for name in names)
 
 
 def encode_compressed_names(names: Iterable[str]) -> bytes:
@@ -38,10 +40,6 @@ def encode_compressed_names(names: Iterable[str]) -> bytes:
 
 def _labels(name: str) -> tuple[bytes, ...]:
     labels = tuple(label.encode() for label in name.removesuffix(".").split("."))
-    if not all(1 <= len(label) <= 63 for label in labels) or len(_encoded(labels)) > 255:
+    if not all(1 <= len(label) <= 63 for label in labels) or len(encode_labels(labels)) > 255:
         raise ValueError(f"{name!r} is not a domain name: use labels of 1 to 63 bytes, 253 in all")
     return labels
-
-
-def _encoded(labels: tuple[bytes, ...]) -> bytes:
-    return b"".join(bytes((len(label),)) + label for label in labels) + b"\0"

@@ -16,20 +16,22 @@ from plait.wire.internet import (
     PROTO_ICMP,
     PROTO_ICMPV6,
     TOO_BIG_V6,
-    checksum,
+)
+from plait.wire.ip_packet import (
+    INTERNETWORK_CONTROL,
+    ethernet_frame,
+    icmpv6_packet,
+    ipv4_packet,
+    with_checksum,
+    with_icmpv6_checksum,
 )
 from plait.wire.offender import Offender, offender
 
-_IPV4 = Struct("!BBHHHBBH4s4s")
 _ICMP = Struct("!BBHHH")
 _ICMPV6 = Struct("!BBHI")
 _NEXT_HEADER_AT = ETHERNET_HEADER_BYTES + 6
 _ADDRESSES_AT = ETHERNET_HEADER_BYTES + 8
 _ICMPV6_AT = ETHERNET_HEADER_BYTES + 40
-_DONT_FRAGMENT = 0x4000
-_INTERNETWORK_CONTROL = 0xC0
-"""The precedence of errors (RFC 1812, section 4.3.2.5)."""
-_HOPS = 64
 
 
 class IcmpError(Enum):
@@ -49,11 +51,30 @@ def icmp_error(
     of_v4, of_v6 = error.value
     if len(source) == 16:
         eth_type = ETH_IPV6
-        packet = _packet_v6(of_v6, mtu_bytes, about.quoted, source, about.source)
+        packet = icmpv6_packet(source, about.source, _ICMPV6.pack(*of_v6, 0, mtu_bytes) + about.quoted)
     else:
         eth_type = ETH_IPV4
-        packet = _packet_v4(of_v4, mtu_bytes, about.quoted, source, about.source)
-    return to_mac + source_mac + eth_type.to_bytes(2, "big") + packet
+        message = with_checksum(_ICMP.pack(*of_v4, 0, 0, mtu_bytes) + about.quoted)
+        packet = ipv4_packet(source, about.source, PROTO_ICMP, message, precedence=INTERNETWORK_CONTROL)
+    return ethernet_frame(source_mac, to_mac, eth_type, packet)
+
+
+def error_from_destination(error: IcmpError, frame: bytes, *, mtu_bytes: int = 0) -> bytes | None:
+    """Return an error about `frame` (a beginning is enough), as if its destination had sent it.
+
+    None where no error may be sent. Raises MalformedMessage.
+    """
+    about = offender(frame)
+    if about is None:
+        return None
+    return icmp_error(
+        error,
+        about,
+        source_mac=about.destination_mac,
+        source=about.destination,
+        to_mac=about.source_mac,
+        mtu_bytes=mtu_bytes,
+    )
 
 
 def too_big(frame: bytes, mtu_bytes: int) -> bytes | None:
@@ -63,17 +84,7 @@ def too_big(frame: bytes, mtu_bytes: int) -> bytes | None:
     sent for packets without "don't fragment": a router would fragment them, a switch can't, and a sender that
     knows the size does. None where no error may be sent. Raises MalformedMessage.
     """
-    about = offender(frame)
-    if about is None:
-        return None
-    return icmp_error(
-        IcmpError.TOO_BIG,
-        about,
-        source_mac=about.destination_mac,
-        source=about.destination,
-        to_mac=about.source_mac,
-        mtu_bytes=mtu_bytes,
-    )
+    return error_from_destination(IcmpError.TOO_BIG, frame, mtu_bytes=mtu_bytes)
 
 
 def reported_mtu_bytes(frame: bytes) -> int:
@@ -94,34 +105,4 @@ def with_mtu(frame: bytes, mtu_bytes: int) -> bytes:
     reported_mtu_bytes(frame)
     quoted = frame[_ICMPV6_AT + _ICMPV6.size :]
     message = _ICMPV6.pack(*IcmpError.TOO_BIG.value[1], 0, mtu_bytes) + quoted
-    pseudo_header = _pseudo_header(frame[_ADDRESSES_AT:_ICMPV6_AT], message)
-    return frame[:_ICMPV6_AT] + _with_checksum(message, pseudo_header)
-
-
-def _packet_v4(
-    kind: tuple[int, int], mtu_bytes: int, quoted: bytes, source: bytes, destination: bytes
-) -> bytes:
-    icmp = _with_checksum(_ICMP.pack(*kind, 0, 0, mtu_bytes) + quoted, b"")
-    total = _IPV4.size + len(icmp)
-    header = _IPV4.pack(
-        0x45, _INTERNETWORK_CONTROL, total, 0, _DONT_FRAGMENT, _HOPS, PROTO_ICMP, 0, source, destination
-    )
-    return header[:10] + checksum(header).to_bytes(2, "big") + header[12:] + icmp
-
-
-def _packet_v6(
-    kind: tuple[int, int], mtu_bytes: int, quoted: bytes, source: bytes, destination: bytes
-) -> bytes:
-    body = _ICMPV6.pack(*kind, 0, mtu_bytes) + quoted
-    icmp = _with_checksum(body, _pseudo_header(source + destination, body))
-    lengths = len(icmp).to_bytes(2, "big") + bytes((PROTO_ICMPV6, _HOPS))
-    return b"\x60\0\0\0" + lengths + source + destination + icmp
-
-
-def _pseudo_header(addresses: bytes, message: bytes) -> bytes:
-    """Source: RFC 8200, section 8.1."""
-    return addresses + len(message).to_bytes(4, "big") + bytes((0, 0, 0, PROTO_ICMPV6))
-
-
-def _with_checksum(message: bytes, pseudo_header: bytes) -> bytes:
-    return message[:2] + checksum(pseudo_header + message).to_bytes(2, "big") + message[4:]
+    return frame[:_ICMPV6_AT] + with_icmpv6_checksum(frame[_ADDRESSES_AT:_ICMPV6_AT], message)

@@ -13,12 +13,10 @@ from plait.wire.internet import (
     ETHERNET_HEADER_BYTES,
     PROTO_ICMP,
     PROTO_ICMPV6,
-    checksum,
 )
+from plait.wire.ip_packet import IPV6_HEADER, icmpv6_packet, ipv4_packet, with_checksum
 
 _CHECKSUM_AT, _IDENTIFIER_AT, _HEAD_BYTES = 2, 4, 8
-_IPV4_BYTES, _IPV6_BYTES = 20, 40
-_HOPS = 64
 
 
 def identifier(frame: bytes) -> int:
@@ -47,23 +45,13 @@ def reply(frame: bytes) -> bytes:
     start, macs = ETHERNET_HEADER_BYTES, frame[6:12] + frame[:6]
     if frame[12:14] == ETH_IPV4.to_bytes(2, "big"):
         message = bytes((ECHO_REPLY, 0, 0, 0)) + frame[at + 4 : start + _number(frame, start + 2)]
-        length = (_IPV4_BYTES + len(message)).to_bytes(2, "big")
-        head = b"\x45\0" + length + bytes((0, 0, 0, 0, _HOPS, PROTO_ICMP, 0, 0))
-        head += frame[start + 16 : start + 20] + frame[start + 12 : start + 16]
-        head = _with_checksum(head, 10, head)
-        message = _with_checksum(message, 2, message)
+        asker, asked = frame[start + 12 : start + 16], frame[start + 16 : start + 20]
+        packet = ipv4_packet(asked, asker, PROTO_ICMP, with_checksum(message), flags=0)
     else:
         message = bytes((ECHO_REPLY_V6, 0, 0, 0)) + frame[at + 4 : at + _number(frame, start + 4)]
-        addresses = frame[start + 24 : at] + frame[start + 8 : start + 24]
-        length = len(message).to_bytes(2, "big")
-        head = b"\x60\0\0\0" + length + bytes((PROTO_ICMPV6, _HOPS)) + addresses
-        # Source: RFC 8200, section 8.1.
-        message = _with_checksum(message, 2, addresses + length + bytes((0, PROTO_ICMPV6)) + message)
-    return macs + frame[12:14] + head + message
-
-
-def _with_checksum(data: bytes, at: int, over: bytes) -> bytes:
-    return data[:at] + checksum(over).to_bytes(2, "big") + data[at + 2 :]
+        asker, asked = frame[start + 8 : start + 24], frame[start + 24 : at]
+        packet = icmpv6_packet(asked, asker, message)
+    return macs + frame[12:14] + packet
 
 
 def _message_at(frame: bytes) -> int:
@@ -71,7 +59,7 @@ def _message_at(frame: bytes) -> int:
     if eth_type == ETH_IPV4.to_bytes(2, "big") and len(packet) > 9 and packet[9] == PROTO_ICMP:
         at = ETHERNET_HEADER_BYTES + (packet[0] & 15) * 4
     elif eth_type == ETH_IPV6.to_bytes(2, "big") and len(packet) > 6 and packet[6] == PROTO_ICMPV6:
-        at = ETHERNET_HEADER_BYTES + _IPV6_BYTES
+        at = ETHERNET_HEADER_BYTES + IPV6_HEADER.size
     else:
         raise MalformedMessage("echo", 12, "neither ICMP nor ICMPv6")
     if len(frame) < at + _HEAD_BYTES:

@@ -9,7 +9,6 @@ Sources are ignored: a host that wants a group from some senders gets it from al
 """
 
 from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address
-from struct import Struct
 
 import msgspec
 
@@ -22,7 +21,14 @@ from plait.wire.internet import (
     PROTO_HOP_BY_HOP,
     PROTO_ICMPV6,
     PROTO_IGMP,
-    checksum,
+)
+from plait.wire.ip_packet import (
+    INTERNETWORK_CONTROL,
+    ethernet_frame,
+    ipv4_packet,
+    ipv6_packet,
+    with_checksum,
+    with_icmpv6_checksum,
 )
 from plait.wire.router_advertisement import ALL_NODES, ALL_NODES_MAC
 
@@ -43,10 +49,7 @@ MAX_RECORDS = 64
 """The most records read in one message; the rest is ignored."""
 
 _IS_INCLUDE, _IS_EXCLUDE, _TO_INCLUDE, _TO_EXCLUDE, _ALLOW_NEW, _BLOCK_OLD = range(1, 7)
-_IPV4 = Struct("!BBHHHBBH4s4s4s")
-_IPV6 = Struct("!IHBB16s16s")
 _ALL_SYSTEMS, _ALL_SYSTEMS_MAC = bytes((224, 0, 0, 1)), bytes.fromhex("01005e000001")
-_INTERNETWORK_CONTROL = 0xC0
 _ROUTER_ALERT_V4 = bytes((0x94, 4, 0, 0))
 _ROUTER_ALERT_V6 = bytes((PROTO_ICMPV6, 0, 5, 2, 0, 0, 1, 0))
 """A whole hop-by-hop header: the next one, its length, the option, padding."""
@@ -188,28 +191,26 @@ def igmp_query(mac: bytes, source: bytes = bytes(4), interval_s: int = INTERVAL_
     With the `source` 0.0.0.0, no bridge behind the endpoint treats the sender as a permanent querier.
     """
     body = bytes((_IGMP_QUERY, _ANSWERED_WITHIN_TENTHS, 0, 0)) + bytes(4) + _about_all_groups(interval_s)
-    message = body[:2] + checksum(body).to_bytes(2, "big") + body[4:]
-
-    def header(total: int) -> bytes:
-        ends = source, _ALL_SYSTEMS, _ROUTER_ALERT_V4
-        return _IPV4.pack(
-            0x46, _INTERNETWORK_CONTROL, _IPV4.size + len(message), 0, 0, 1, PROTO_IGMP, total, *ends
-        )
-
-    packet = header(checksum(header(0))) + message
-    return (_ALL_SYSTEMS_MAC + mac + ETH_IPV4.to_bytes(2, "big") + packet).ljust(60, b"\0")
+    packet = ipv4_packet(
+        source,
+        _ALL_SYSTEMS,
+        PROTO_IGMP,
+        with_checksum(body),
+        hops=1,
+        precedence=INTERNETWORK_CONTROL,
+        flags=0,
+        options=_ROUTER_ALERT_V4,
+    )
+    return ethernet_frame(mac, _ALL_SYSTEMS_MAC, ETH_IPV4, packet).ljust(60, b"\0")
 
 
 def mld_query(mac: bytes, source: bytes, interval_s: int = INTERVAL_S) -> bytes:
     """Return the frame that asks an endpoint for its IPv6 groups; `source` has to be link-local."""
     body = bytes((_MLD_QUERY, 0, 0, 0)) + _ANSWERED_WITHIN_MS.to_bytes(2, "big") + bytes(2 + 16)
     body += _about_all_groups(interval_s)
-    # RFC 8200, section 8.1: the pseudo-header.
-    above = source + ALL_NODES + len(body).to_bytes(4, "big") + PROTO_ICMPV6.to_bytes(4, "big")
-    message = body[:2] + checksum(above + body).to_bytes(2, "big") + body[4:]
-    length = len(_ROUTER_ALERT_V6) + len(message)
-    header = _IPV6.pack(6 << 28, length, PROTO_HOP_BY_HOP, 1, source, ALL_NODES)
-    return ALL_NODES_MAC + mac + ETH_IPV6.to_bytes(2, "big") + header + _ROUTER_ALERT_V6 + message
+    payload = _ROUTER_ALERT_V6 + with_icmpv6_checksum(source + ALL_NODES, body)
+    packet = ipv6_packet(source, ALL_NODES, PROTO_HOP_BY_HOP, payload, hops=1)
+    return ethernet_frame(mac, ALL_NODES_MAC, ETH_IPV6, packet)
 
 
 def _about_all_groups(interval_s: int) -> bytes:

@@ -12,13 +12,13 @@ import msgspec
 from plait.wire import internet
 from plait.wire.errors import MalformedMessage
 from plait.wire.internet import ETHERNET_HEADER_BYTES, ND_REDIRECT, PROTO_ICMP, PROTO_ICMPV6
+from plait.wire.ip_packet import IPV4_HEADER
 
 QUOTED_V4_BYTES = 576 - 20 - 8
 """The part that fits into 576 bytes (RFC 1812, section 4.3.2.3)."""
 QUOTED_V6_BYTES = 1280 - 40 - 8
 """The part that fits into 1,280 bytes (RFC 4443, section 2.4 (c))."""
 
-_IPV4 = Struct("!BBHHHBBH4s4s")
 _IPV6 = Struct("!4xHBx16s16s")
 _LATER_FRAGMENT = 0x1FFF
 _ICMP_ERRORS = frozenset({3, 4, 5, 11, 12})
@@ -62,11 +62,16 @@ def offender(frame: bytes) -> Offender | None:
 
 
 def _v4(packet: bytes) -> tuple[bytes, bytes, bytes] | None:
-    if len(packet) < _IPV4.size:
+    if len(packet) < IPV4_HEADER.size:
         raise MalformedMessage("ipv4", ETHERNET_HEADER_BYTES, "no whole header")
-    first, _, total, _, fragment, _, protocol, _, source, destination = _IPV4.unpack_from(packet)
+    first, _, total, _, fragment, _, protocol, _, source, destination = IPV4_HEADER.unpack_from(packet)
     header_bytes = (first & 15) * 4
-    if first >> 4 != 4 or header_bytes < _IPV4.size or total < header_bytes or len(packet) < header_bytes:
+    if (
+        first >> 4 != 4
+        or header_bytes < IPV4_HEADER.size
+        or total < header_bytes
+        or len(packet) < header_bytes
+    ):
         raise MalformedMessage("ipv4", ETHERNET_HEADER_BYTES, "no whole header")
     body = packet[header_bytes:total]
     if fragment & _LATER_FRAGMENT or not _is_one_v4(source) or not _is_one_v4(destination):

@@ -18,8 +18,8 @@ from plait.wire.internet import (
     ND_NEIGHBOUR_ADVERTISEMENT,
     ND_NEIGHBOUR_SOLICITATION,
     PROTO_ICMPV6,
-    checksum,
 )
+from plait.wire.ip_packet import LINK_HOPS, ethernet_frame, icmpv6_packet, payload_checksum
 
 _LEAST_FRAME_BYTES = 60
 _ARP_BYTES = 28
@@ -31,7 +31,6 @@ _ICMPV6 = bytes((PROTO_ICMPV6,))
 _SOLICITATION_BYTES = _ADVERTISEMENT_BYTES = 24
 _SOURCE_LINK_LAYER, _TARGET_LINK_LAYER = 1, 2
 _SOLICITED, _OVERRIDE = 0x40, 0x20
-_HOPS = 255
 _SOLICITED_NODE = bytes.fromhex("ff0200000000000000000001ff")
 
 
@@ -70,7 +69,7 @@ def encode_question(sender: Sender, address: str, *, to_mac: str | None = None) 
     if any(source):
         # RFC 4861, 4.3: not from the unspecified address.
         body += bytes((_SOURCE_LINK_LAYER, 1)) + mac
-    return _frame(mac, to, ETH_IPV6, _icmpv6(source, destination, body))
+    return _frame(mac, to, ETH_IPV6, icmpv6_packet(source, destination, body, hops=LINK_HOPS))
 
 
 def encode_probe(mac: str, address: str) -> bytes:
@@ -131,11 +130,11 @@ def _decode_arp(arp: bytes) -> ResolvedAddress:
 
 def _decode_advertisement(packet: bytes) -> ResolvedAddress:
     message = packet[_IPV6_BYTES : _IPV6_BYTES + int.from_bytes(packet[4:6], "big")]
-    if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != _HOPS:
+    if len(message) < _ADVERTISEMENT_BYTES or packet[6] != PROTO_ICMPV6 or packet[7] != LINK_HOPS:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, "no whole advertisement of this link")
     if message[:2] != bytes((ND_NEIGHBOUR_ADVERTISEMENT, 0)):
         raise MalformedMessage("icmpv6", _ICMP_AT, f"type {message[0]}, code {message[1]}")
-    if checksum(_pseudo_header(packet[8:24], packet[24:40], message) + message):
+    if payload_checksum(packet[8:40], PROTO_ICMPV6, message):
         raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
     is_solicited, target = bool(message[4] & _SOLICITED), ipaddress.IPv6Address(message[8:24])
     # RFC 4861, 7.1.2: the target MUST NOT be multicast, nor an answer to many be solicited.
@@ -164,20 +163,8 @@ def _unicast(mac: bytes, at: int) -> str:
     return mac.hex(":")
 
 
-def _icmpv6(source: bytes, destination: bytes, body: bytes) -> bytes:
-    total = checksum(_pseudo_header(source, destination, body) + body)
-    message = body[:2] + total.to_bytes(2, "big") + body[4:]
-    lengths = len(message).to_bytes(2, "big") + bytes((PROTO_ICMPV6, _HOPS))
-    return b"\x60\0\0\0" + lengths + source + destination + message
-
-
-def _pseudo_header(source: bytes, destination: bytes, message: bytes) -> bytes:
-    """Source: RFC 8200, section 8.1."""
-    return source + destination + len(message).to_bytes(4, "big") + PROTO_ICMPV6.to_bytes(4, "big")
-
-
 def _frame(source: bytes, destination: bytes, ethertype: int, payload: bytes) -> bytes:
-    return (destination + source + ethertype.to_bytes(2, "big") + payload).ljust(_LEAST_FRAME_BYTES, b"\0")
+    return ethernet_frame(source, destination, ethertype, payload).ljust(_LEAST_FRAME_BYTES, b"\0")
 
 
 def _mac(text: str) -> bytes:

@@ -17,8 +17,8 @@ from plait.wire.internet import (
     ND_ROUTER_ADVERTISEMENT,
     ND_ROUTER_SOLICITATION,
     PROTO_ICMPV6,
-    checksum,
 )
+from plait.wire.ip_packet import IPV6_HEADER, LINK_HOPS, ethernet_frame, icmpv6_packet, payload_checksum
 
 ALL_NODES = bytes.fromhex("ff02" + "00" * 13 + "01")
 ALL_NODES_MAC = bytes.fromhex("333300000001")
@@ -27,7 +27,6 @@ _ICMP_AT = ETHERNET_HEADER_BYTES + 40
 _SOLICITATION_BYTES = 8
 _SOURCE_LINK_LAYER, _PREFIX, _MTU, _ROUTE, _DNS_SERVERS, _DNS_SEARCH = 1, 3, 5, 24, 25, 31
 _HEADER = Struct("!BBHBBHII")
-_IPV6 = Struct("!IHBB16s16s")
 _MANAGED, _OTHER = 0x80, 0x40
 _ON_LINK, _AUTONOMOUS = 0x80, 0x40
 _HOPS = 64
@@ -73,15 +72,15 @@ def decode_solicitation(frame: bytes) -> Solicitation:
     """The router solicitation of an Ethernet frame, valid by RFC 4861, 6.1.1. Raises MalformedMessage."""
     if len(frame) < _ICMP_AT + _SOLICITATION_BYTES or frame[12:14] != b"\x86\xdd":
         raise MalformedMessage("frame", 0, "no whole solicitation in IPv6")
-    _, length, following, hops, source, destination = _IPV6.unpack_from(frame, ETHERNET_HEADER_BYTES)
+    _, length, following, hops, source, destination = IPV6_HEADER.unpack_from(frame, ETHERNET_HEADER_BYTES)
     message = frame[_ICMP_AT : _ICMP_AT + length]
-    if following != PROTO_ICMPV6 or hops != 255:
+    if following != PROTO_ICMPV6 or hops != LINK_HOPS:
         raise MalformedMessage("ipv6", ETHERNET_HEADER_BYTES, f"header {following}, hop limit {hops}")
     if not _SOLICITATION_BYTES <= len(message) == length:
         raise MalformedMessage("ipv6 length", 18, f"{length} bytes, {len(message)} are there")
     if message[0] != ND_ROUTER_SOLICITATION or message[1] != 0:
         raise MalformedMessage("icmpv6", _ICMP_AT, f"type {message[0]}, code {message[1]}")
-    if checksum(_pseudo_header(source, destination, length) + message):
+    if payload_checksum(source + destination, PROTO_ICMPV6, message):
         raise MalformedMessage("icmpv6 checksum", _ICMP_AT + 2, "it is wrong")
     _check_options(message, may_have_link_layer=any(source))
     return Solicitation(frame[6:12], source)
@@ -116,11 +115,8 @@ def encode_advertisement(
         parts.append(_option(_DNS_SERVERS, advertisement.extra_s, b"".join(advertisement.dns)))
     if advertisement.search:
         parts.append(_option(_DNS_SEARCH, advertisement.extra_s, encode_names(advertisement.search)))
-    message = b"".join(parts)
-    total = checksum(_pseudo_header(advertisement.source, to, len(message)) + message)
-    message = message[:2] + total.to_bytes(2, "big") + message[4:]
-    header = _IPV6.pack(6 << 28, len(message), PROTO_ICMPV6, 255, advertisement.source, to)
-    return to_mac + advertisement.mac + ETH_IPV6.to_bytes(2, "big") + header + message
+    packet = icmpv6_packet(advertisement.source, to, b"".join(parts), hops=LINK_HOPS)
+    return ethernet_frame(advertisement.mac, to_mac, ETH_IPV6, packet)
 
 
 def _prefix(prefix: Prefix) -> bytes:
@@ -141,8 +137,3 @@ def _option(kind: int, lifetime_s: int, value: bytes) -> bytes:
     units = (len(value) + 7) // 8
     head = bytes((kind, 1 + units, 0, 0)) + lifetime_s.to_bytes(4, "big")
     return head + value.ljust(8 * units, b"\0")
-
-
-def _pseudo_header(source: bytes, destination: bytes, length: int) -> bytes:
-    """RFC 8200, section 8.1."""
-    return source + destination + length.to_bytes(4, "big") + PROTO_ICMPV6.to_bytes(4, "big")

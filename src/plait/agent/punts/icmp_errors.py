@@ -28,7 +28,7 @@ from plait.model.view.records import Tunnels, Uplinks
 from plait.model.view.router_peers import gateway_hosts
 from plait.model.view.view import SERVICE, View
 from plait.net.vswitch.border import BORDER_OFPORT
-from plait.wire.icmp import IcmpError, icmp_error, too_big
+from plait.wire.icmp import IcmpError, error_from_destination, icmp_error, too_big
 from plait.wire.internet import ETH_IPV6, ETHERNET_HEADER_BYTES, PROTO_TCP, PROTO_UDP
 from plait.wire.offender import Offender, offender
 from plait.wire.openflow.actions import output, resubmit, set_field
@@ -90,16 +90,7 @@ def _from_gateway(view: View, error: IcmpError, punted: Punted, mtu_bytes: int) 
 
 
 def _from_service(punted: Punted) -> bytes | None:
-    about = offender(punted.frame)
-    if about is None:
-        return None
-    return icmp_error(
-        IcmpError.NO_PORT,
-        about,
-        source_mac=about.destination_mac,
-        source=about.destination,
-        to_mac=about.source_mac,
-    )
+    return error_from_destination(IcmpError.NO_PORT, punted.frame)
 
 
 def _gateway_interface(view: View, port: Port | None, router: int, about: Offender) -> RouterInterface | None:

@@ -27,8 +27,8 @@ from plait.wire.internet import (
     ECHO_REQUEST_V6,
     ETH_IPV4,
     ETH_IPV6,
-    checksum,
 )
+from plait.wire.ip_packet import with_checksum
 
 INTERFACE = "eth0"
 
@@ -91,7 +91,7 @@ async def ping(namespace: PrivateNamespace, address: str) -> None:
     is_v6, rest = ":" in address, secrets.token_bytes(12)
     kind, reply = (ECHO_REQUEST_V6, ECHO_REPLY_V6) if is_v6 else (ECHO_REQUEST, ECHO_REPLY)
     # The kernel replaces the checksum of ICMPv6 (RFC 3542, 3.1).
-    request = bytes((kind, 0)) + checksum(bytes((kind, 0, 0, 0)) + rest).to_bytes(2, "big") + rest
+    request = with_checksum(bytes((kind, 0, 0, 0)) + rest)
     protocol = socket.IPPROTO_ICMPV6 if is_v6 else socket.IPPROTO_ICMP
     with await namespace.socket(_family(address), socket.SOCK_RAW, protocol) as client:
         client.connect((address, 0))
