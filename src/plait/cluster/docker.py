@@ -120,8 +120,7 @@ class Configuration:
         return wanted != settings
 
     def _is_changed(self) -> bool:
-        # Earlier versions wrote no record. If the address is the only one in the list, it is Amazon's
-        # resolver.
+        # The record may be missing. If the address is the only one in the list, it is Amazon's resolver.
         return self._record_file.exists() or self.servers()[:-1][:1] == [LINK_LOCAL_V4]
 
     @property

@@ -152,7 +152,7 @@ def read(folder: Path) -> Membership:
         unfinished = command.strip() or "join"
     elif is_recovering:
         unfinished = "recover"
-    elif is_member:  # Earlier versions recorded no command, and another one may have removed the record.
+    elif is_member:  # Another command may have removed the record.
         unfinished = "promote" if is_manager and settings is None else ""
     else:
         unfinished = "" if settings is None else "init"

@@ -7,7 +7,7 @@
 Open vSwitch compares no names, but only controllers' certificates are valid for servers, so no host can pose
 as one. Nothing renews a host's certificate, so it has no end, like the CA, and the store revokes it.
 
-The CA of an earlier version has an end, and is renewed in memory. OVSDB can't replace a host's copy of it, so
+A stored CA that has an end is renewed in memory. OVSDB can't replace a host's copy of it, so
 controllers report the hosts that have to be added again.
 
 Datapath ids and `system-id` don't identify a host, because it chooses them. `plait host add` creates the

@@ -39,7 +39,7 @@ PAUSE_S = 0.05
 """After a write, so that a burst of changes takes few transactions."""
 _TABLE, _COLUMN, _PREFIX = "Open_vSwitch", "external_ids", "plait/"
 _ESCAPES = {ord(character): f"%{ord(character):02X}" for character in ' "\\=%'}
-"""For keys: the `leave.sh` of a host that joined before version 0.5 fails at these characters."""
+"""For keys: a host keeps the `leave.sh` that it has joined with, which may fail at these characters."""
 
 
 class RemoteSwitch:

@@ -247,7 +247,7 @@ def project_option(project: str) -> str:
 class Application(ProjectObject, frozen=True, kw_only=True, gc=False):
     """`name` is that of the Compose project. A move places new services on the `default_hosts`.
 
-    `data_copies` are no field of their services, because an earlier version would drop that.
+    `data_copies` are no field of their services, because agents of 0.5.0 read and write them here.
     `ended_at`: when it was ended, in seconds since 1970. No host compares that with its own clock.
     `ended_on`: the hosts on which alone it was ended, each with that time. `ended_containers`: the ids of all
     that those hosts had then. `is_retired`: they have removed it, and the record stays for its `volumes`.

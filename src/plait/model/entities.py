@@ -152,7 +152,7 @@ class Network(Titled, frozen=True, kw_only=True, gc=False):
     by the first of `other_segments` that they have an uplink to; equipment outside of Plait joins the
     segments. `qos` applies to its ports that have none of their own. `import_targets` and `export_targets`:
     its route targets in BGP, such as `65000:5000`, by which it is shared with racks and other clusters.
-    `derives_target`: it is from before version 0.3, so the reach plane `evpn` opens it to racks as AS:VNI.
+    `derives_target`: the reach plane `evpn` opens it to racks as AS:VNI. No new network has that.
 
     `is_internal`: no traffic leaves it, neither through a router nor as DNS queries for other names. While it
     is not `enabled`, neither is any of its ports. `is_direct`: `transport` carries only the packets that

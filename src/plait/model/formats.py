@@ -1,6 +1,6 @@
 """The numbers of the formats that Plait writes, and JSON files that have one. `codec.py` has store records.
 
-Rule 1: a reader ignores unknown fields, so a new field needs no new number if older versions may miss it.
+Rule 1: a reader ignores unknown fields, so a new field needs no new number if the last release may miss it.
 Rule 2: a reader looks at the number first, and answers a higher one with "upgrade".
 Rule 3: a file without a number has format 1. So has a list, because only an object can have a number.
 """

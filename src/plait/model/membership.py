@@ -40,7 +40,7 @@ class Admission(Entity, frozen=True, kw_only=True, gc=False):
     `mesh_pin`: the address and the public key that are this host's in the mesh. `grants`: it is confined to
     these, and to the services that are placed on it; None: it is not confined. `is_read_only`: it is
     confined, and has exceeded its quota. `key_tag`: the start of the `public_key` with which it was admitted;
-    "" for the first manager, and if a manager had an earlier version then. `reads_by_manager`: it is
+    "" for the first manager, and if a manager had 0.5.0 or less then. `reads_by_manager`: it is
     confined, and etcd hides secrets from it; see `can_read_by_manager`.
     """
 

@@ -46,7 +46,7 @@ def needs_agent(host: str) -> str:
 
 class AgentlessHost(Entity, frozen=True, kw_only=True, gc=False):
     """A host whose switch connects to the pool. `certificate`: the fingerprint of the only one that it may
-    present. `is_lasting`: that one and its copy of the CA have no end, unlike those of earlier versions.
+    present. `is_lasting`: that one and its copy of the CA have no end.
 
     The other fields are the options of an agent of the same names.
     """

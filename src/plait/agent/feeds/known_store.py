@@ -77,9 +77,8 @@ EPOCH_TTL_S = 3600
 class KnownStore:
     """The store contract over `store`, for the agent of `host`. It fails all calls to an unknown store.
 
-    `known` is the identity in the state cache (None: nothing, or an older version saved it). `needed_keys`
-    returns the keys of records that the view needs: without any, there is nothing to lose, and any store will
-    do.
+    `known` is the identity in the state cache (None: it names no store). `needed_keys` returns the keys of
+    records that the view needs: without any, there is nothing to lose, and any store will do.
     `on_written` is called when `known` has to be saved, `on_closed` with the reason for an unknown store.
     `claim`: a controller's claim of the host, which fences every commit, too.
     `durations`: how long the store took, by the kind of request. `unanswered` is set by a commit that

@@ -1,7 +1,7 @@
 """Whether a certificate is a member's, or that of a revoked host whose name the member has now. Pure.
 
 The CA has signed both, and etcd knows only their common names. So a member's common name has the start of
-the hash of the key that was admitted, and renewals keep it. A host that an earlier version has admitted is
+the hash of the key that was admitted, and renewals keep it. A host whose admission has no `key_tag` is
 `host:NAME`, and only its recorded keys tell it from a predecessor.
 """
 

@@ -112,7 +112,7 @@ async def update_all(store: Store) -> None:
 
 
 async def _hide_secrets(store: Store, reading: Reading, host: str) -> None:
-    """Narrow the role of a host that an earlier version has confined. No later report of it undoes that."""
+    """Narrow the role of a host that version 0.5.0 has confined. No later report of it undoes that."""
     member = await reading.find(Admission, key := keys.admitted(host))
     if (
         member

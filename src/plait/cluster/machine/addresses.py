@@ -86,7 +86,7 @@ def named_before(files: Files) -> list[str]:
     member = files.read()
     bound = member.etcd.bound if member.etcd else ()
     underlay = [member.underlay_address] if member.underlay_address else []
-    # Earlier versions did not record the address that `init` got.
+    # Without a record, etcd's settings show the address that `init` got.
     named = member.named_addresses or [address for address in bound if not _is_default(address)] or underlay
     return [
         address for address in named if device_with_address(address) or address not in (*bound, *underlay)

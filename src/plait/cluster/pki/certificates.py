@@ -2,7 +2,7 @@
 
     common name    identifies                                                            is on
     NAME@KEY       to etcd and to managers: the host NAME that joined with that key  host NAME
-    host:NAME      the same for the first manager, and for earlier versions' hosts   host NAME
+    host:NAME      the same for the first manager, and for hosts without a key tag   host NAME
     manager:NAME   to hosts: a manager's etcd and join service; a member             manager NAME
                    of etcd to the others
     root           to etcd: its administrator                                        managers
@@ -15,7 +15,7 @@ A certificate and its key are replaced through one symbolic link, so a crash lea
 with a mismatched pair could never request another one. etcd reads the two files without checking that they
 belong together, so its key changes only with the CA, when it restarts anyway.
 
-A CA has no end. That of an earlier version is renewed once, with the same key and name, so either copy
+A CA has no end. One that has an end is renewed once, with the same key and name, so either copy
 verifies the same certificates. The renewed copy carries the original and has its fingerprint, so tokens and
 records that name the CA stay right.
 """

@@ -119,7 +119,7 @@ def signed_by_manager(files: Files, host: str) -> dict[Paths, str]:
 
 
 def of_pool_host(host: str, authority: bytes) -> Row:
-    """Return the pool's CA as an earlier version gave it to a host, whose own certificate ends later."""
+    """Return a host's copy of the pool's CA if that has an end. The host's own certificate ends later."""
     return Row(POOL_HOST, Path(HOST_FOLDER, "ca.crt"), owner=host, in_force=certificates.original(authority))
 
 

@@ -49,7 +49,7 @@ class Origin(msgspec.Struct, frozen=True):
 
     @property
     def changed_at(self) -> float:
-        """The date of the content. A copy of an earlier version has only that of its writing."""
+        """The date of the content. A copy without `changed` has only that of its writing."""
         return self.changed[1] if self.changed else self.made_at
 
     def is_later_than(self, other: "Origin") -> bool:

@@ -41,7 +41,7 @@ def dated_copy(snapshot: Snapshot, origin: Origin, last: Origin | None) -> tuple
 
 
 def _losses(former: Copy, snapshot: Snapshot, file: Path) -> dict[str, Problem] | None:
-    """Return the reports for another store; None if an earlier version has recovered it, and kept no fork."""
+    """Return the reports for another store; None if its recovery has recorded no fork."""
     present = history_of(standby.copy_of(snapshot))
     is_unknown = not present.forks and present.term.recovery.term > former.recovery.term
     return None if is_unknown else losses.reports(former, present, file)

@@ -3,7 +3,7 @@
 Rule 1: the files are those of the network's newest container, or of a later move. They outlast `down`.
 Rule 2: the first fingerprint counts as in force. Another one is a fault until a command has read the files.
 Rule 3: files that can't be read are a fault, unless `plait docker move` deploys them, which compares them.
-Rule 4: so are the settings in files that only version 0.3 has compared, because it kept no verdict.
+Rule 4: so are the settings in files whose note has no verdict (`ProjectSource.is_in_force`).
 """
 
 import asyncio

@@ -91,7 +91,7 @@ class ProjectPlanner(Planner):
             has_name = shared is named or any(bridge.name == name for bridge in shared.bridges.values())
             if has_name and project in shared.projects and shared.hosts - {self.server.host}:
                 return shared
-        # Another host may be creating it right now, or an earlier release has.
+        # Another host may be creating it right now, or has left it unused.
         is_unused = named is not None and not (named.ports or named.bridges)
         return named if is_unused and defined is not None else None
 

@@ -89,7 +89,7 @@ class ProjectSource(msgspec.Struct, frozen=True, kw_only=True):
 
     `fingerprint`: that of a network in the files that were last adopted or read by a command.
     `unused_overrides`: the override files that were there at the first look, and that Compose was not given.
-    `is_in_force`: false in a note of version 0.3, whose first fingerprint may include an unapplied edit.
+    `is_in_force`: without it, the first fingerprint may include an unapplied edit.
     """
 
     project: str

@@ -27,7 +27,7 @@ _NOTES = "groups of adopted network"
 class FormerGroups:
     """The names of the security groups that each network's containers have had, which `down` removes.
 
-    A network has no entry if no container has run in it since an upgrade from 0.2.0, or a lost replica.
+    A network has no entry until a container has run in it, also after the loss of the replica.
     """
 
     def __init__(self, records: ReplicaRecords, adoptions: Adoptions) -> None:

@@ -175,7 +175,7 @@ class ProjectFolder:
         return texts
 
     def unmoved(self) -> Texts:
-        """Return the contents after a move back. Lines that an earlier release wrote against rule 3 stay."""
+        """Return the contents after a move back. Plait's lines stay in a file that rule 3 protects."""
         texts = self.read()
         is_outside = not self.env_file.resolve().is_relative_to(self.path.resolve())
         return (

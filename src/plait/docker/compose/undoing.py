@@ -234,7 +234,7 @@ def _stale(project: Project, here: set[str]) -> list[Container]:
     stale, stranded = [], project.stranded(project.config.services)
     for container in project.own:
         service = container.origin.service
-        # An earlier release has created such a container only to hold its volumes.
+        # Such a container only holds its volumes.
         is_parked = service not in here and "none" in container.networks
         if (
             is_parked

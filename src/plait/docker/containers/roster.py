@@ -43,7 +43,7 @@ class RosterEntry(msgspec.Struct, frozen=True):
 
     `restarts`: it has a restart policy. `fixed`: the addresses of its `--ip` and `--ip6`.
     `is_finished`: it is a one-off that does not run, and so declares no service.
-    `projects`: those of its networks, which an earlier version has not noted.
+    `projects`: those of its networks, which a stored note may lack.
     """
 
     member: Member

@@ -114,7 +114,7 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
 
 
 def _open(state: DeviceState) -> Fault | None:
-    """Return the fault of a device that an earlier version has added, or that has left its last group."""
+    """Return the fault of a device that has no security group."""
     if state.port is None or state.condition == "expired" or named_groups(state.port):
         return None
     name, project = state.device.name, state.device.project

@@ -6,7 +6,7 @@
 
 Rule 1: a redirect lasts as long as the resolver, which alone has its sockets.
 Rule 2: from version 28 on, Docker has the sandbox when it calls the plugin, and waits for `before_start`.
-Rule 3: earlier versions mount a sandbox after their last call. They then set up their own resolver and the
+Rule 3: before 28, Docker mounts a sandbox after its last call. It then sets up its own resolver and the
 interfaces before the program starts. The agent uses that time: a new mount wakes it.
 """
 

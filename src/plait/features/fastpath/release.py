@@ -11,7 +11,7 @@ from plait.features.fastpath.kernel.programs import ENTERING, LEAVING
 from plait.net.namespaces import NamespaceUnusable, output, run
 
 _CLSACT = re.compile(r"^qdisc clsact \S+ dev (\S+)(.*)", re.MULTILINE)
-"""In the text of tc(8), because its JSON is malformed for some other qdiscs in older versions."""
+"""In the text of tc(8), because its JSON is malformed for some other qdiscs in some versions."""
 
 
 def release_devices(devices: Collection[str]) -> None:

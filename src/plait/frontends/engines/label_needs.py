@@ -85,7 +85,7 @@ class LabelNeeds:
         self._records.watchers.append(self._records_changed)
 
     def begin(self) -> None:
-        """Look for the objects that were left while this agent did not run, or by an earlier version."""
+        """Look for the objects that were left while this agent did not run."""
         if self._site.own.replica.is_active:
             networks = (
                 self._records.find(Network, keys.network(id)) for id in self._site.own.addresses.networks

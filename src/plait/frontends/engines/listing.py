@@ -66,7 +66,7 @@ class AttachedListing:
         )
 
     def follow(self, container: Container) -> None:
-        """Take a container's present networks. An earlier version may have attached it."""
+        """Take a container's present networks. It may have no record yet."""
         if not container.namespace or not container.endpoints:
             return
         first = container.endpoints[0]

@@ -106,7 +106,7 @@ class RestrictionNotes:
         return self.former_names(id)
 
     def note_running(self, container: Container) -> None:
-        """Note the name of a container that an earlier version may have started."""
+        """Note the name of a container that version 0.5.0 may have started."""
         if container.podman_id and container.podman_id not in self._in_podman:
             settings = ContainerSettings(podman_id=container.podman_id, workload=container.workload)
             self.note_start(settings, container.members[0].name)

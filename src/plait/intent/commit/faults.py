@@ -56,7 +56,7 @@ def find_faults(stored: Mapping[str, Item]) -> Iterator[str]:
 def _rewritten(key: str, value: bytes) -> bytes:
     """Return a record as this version would write it.
 
-    An earlier version wrote other bytes for the same value, because it lacked fields that now have defaults.
+    Stored bytes can differ for the same value, because a record may lack fields that have defaults.
     """
     try:
         if key.startswith(keys.PAIRS):

@@ -111,7 +111,7 @@ class GroupObject(GroupFields, NamedObject):
 
     @property
     def may_restrict_dns(self) -> bool:
-        """Whether it restricts DNS, apart from its rules. A group of an earlier version may not yet."""
+        """Whether it restricts DNS, apart from its rules. A stored group may not do so yet."""
         return self.egress is Action.DENY if self.restrict_dns is None else self.restrict_dns
 
     def canonical(self, world: ObjectIndex) -> Self:

@@ -83,7 +83,7 @@ class _IpamConfig(EngineObject, frozen=True, kw_only=True, omit_defaults=True):
 class EndpointSettings(EngineObject, frozen=True, kw_only=True):
     """A container in a network. `endpoint_id` "": not at the moment.
 
-    `dns_names` (API 1.44) has the host name and the short id, which earlier versions list in `aliases`.
+    `dns_names` (API 1.44) has the host name and the short id, which Docker before 25 lists in `aliases`.
     """
 
     network_id: str = msgspec.field(name="NetworkID")

@@ -8,8 +8,8 @@ Every chain at a hook sees every packet, and one drop is final. Plait treats eac
 
 Rule 1: outside Docker's chain, no rule of Plait's accepts a connection from another machine.
 Rule 2: a chain whose decisions no listing shows gets no rule.
-Rule 3: earlier versions accepted both directions at the top of each chain. If the operator's rules would
-block egress without those, egress keeps that place until the chain is loaded again.
+Rule 3: another chain may still have Plait's rules for both directions at its top. If the operator's rules
+would block egress without those, egress keeps that place until the chain is loaded again.
 Rule 4: in Docker's chain, a shortcut accepts established connections earlier. It skips only Docker's rules.
 """
 
@@ -75,7 +75,7 @@ _KEPT = tuple(
 _SHORTCUT = tuple(
     _REPLIES._replace(iptables=f"{each.iptables} -m conntrack --ctstate ESTABLISHED") for each in (_TO, _FROM)
 )
-"""Only for iptables. Earlier versions know the comment, so they remove these rules after a downgrade."""
+"""Only for iptables. These rules share the comment of `_REPLIES`."""
 _OWN = *_SHORTCUT, _FROM, _TO, _EGRESS, _REPLIES, _QUERIES, *_KEPT
 
 

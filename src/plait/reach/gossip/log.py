@@ -6,7 +6,7 @@ exactly the changes since v, and no removed key can return.
 Rule 3: removed keys are remembered (None) for hosts that were unreachable; at most as many as there are other
 keys. A host with a copy from before `floor` gets the whole log. No timer, no "grace" for tombstones.
 
-Rule 4: a restarted owner may not know its last writes, and may count from an earlier version. So every
+Rule 4: a restarted owner may not know its last writes, and may count from a lower version. So every
 version has the owner's life in its last bits, and a copy from another life is replaced by the whole log.
 
 Rule 5: every log has a sum over owner, version and records. The owner signs it (`authors.py`).

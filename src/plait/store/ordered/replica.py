@@ -61,7 +61,7 @@ class Replica:
         self.leases: dict[LeaseId, Lease] = {}
         self.has_diverged = False
         self._digests = deque([0], maxlen=HISTORY_COMMITS)
-        """By position; empty after a checkpoint of an earlier version."""
+        """By position; empty after a checkpoint that has none."""
         self._deadlines: dict[LeaseId, float] = {}
         self._stamps = deque([0], maxlen=HISTORY_COMMITS)
         self._until_checkpoint_bytes = CHECKPOINT_EVERY_BYTES

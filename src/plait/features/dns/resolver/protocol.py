@@ -38,7 +38,7 @@ _LENGTH_BYTES = 4
 
 
 FORMAT = 11
-"""Rises with what a resolver has to understand, so that an earlier build of the same version is replaced."""
+"""Rises with what a resolver has to understand, so that another build of the same version is replaced."""
 
 
 class Hello(msgspec.Struct, frozen=True, tag="hello"):
