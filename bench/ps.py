@@ -18,7 +18,7 @@ from pathlib import Path
 
 from frame.record import Record
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord, PortRange
+from plait.model.container_records import ContainerRecord, PortRange
 from plait.model.entities import Health, Host, LiveHost
 from plait.model.external import Publication
 from plait.model.policy import Protocol
@@ -63,7 +63,7 @@ def records(containers: int) -> Iterator[Put]:
         record = container(number, host := f"h{number // ON_HOST}")
         yield Put(keys.container(host, record.id), encode(record))
         if number % ON_HOST == 0:
-            live = LiveHost(name=host, vtep="192.0.2.1", abilities=(LISTS_CONTAINERS,))
+            live = LiveHost(name=host, vtep="192.0.2.1")
             yield Put(keys.inventory(host), encode(Host(name=host)))
             yield Put(keys.host(host), encode(live))
             yield Put(keys.health(host), encode(Health(host=host)))

@@ -18,7 +18,7 @@ from itertools import count
 
 from plait import __version__
 from plait.agent import log
-from plait.agent.driver import _ABILITIES
+from plait.agent.driver import ABILITIES
 from plait.agent.engine import Engine
 from plait.agent.feeds.intent import IntentFeed
 from plait.agent.feeds.known_store import KnownStore
@@ -104,7 +104,7 @@ class SimulatedAgent:
         engine.gate.on_ready(engine.open_gate)
         engine.change([Change(Tunnels, "", Tunnels(((Transport.VXLAN, 65001),)))])
         record.arrive(DEFAULT_PORTS)
-        abilities = (*_ABILITIES, PROBES_HOSTS)
+        abilities = (*ABILITIES, PROBES_HOSTS)
         record.appear(LiveHost(name=host, vtep=address, version=__version__, abilities=abilities))
 
     def has(self, hosts: int, ports: int, far_ports: int) -> bool:

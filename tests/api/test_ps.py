@@ -12,7 +12,7 @@ pytestmark = pytest.mark.xdist_group("api")
 @pytest.fixture(scope="module", autouse=True)
 def containers(served):
     records = (container(f"of.{project}", project=project) for project in ("", "default", "shop", "bank"))
-    writes = [*with_agent("h1"), *with_agent("old", abilities=()), *stored(*records)]
+    writes = [*with_agent("h1"), *stored(*records)]
     served.in_store(lambda store: store.commit([], writes))
 
 
@@ -28,7 +28,6 @@ def test_a_projects_token_sees_only_its_project(served, role, project):
     assert names(client, project) == [f"of.{project}"]
     assert names(client, "bank") == names(client, project, all_projects="true") == 403
     assert names(client, project, filter="project=") == []
-    assert "old" not in client("GET", "containers").headers["Plait-Warning"]
 
 
 def test_a_filter_does_not_show_that_another_project_has_a_container(served):

@@ -11,13 +11,9 @@ from tests.api.client import Client, Served
 
 from plait.api.resource import P, Resource
 from plait.api.resources import RESOURCES
-from plait.features.chains.model import CHAINS
-from plait.features.https.model import ABILITY as HTTP_ROUTES
-from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model.codec import encode
 from plait.model.entities import Host, LiveHost, PortState, PortStatus, Transport
-from plait.model.routers import ROUTES_MULTICAST
 from plait.model.view.announced import endpoint_of
 from plait.store import keys
 from plait.store.api import Put
@@ -228,7 +224,6 @@ def bring_up(served: Served, project: str) -> None:
         transports=tuple(Transport),
         datapath="netdev",
         uplinks=("wan",),
-        abilities=(CHAINS, HTTP_ROUTES, MIRRORS, ROUTES_MULTICAST),
     )
 
     async def work(store) -> None:

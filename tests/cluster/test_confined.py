@@ -27,7 +27,6 @@ from plait.cluster.pki import reporting
 from plait.diagnose.status import overview
 from plait.docker.compose.grants import of_labels
 from plait.features.https.label import LABEL
-from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.features.logs.query import LogQuery
 from plait.features.logs.reading import Reading
 from plait.features.logs.target import select
@@ -42,7 +41,6 @@ from plait.model import fault_kinds
 from plait.model.applications import ApplicationService
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.domains import DOMAIN_RULES
 from plait.model.entities import SAFE_DEFAULTS, AddressPair, LiveHost
 from plait.model.grants import CONFINES, Confinement, Grant
 from plait.model.label_needs import LabelReport
@@ -112,7 +110,7 @@ class Shop:
             name=host,
             vtep="192.0.2.1",
             version="1",
-            abilities=(*abilities, DOMAIN_RULES, ABILITY, OPTIONS_ABILITY),
+            abilities=abilities,
         )
         await self.store.commit([], [Put(keys.host(host), encode(live))])
 

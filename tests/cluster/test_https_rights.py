@@ -3,7 +3,7 @@
 import pytest
 
 from plait.features.https.label import LABEL
-from plait.features.https.model import ABILITY, GROUP, HTTP_PORT, HTTPS_PORT, PROXY_NETWORK, PROXY_PROJECT
+from plait.features.https.model import GROUP, HTTP_PORT, HTTPS_PORT, PROXY_NETWORK, PROXY_PROJECT
 from plait.features.https.proxy.addresses import PUBLIC
 from plait.features.https.states import overviews, proxies
 from plait.frontends.engines import labels, serving
@@ -26,7 +26,7 @@ async def test_a_member_creates_and_removes_the_records_of_a_label_and_of_its_pr
     await cluster.until_roles("h1", "member", "host:h1")
     own, shared = Intent(store), Intent(store, project=PROXY_PROJECT)
     await own.hosts.create("h1")
-    alive = LiveHost(name="h1", vtep="192.0.2.1", abilities=(ABILITY,))
+    alive = LiveHost(name="h1", vtep="192.0.2.1")
     await store.commit([], [Put(keys.host("h1"), encode(alive))])
     uplink = await egress.enable_host_uplink(cluster.store)
 

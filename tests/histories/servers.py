@@ -17,7 +17,6 @@ from tests.histories.test_stores import rush
 
 from plait.agent.feeds.confined import ScreenedEndpoints
 from plait.agent.feeds.withheld import WithheldEndpoints
-from plait.features.https import model as https
 from plait.intent import Intent, egress
 from plait.model.applications import Machine
 from plait.model.codec import encode
@@ -78,8 +77,7 @@ class Server:
         """Connect or cut the host. Its records end at once, as after their lease."""
         self.has_store = has_store
         (self.agent.link.find if has_store else self.agent.link.lose)()
-        abilities = https.ABILITY, https.OPTIONS_ABILITY
-        live = LiveHost(name=self.name, vtep=f"192.0.2.{self.name[1]}", abilities=abilities)
+        live = LiveHost(name=self.name, vtep=f"192.0.2.{self.name[1]}")
         records = {keys.host(self.name): live, keys.health(self.name): Health(host=self.name)}
         writes = [Put(key, encode(record)) if has_store else Delete(key) for key, record in records.items()]
         await self.intent.store.commit([], writes)

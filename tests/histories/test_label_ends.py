@@ -198,7 +198,7 @@ async def test_a_hanging_container_that_the_host_does_not_know_keeps_its_service
 
 
 @on_two_hosts
-async def test_leftovers_end_once_the_last_host_of_an_earlier_version_is_upgraded(h1, h2):
+async def test_leftovers_end_once_the_last_host_has_reported(h1, h2):
     await asyncio.sleep(5)
     h2.agent.kill()
     h2.agent.tasks = []
@@ -209,7 +209,6 @@ async def test_leftovers_end_once_the_last_host_of_an_earlier_version_is_upgrade
     await domain_groups.groups_for(h1.intent, [domain_groups.destination("example.com:443")])
     await churn(h1)
     assert await made(h1) == {"left", "own", "other", DOMAINS}
-    # The older status and agents know only this mark, and may have a stopped container of `left`.
     assert [service.name for service in await h1.intent.services.list() if service.is_retired] == ["other"]
     h2.restart_agent()
     assert await made(h1) == {"own"}

@@ -61,7 +61,7 @@ async def listed(site):
 
 
 async def set_agent(site, *abilities):
-    live = LiveHost(name="h2", vtep="192.0.2.2", abilities=("disables", *abilities))
+    live = LiveHost(name="h2", vtep="192.0.2.2", abilities=abilities)
     await site.intent.store.commit([], [Put(keys.host("h2"), encode(live))])
     for host in site.hosts.values():
         host.agent.engine.change([Change(LiveHost, live.name, live)])

@@ -13,7 +13,6 @@ from tests.histories.test_label_ends import two_hosts
 from tests.histories.test_stores import rush
 from tests.support.tiers import sized
 
-from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.features.https.nesting import closed_paths
 from plait.features.https.proxy.sites import routes_to_serve
 from plait.features.https.records import ROUTE
@@ -22,7 +21,6 @@ from plait.intent import InUse, audit
 from plait.intent.label_objects import end_all_unused, read_census
 from plait.model.applications import ApplicationService
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.entities import SAFE_DEFAULTS, LiveHost
 from plait.model.grants import Grant
 from plait.store import keys
@@ -31,7 +29,6 @@ from plait.store.api import Delete, Put
 pytestmark = pytest.mark.ci
 NAME, OFFICE = "shop.example.com", "192.0.2.0/24"
 API, ADMIN = f"{NAME}/api", f"{NAME}/admin"
-EARLIER = ABILITY, OPTIONS_ABILITY, LISTS_CONTAINERS
 Answer = namedtuple("Answer", "site network is_restricted")
 
 
@@ -58,7 +55,7 @@ async def stop(host, container, *, remove=False):
     await asyncio.sleep(40)
 
 
-async def announce(host, abilities=(*EARLIER, SAFE_DEFAULTS)):
+async def announce(host, abilities=(SAFE_DEFAULTS,)):
     live = LiveHost(name=host.name, vtep=f"192.0.2.{host.name[1]}", abilities=abilities)
     await host.intent.store.commit([], [Put(keys.host(host.name), encode(live))])
     await asyncio.sleep(3)
@@ -375,7 +372,7 @@ async def test_a_path_that_starts_before_its_restricted_site_waits_for_it(h1, h2
 
 @on_cluster
 async def test_an_upgrade_keeps_a_public_path_public_until_a_change(h1, h2):
-    await announce(h2, EARLIER)
+    await announce(h2, ())
     web, api = await run(h1, "web", labels(allow=OFFICE)), await run(h1, "api", labels(API))
     routes = await h1.intent.http_routes.list()
     assert routes == [replace(route, held=(), workloads=(), is_nested=False) for route in routes]

@@ -15,9 +15,8 @@ from unittest.mock import patch
 from tests.releases.record import WORLD
 
 from plait.cli.main import run
-from plait.features.chains.model import CHAINS, MemberHealth
+from plait.features.chains.model import MemberHealth
 from plait.features.chains.records import HEALTH
-from plait.features.mirrors.model import MIRRORS
 from plait.intent import Intent
 from plait.model import host_uplink
 from plait.model.codec import encode
@@ -26,7 +25,6 @@ from plait.model.entities import FixedAddress, Health, LiveHost, PortState, Port
 from plait.model.external import HostSnatAddresses
 from plait.model.mesh import MeshHost
 from plait.model.pool import AgentlessHost, Controller
-from plait.model.routers import ROUTES_MULTICAST
 from plait.model.services import BackendHealth
 from plait.model.view.announced import endpoint_of
 from plait.store import keys
@@ -121,7 +119,7 @@ class World:
 async def _start_hosts(store: Store) -> None:
     """Write the records of running agents."""
     for number, name in enumerate(HOSTS, 1):
-        abilities = (CHAINS, MIRRORS, ROUTES_MULTICAST, host_uplink.ABILITY, host_uplink.ROUTES)
+        abilities = ("chains", "mirrors", "routes multicast", host_uplink.ABILITY, host_uplink.ROUTES)
         live = LiveHost(
             name=name,
             vtep=f"192.0.2.{number}",

@@ -4,7 +4,7 @@ import hashlib
 from typing import Any
 
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import Health, Host, LiveHost
 from plait.store import keys
 from plait.store.api import Put
@@ -24,8 +24,8 @@ def stored(*records: ContainerRecord) -> list[Put]:
     return [Put(keys.container(record.host, record.id), encode(record)) for record in records]
 
 
-def with_agent(host: str, abilities: tuple[str, ...] = (LISTS_CONTAINERS,)) -> list[Put]:
-    live = LiveHost(name=host, vtep="192.0.2.1", abilities=abilities)
+def with_agent(host: str) -> list[Put]:
+    live = LiveHost(name=host, vtep="192.0.2.1")
     records = {keys.inventory: Host(name=host), keys.host: live, keys.health: Health(host=host)}
     return [Put(key(host), encode(record)) for key, record in records.items()]
 

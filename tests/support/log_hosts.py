@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from plait.features.logs import agent
 from plait.features.logs.options import LogOptions
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import Health, Host, LiveHost
 from plait.net.docker.activation import EngineSocket
 from plait.store import keys
@@ -144,7 +144,7 @@ async def log_host(store: Store, name: str, *, remote_logs: bool = True) -> Asyn
             vtep=SimpleNamespace(address="127.0.0.1", outside="127.0.0.1"),
         )
         parts = list(agent.parts(driver))
-        abilities = (LISTS_CONTAINERS, *(ability for part in parts for ability in part.abilities))
+        abilities = tuple(ability for part in parts for ability in part.abilities)
         records = {
             keys.inventory(name): Host(name=name),
             keys.host(name): LiveHost(name=name, vtep="127.0.0.1", abilities=abilities),

@@ -10,11 +10,9 @@ from plait.intent import Intent, PortSpec
 from plait.intent.commit.transactions import born
 from plait.intent.services.service_spec import ServiceSpec
 from plait.model.codec import encode
-from plait.model.domains import DOMAIN_RULES
 from plait.model.entities import FixedAddress, Health, LiveHost, Port, PortState, PortStatus
 from plait.model.external import HostSnatAddresses
-from plait.model.observation import OBSERVES
-from plait.model.policy import GROUPS_CONTAINERS, Action, Direction, Protocol
+from plait.model.policy import Action, Direction, Protocol
 from plait.model.services import ServicePort
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Delete, Put, Store
@@ -87,9 +85,7 @@ async def start_host(store: Store, number: int, *, switch: str = "ok") -> None:
     """Write the records of a running agent, with the health of its `switch`."""
     name = f"h{number}"
     vtep = f"198.18.{number // 256}.{number % 256}"
-    live = LiveHost(
-        name=name, vtep=vtep, uplinks=("office",), abilities=(OBSERVES, DOMAIN_RULES, GROUPS_CONTAINERS)
-    )
+    live = LiveHost(name=name, vtep=vtep, uplinks=("office",))
     health = Health(host=name, components=(("switch", switch),))
     await store.commit((), [Put(keys.host(name), encode(live)), Put(keys.health(name), encode(health))])
 

@@ -31,7 +31,7 @@ from plait.flows.punt import Punt
 from plait.flows.trace import Answered, Dropped, Sent
 from plait.model.entities import Endpoint, LiveHost, Port
 from plait.model.grants import Confinement, NetworkGrant
-from plait.model.uplinks import PROBES_GATEWAYS, RELAYS_FLOATING
+from plait.model.uplinks import PROBES_GATEWAYS
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Change, Uplinks
 
@@ -55,7 +55,7 @@ def host(name: str, uplink: str) -> Change:
     record = LiveHost(
         name=name,
         vtep=VTEPS[name],
-        abilities=(RELAYS_FLOATING, PROBES_GATEWAYS),
+        abilities=("relays floating IPs", PROBES_GATEWAYS),
         uplinks=() if uplink == "missing" else ("wan",),
         answering_uplinks=("wan",) if uplink == "works" else (),
     )

@@ -42,7 +42,6 @@ from plait.flows.trace import Delivered
 from plait.model.external import V6Egress
 from plait.model.policy import Action
 from plait.model.qos import Qos
-from plait.model.uplinks import RELAYS_FLOATING
 
 pytestmark = pytest.mark.ci
 
@@ -149,15 +148,11 @@ def test_a_moved_floating_ip_keeps_its_connections_to_another_if_the_router_also
     assert cut(conversations) == []
 
 
-@pytest.mark.parametrize("fault", ["dead", "older"])
-def test_a_moved_floating_ip_keeps_its_connections_if_no_gateway_host_can_look_them_up(fault: str) -> None:
+def test_a_moved_floating_ip_keeps_its_connections_if_no_gateway_host_can_look_them_up() -> None:
     cloud = Cloud(router("web", hosts=("h1",)))
     conversations = connect(cloud, [MACHINES["floating1"]], "tcp")
     cloud.move("floating1", "h2")
-    if fault == "older":
-        cloud.change(put(live_host("h1", (RELAYS_FLOATING,))))
-    else:
-        cloud.hosts["h2"].fail_over()
+    cloud.hosts["h2"].fail_over()
     cloud.hosts["h1"].switch.tables.clear()
     for each in conversations:
         each.ask()

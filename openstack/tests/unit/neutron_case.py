@@ -15,8 +15,7 @@ from oslo_config import cfg
 from plait.intent import Intent
 from plait.intent.cluster.host_states import HostState
 from plait.model.codec import encode
-from plait.model.entities import DISABLES, Host, LiveHost
-from plait.model.uplinks import RELAYS_FLOATING
+from plait.model.entities import Host, LiveHost
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -39,7 +38,7 @@ def agent(host: str, *uplinks: str) -> dict[str, Any]:
 
 async def appear(plait: Intent, host: str, *uplinks: str) -> None:
     """Write the record of a running agent with these uplinks."""
-    live = LiveHost(name=host, vtep="192.0.2.1", uplinks=uplinks, abilities=(DISABLES, RELAYS_FLOATING))
+    live = LiveHost(name=host, vtep="192.0.2.1", uplinks=uplinks)
     await plait.store.commit((), [Put(keys.host(host), encode(live))])
 
 

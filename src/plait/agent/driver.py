@@ -53,16 +53,11 @@ from plait.agent.switch.tunnel_ports import TunnelPorts
 from plait.agent.switch.underlay import Vtep
 from plait.intent.errors import some
 from plait.migrations.virtual_ips import EarlierVirtualIps
-from plait.model.border import HAS_BORDER, READS_WILDCARDS
-from plait.model.entities import CONFIRMS, DISABLES, SAFE_DEFAULTS, Endpoint, LiveHost, Port
+from plait.model.entities import SAFE_DEFAULTS, Endpoint, LiveHost, Port
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
-from plait.model.policy import GROUPS_CONTAINERS
 from plait.model.pool import HOST_FOLDER, WITHOUT_WATCH, needs_agent
-from plait.model.routers import ROUTES_MULTICAST, ROUTES_V4
-from plait.model.services import CHOOSES_BACKENDS
-from plait.model.tunnels import ANSWERS_PROBES, OFFLOADS, RETURNS_ECHOES
-from plait.model.uplinks import FINDS_CONNECTIONS, RELAYS_FLOATING
+from plait.model.tunnels import OFFLOADS
 from plait.model.view.records import Key
 from plait.net import build
 from plait.net.vswitch.types import USERSPACE, BridgeInfo, Underlay
@@ -73,21 +68,17 @@ from plait.store.open import open_store
 
 log = structlog.get_logger("plait.agent")
 
-_ABILITIES = (
-    CHOOSES_BACKENDS,
-    DISABLES,
-    CONFIRMS,
-    ROUTES_MULTICAST,
-    ROUTES_V4,
-    ANSWERS_PROBES,
-    RETURNS_ECHOES,
-    GROUPS_CONTAINERS,
-    HAS_BORDER,
-    READS_WILDCARDS,
-    RELAYS_FLOATING,
-    FINDS_CONNECTIONS,
-    SAFE_DEFAULTS,
+_REQUIRED_BY_0_5 = (
+    *("backend choice", "disables", "confirms", "routes multicast", "routes IPv4 without SNAT"),
+    *("answers probes", "returns echoes", "groups containers", "has a border", "reads wildcard targets"),
+    *("relays floating IPs", "finds connections", "lists containers", "observes", "tests connectivity"),
+    *("chains", "chain classifiers", "mirrors", "domain rules", "domain options"),
+    *("http routes", "http route options", "devices in several networks"),
 )
+"""Abilities that only version 0.5.0 reads. Without them it refuses commands beside this host, and chooses
+another gateway host than this version does."""
+ABILITIES = (*_REQUIRED_BY_0_5, SAFE_DEFAULTS)
+"""Those that every host announces."""
 
 Extension = Callable[["Driver"], Iterable[Part]]
 """Returns further parts for a driver whose own parts exist: those of the machine, features and frontends."""
@@ -408,7 +399,7 @@ class Driver:
             commit=build.commit(),
             fast_path="off",
             abilities=(
-                *_ABILITIES,
+                *ABILITIES,
                 *offloads,
                 *(() if Plane.WATCH in self.config.reach else (WITHOUT_WATCH,)),
                 *(ability for part in self.parts for ability in part.abilities),

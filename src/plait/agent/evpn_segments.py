@@ -1,19 +1,17 @@
 """The view's networks and routers as EVPN needs them."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 
 from plait.agent.engine import Engine
 from plait.intent.errors import some
 from plait.model import fault_kinds
-from plait.model.border import HAS_BORDER
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import Network
 from plait.model.faults import Fault
 from plait.model.route_targets import private_target
 from plait.model.routers import Router, RouterInterface
 from plait.model.topology import span
 from plait.model.view.records import Change, Key, RemotePrefix
 from plait.model.view.view import View
-from plait.reach.api import FOREIGN_HOST
 from plait.reach.evpn.routes import Learner, RoutedSubnet, Segment
 from plait.reach.evpn.segments import Learned, Segments
 
@@ -29,30 +27,23 @@ def segments_of(engine: Engine) -> Segments:
 
     def on_dirty(dirty: set[Key]) -> None:
         view = engine.view
-        members = (host for host in view.all(LiveHost) if not host.name.startswith(FOREIGN_HOST))
-        # During an upgrade, older agents know every network only by its derived target.
-        older = [host.name for host in members if HAS_BORDER not in host.abilities]
-        known = network_segments(
-            view, view.all(Network), derives=lambda network: network.derives_target or bool(older)
-        )
+        known = network_segments(view, view.all(Network), derives=lambda network: network.derives_target)
         learners = {
             router.id: Learner(vni=router.vni, imports=frozenset(router.import_targets))
             for router in view.all(Router)
             if router.enabled and router.import_targets
         }
         segments.set(known, learners)
-        engine.faults.set("derived targets", *open_by_derived_target(view.all(Network), known, older))
+        engine.faults.set("derived targets", *open_by_derived_target(view.all(Network), known))
 
     segments = Segments({remote.id: remote for remote in engine.view.all(RemotePrefix)}, learn)
-    engine.on_dirty(on_dirty, "network", "router", "interface", "host")
+    engine.on_dirty(on_dirty, "network", "router", "interface")
     on_dirty(set())
     return segments
 
 
-def open_by_derived_target(
-    networks: Iterable[Network], segments: Mapping[str, Segment], older: Sequence[str] = ()
-) -> list[Fault]:
-    """Return the fault that names such networks, if any. `older`: the hosts that can't close a network."""
+def open_by_derived_target(networks: Iterable[Network], segments: Mapping[str, Segment]) -> list[Fault]:
+    """Return the fault that names such networks, if any."""
     names = [
         network.name
         for network in networks
@@ -60,10 +51,7 @@ def open_by_derived_target(
     ]
     if not names:
         return []
-    listed = some("network", names, shown=12)
-    if older:
-        return [fault_kinds.OPEN_FOR_OLDER_AGENT(networks=listed, hosts=some("host", older))]
-    return [fault_kinds.DERIVED_TARGET(networks=listed)]
+    return [fault_kinds.DERIVED_TARGET(networks=some("network", names, shown=12))]
 
 
 def network_segments(

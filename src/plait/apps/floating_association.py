@@ -23,7 +23,7 @@ from collections.abc import Iterator
 
 from plait.apps.external import CONNTRACK_LOOKUP
 from plait.apps.floating_ips import LocalFloatingIp, local_floating_ip
-from plait.apps.gateway_hosts import egress_buckets, live_hosts
+from plait.apps.gateway_hosts import egress_buckets
 from plait.apps.ingress import egress_gateways
 from plait.apps.router_rules import HAIRPIN_IN_PORT
 from plait.flows.actions import TO_TUNNEL_SENDER
@@ -37,7 +37,6 @@ from plait.flows.tables.snat import ExitNewTable, ExitTable, LeaveTable
 from plait.model.external import RouterGateway
 from plait.model.routers import Router
 from plait.model.topology import span
-from plait.model.uplinks import FINDS_CONNECTIONS
 from plait.model.view.lens import Lens
 from plait.wire.internet import PROTO_TCP, TCP_ACK, TCP_SYN
 from plait.wire.openflow.actions import (
@@ -113,10 +112,9 @@ def _lookup_group(lens: Lens, local: LocalFloatingIp, router: Router, gateway: R
     """Return the fast-failover group that sends a packet to the gateway host that may know its connection.
 
     Without a live one, the connection counts as unknown. Return None if no gateway host translates the
-    endpoint's address, or if one is too old: it would translate a moved floating IP's connections, too.
+    endpoint's address.
     """
-    are_able = all(FINDS_CONNECTIONS in host.abilities for host in live_hosts(lens, gateway.hosts))
-    if not are_able or not _has_central_snat(gateway, version_of(local.fixed_ip)):
+    if not _has_central_snat(gateway, version_of(local.fixed_ip)):
         return None
     buckets = egress_buckets(lens, router, gateway, local.external, _lookup_action(lens, router))
     if not buckets:

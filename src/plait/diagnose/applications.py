@@ -29,12 +29,13 @@ from plait.model.applications import (
     running_ports,
 )
 from plait.model.compose_projects import UNWATCHED, ProjectName
-from plait.model.entities import SAFE_DEFAULTS, Port, Problem, RunState, ServiceReport
+from plait.model.entities import Port, Problem, RunState, ServiceReport
 from plait.model.faults import Fault
 from plait.model.messages import Message
 from plait.model.policy import Group
 from plait.model.service_data import GUIDE, ServiceData
 from plait.model.volumes import separate_copies
+from plait.reach.api import all_upgraded
 from plait.store import keys
 from plait.store.api import Item, Store
 from plait.store.reads import read_all, readable
@@ -73,7 +74,7 @@ async def application_problems(
         if at
     ]
     problems += idle.notices()
-    is_upgrading = any(state.live and SAFE_DEFAULTS not in state.live.abilities for state in hosts)
+    is_upgrading = not all_upgraded(state.live for state in hosts if state.live)
     for project in {application.project for application in applications}:
         ports = await container_ports(store, project)
         ports = [port for port in ports if port.host not in dead and not reports.one_offs.has(port)]

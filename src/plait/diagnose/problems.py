@@ -14,10 +14,10 @@ import msgspec
 from msgspec.structs import replace
 
 from plait.diagnose.containers import ContainerReports
-from plait.intent.cluster.host_states import HostState, OneOffs
+from plait.intent.cluster.host_states import HostState, OneOffs, Pool
 from plait.intent.cluster.silent_hosts import utc_text
 from plait.intent.errors import counted, some
-from plait.intent.label_objects import reports_among, without_reports
+from plait.intent.label_objects import reports_among
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.policy.dns_restriction import undecided_groups
 from plait.intent.ports.port_status import not_ready, read_statuses
@@ -30,7 +30,6 @@ from plait.model.containers import lasting_name
 from plait.model.entities import (
     DEFAULT_PROJECT,
     NO_INTERFACE,
-    SAFE_DEFAULTS,
     Contact,
     Network,
     Port,
@@ -43,9 +42,10 @@ from plait.model.external import Publication
 from plait.model.label_needs import services_named
 from plait.model.membership import Admission
 from plait.model.mesh import IN_FRAGMENTS
-from plait.model.policy import GROUPS_CONTAINERS, Group
+from plait.model.policy import Group
 from plait.model.restrictions import Selector
 from plait.model.services import Backend, BackendHealth, Service
+from plait.reach.api import all_upgraded
 from plait.store import keys, screened
 from plait.store.api import Item, Store
 from plait.store.reads import portions, read_all, readable
@@ -55,6 +55,7 @@ PUBLISHED = "published"
 """The kind of the problems of published ports."""
 SILENT = "silent"
 """The state of a port that its host has not reported yet."""
+_BEFORE_0_5 = re.compile(r"0\.[0-4]\.\d{1,3}")
 
 
 class ProblemRow(TypedDict):
@@ -268,7 +269,7 @@ async def service_problems(
         for service in readable(Service, by_part["info"])
     ]
     reports = ContainerReports(hosts)
-    resting = await _without_containers(store, states, without_reports(living.values()))
+    resting = await _without_containers(store, states)
     judged = (state for state in states if state.service.id not in resting)
     problems = [problem for state in judged if (problem := _service_problem(state, reports))]
     retired = (state.service for state in states if state.service.id in resting and state.service.is_retired)
@@ -292,17 +293,15 @@ async def _still_published(store: Store, retired: Sequence[Service]) -> list[Pro
     return notices
 
 
-async def _without_containers(store: Store, states: Sequence[ServiceState], older: set[str]) -> set[str]:
+async def _without_containers(store: Store, states: Sequence[ServiceState]) -> set[str]:
     """Return the ids of the services of labels that lack no backend, because their containers were removed.
 
     A site's service is among them while its containers are stopped, too, because its route reports that.
-    `older`: the hosts of an earlier version, whose reports are left from before a rollback.
     """
     empty = [state.service for state in states if state.service.declared and not state.backends]
     if not empty:
         return set()
-    by_host = reports_among(await screened.below(store, keys.HOST_REPORTS))
-    reports = [report for host, report in by_host.items() if host not in older]
+    reports = reports_among(await screened.below(store, keys.HOST_REPORTS)).values()
     services = [state.service for state in states]
     needed = services_named((need for report in reports for need in report.needs), services)
     leaving = services_named((need for report in reports for need in report.leaving), services)
@@ -429,15 +428,14 @@ def publication_problems(
             yield from (problem for problem in host.health.problems if problem.kind == PUBLISHED)
 
 
-async def group_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
-    """Return a problem for each group that names containers, while an agent is too old to obey that."""
-    older = [host.host.name for host in hosts if host.live and GROUPS_CONTAINERS not in host.live.abilities]
-    if not older:
-        return []
-    naming = (await store.snapshot(keys.containers.prefix())).items
-    groups = readable(Group, await read_all(store, [keys.group(key.rpartition("/")[2]) for key in naming]))
-    fault = fault_kinds.GROUP_IGNORED(hosts=some("host", older))
-    return [fault.of("group", group.name, group.project) for group in groups]
+def version_problems(hosts: Sequence[HostState], pool: Pool) -> list[Problem]:
+    """Return one problem that names the running agents and controllers of a version before 0.5.0."""
+    versions = {f"controller {name}": controller.version for name, controller in pool.controllers.items()}
+    for state in hosts:
+        if state.live and state.health and state.agentless is None:
+            versions[f"host {state.host.name}"] = state.live.version
+    older = [f"{name} ({found[0]})" for name, text in versions.items() if (found := _BEFORE_0_5.match(text))]
+    return [fault_kinds.UNSUPPORTED_VERSION(programs=", ".join(older)).of("cluster", "")] if older else []
 
 
 async def restriction_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
@@ -445,7 +443,7 @@ async def restriction_problems(store: Store, hosts: Sequence[HostState]) -> list
 
     No name is stored while an older agent runs, so an ordinary upgrade has no such problem.
     """
-    if all(SAFE_DEFAULTS in host.live.abilities for host in hosts if host.live):
+    if all_upgraded(host.live for host in hosts if host.live):
         return []
     items = (await store.snapshot(keys.GROUPS)).items
     names = defaultdict[str, set[str]](set)
@@ -453,7 +451,7 @@ async def restriction_problems(store: Store, hosts: Sequence[HostState]) -> list
         names[group.project].update(filter(None, (group.selector, *group.added)))
     problems = []
     for project in sorted(filter(names.get, names)):
-        older = await older_agents(store, SAFE_DEFAULTS, project=project)
+        older = await older_agents(store, project=project)
         for name in sorted(names[project]):
             if covered := [host for host in older if Selector.parse(name).host in ("", host)]:
                 fault = fault_kinds.RESTRICTION_IGNORED(hosts=some("host", covered))
@@ -463,10 +461,10 @@ async def restriction_problems(store: Store, hosts: Sequence[HostState]) -> list
 
 async def open_dns_problems(store: Store, hosts: Sequence[HostState]) -> list[Problem]:
     """Return a problem for each group that denies egress and leaves DNS open, without its owner's choice."""
-    if not any(host.live and SAFE_DEFAULTS in host.live.abilities for host in hosts):
+    if not any(host.live and host.live.is_upgraded for host in hosts):
         return []
     groups = await undecided_groups(store)
-    if not groups or await older_agents(store, SAFE_DEFAULTS):
+    if not groups or await older_agents(store):
         return []
     return [
         fault_kinds.GROUP_DNS_OPEN(

@@ -33,7 +33,6 @@ from plait.diagnose.problems import (
     admission_problems,
     bound_ports,
     explained,
-    group_problems,
     line_of,
     open_dns_problems,
     pairs_of,
@@ -42,6 +41,7 @@ from plait.diagnose.problems import (
     restriction_problems,
     service_problems,
     store_problem,
+    version_problems,
     with_backends_as_causes,
 )
 from plait.diagnose.subnets import subnet_notices
@@ -339,7 +339,7 @@ async def overview(store: Store) -> Overview:
     of_admission += await confinement_problems(store, members, known)
     ports, containers = await bound_ports(store), containers_among(records, known)
     of_objects = (
-        *await group_problems(store, known),
+        *version_problems(known, pool),
         *await restriction_problems(store, known),
         *await open_dns_problems(store, known),
         *await application_problems(store, applications.items, known, containers, held.keys()),

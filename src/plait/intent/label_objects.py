@@ -5,8 +5,8 @@ lease, so a silent host's containers count until that host is deleted.
 
 Rule 1: an object ends if no report names it. A host reports a name before it creates or joins that service,
 and the commit that ends an object compares all reports.
-Rule 2: nothing ends in a project while a host has an engine's network there and no report. It has an earlier
-version, or has never seen all of its containers. The report of a host that was rolled back does not count.
+Rule 2: nothing ends in a project while a host has an engine's network there and no report, because it
+has never seen all of its containers.
 Rule 3: an object stays if an operator has changed it, refers to it, or has described it in a file. Such a
 service is retired, and so no problem.
 Rule 4: an ended service leaves only its addresses (`commit/kept_addresses.py`).
@@ -14,7 +14,7 @@ Rule 5: only a project with an object that may end pays for reading all hosts' r
 Rule 6: the features' objects of labels end first, because they use services.
 """
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,9 +31,8 @@ from plait.intent.lookup.network_view import load, touched
 from plait.intent.policy.groups import plan_group_deletion
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.docker import DockerNetwork
-from plait.model.entities import LiveHost, Network
+from plait.model.entities import Network
 from plait.model.grants import Confinement, NetworkGrant
 from plait.model.label_needs import LabelNeed, LabelReport, services_named
 from plait.model.policy import Group, Rule
@@ -79,18 +78,12 @@ def reports_among(items: Items) -> dict[str, LabelReport]:
     }
 
 
-def without_reports(hosts: Iterable[LiveHost]) -> set[str]:
-    """Return the hosts whose agents write no report. It came in one version with the list of containers."""
-    return {host.name for host in hosts if LISTS_CONTAINERS not in host.abilities}
-
-
 async def read_census(store: Store) -> Census:
-    reported, known, live, confined = await screened.snapshots(
-        store, [keys.HOST_REPORTS, keys.INVENTORY, keys.HOSTS, keys.CONFINED]
+    reported, known, confined = await screened.snapshots(
+        store, [keys.HOST_REPORTS, keys.INVENTORY, keys.CONFINED]
     )
     reports, confinements = reports_among(reported.items), screened.confinements_in(confined.items)
     others = {key.removeprefix(keys.INVENTORY) for key in known.items} - reports.keys()
-    others |= without_reports(readable(LiveHost, live.items))
     unreported: dict[str, set[str]] = {}
     for prefixes in portions([keys.docker.prefix(host) for host in sorted(others)]):
         for dockers in await store.snapshots(prefixes):

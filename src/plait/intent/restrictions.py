@@ -34,7 +34,7 @@ from plait.intent.targets import Target, Targets
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.containers import CONTAINER, PORT
-from plait.model.entities import DEFAULT_PROJECT, SAFE_DEFAULTS, Port
+from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.policy import MAX_ADDED, OF_SELECTOR, PERSONAL, Action, Group
 from plait.model.qos import Qos
 from plait.model.restrictions import Restrictions, Selector, overlaid
@@ -65,7 +65,7 @@ class NamedRestrictions:
 
     async def older_agents(self) -> list[str]:
         """Return the hosts of rule 3."""
-        return await older_agents(self.store, SAFE_DEFAULTS, project=self.project)
+        return await older_agents(self.store, project=self.project)
 
     async def groups(self) -> list[Group]:
         """Return the project's groups with the own groups of selectors."""

@@ -16,14 +16,14 @@ from plait.agent.part import Part
 from plait.intent.commit import spares
 from plait.intent.lookup.names import describe_port
 from plait.model import fault_kinds
-from plait.model.entities import SAFE_DEFAULTS, Endpoint, LiveHost, Port, Subnet
+from plait.model.entities import Endpoint, LiveHost, Port, Subnet
 from plait.model.external import FloatingAddress, Publication
 from plait.model.faults import Fault
 from plait.model.topology import span
 from plait.model.view.autoconfiguration import is_link_local
 from plait.model.view.records import Change, EarlierAddresses, Key, LearnedAddresses
 from plait.model.view.view import View
-from plait.reach.api import all_members_have
+from plait.reach.api import all_upgraded
 from plait.store import keys
 from plait.store.api import Reader, StoreError
 from plait.store.reads import read_all
@@ -113,7 +113,7 @@ class EarlierVirtualIps(Part):
     def _faults(self) -> Iterator[Fault]:
         holders = sorted((place, port.name) for place, port in self._holders())
         hosts = self._engine.view.all(LiveHost)
-        if holders and self._owners is not None and all_members_have(SAFE_DEFAULTS, hosts):
+        if holders and self._owners is not None and all_upgraded(hosts):
             for place, name in holders:
                 owner = self._owners.get(place)
                 first = f"delete {owner}, which reserves it, " if owner else ""

@@ -10,10 +10,6 @@ import msgspec
 from plait.model.entities import Entity
 
 BGP_PORT = 179
-HAS_BORDER = "has a border"
-"""The ability of an agent to follow BGP neighbours in the store, and to use private route targets."""
-READS_WILDCARDS = "reads wildcard targets"
-"""The ability of an agent to read a network or router with a route target like `*:100`."""
 
 
 class ForeignVtep(msgspec.Struct, frozen=True, gc=False):

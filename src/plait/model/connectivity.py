@@ -19,9 +19,6 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import Entity
 
-TESTS_CONNECTIVITY = "tests connectivity"
-"""The ability of an agent to take part."""
-
 MAX_HOSTS = 100
 LEASE_S = 10.0
 """The lifetime of a request after its command has died, and of a report after its agent has died."""

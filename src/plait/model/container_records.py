@@ -12,8 +12,6 @@ from msgspec.structs import replace
 
 from plait.model.entities import Entity
 
-LISTS_CONTAINERS = "lists containers"
-"""The ability of an agent that writes these records."""
 DOCKER, PODMAN, CNI = "docker", "podman", "cni"
 CREATED, RUNNING, PAUSED, RESTARTING, EXITED = "created", "running", "paused", "restarting", "exited"
 STATES = (CREATED, RESTARTING, RUNNING, "removing", PAUSED, EXITED, "dead")

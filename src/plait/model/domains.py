@@ -18,10 +18,6 @@ from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.entities import LiveHost
 
-DOMAIN_RULES = "domain rules"
-"""The ability of an agent to enforce `Rule.domain` and `Group.restrict_dns`."""
-DOMAIN_OPTIONS = "domain options"
-"""The ability to enforce `Group.lookups`, and a rule that has both a domain and a prefix."""
 MAX_LOOKUPS = 256
 """In the record of one security group."""
 ANY_NAME = "*"

@@ -37,11 +37,7 @@ MORE_ALIASES = "more-aliases.invalid"
 """Stands for a port's further aliases in the store, whose commits have no room for a key each."""
 
 SAFE_DEFAULTS = "safe-defaults"
-"""Among the abilities of a host with 0.6.0 or newer. Its new problems are reported once all hosts have it."""
-DISABLES = "disables"
-"""The ability of an agent to drop the packets of objects that are not `enabled`."""
-CONFIRMS = "confirms"
-"""The ability of an agent to report `Health.barriers`."""
+"""Among the abilities of a host with 0.6.0 or newer."""
 ASKS = "asks"
 """The ability of an agent to join networks with `ReachMode.ASK`: it announces endpoints in the store."""
 ATTACHED_DEVICE = re.compile(r"p[0-9a-f]{4}-[0-9a-f]{9}|plait[a-z]-[0-9a-f]{8}")
@@ -728,7 +724,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     Tunnels to it arrive at the UDP ports `vxlan_port` and `geneve_port`; agents that know only the standard
     ports write neither. `sends_also_to`: the UDP ports besides its own to which the host still sends tunnels;
     a host that had such a port before keeps listening there. `fast_path`: "on", or "off" and why.
-    `abilities`: the features that its agent supports and older agents ignore. `uplinks`: the physical
+    `abilities`: the features that only some hosts have, by their version or options. `uplinks`: the physical
     networks that it has an uplink to. `encryption`: what encrypts its tunnels, such as "wireguard (kernel)";
     "" if nothing does. `other_vtep`: of a host that migrates into the mesh, first its address there, then its
     former one. `direct`: its addresses for the transport `direct`. `misses`: the hosts whose switches stopped
@@ -774,7 +770,7 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     link_local: tuple[str, ...] = ()
     """Its own link-local addresses, which its endpoints reach by the host uplink."""
     commit: str = ""
-    """The commit that its agent was built from. Agents before 0.3.0 report none."""
+    """The commit that its agent was built from."""
     border: str = ""
     """Its address for BGP and plain VXLAN, if it has a BGP neighbour."""
     answering_uplinks: tuple[str, ...] = ()
@@ -801,6 +797,11 @@ class LiveHost(Entity, frozen=True, kw_only=True, gc=False):
     def vteps(self) -> tuple[str, ...]:
         """The addresses that its tunnels may come from."""
         return (self.vtep, self.other_vtep) if self.other_vtep else (self.vtep,)
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether it has this release. The release's new problems are reported once all hosts have it."""
+        return SAFE_DEFAULTS in self.abilities
 
     @property
     def vtep_is_v6(self) -> bool:

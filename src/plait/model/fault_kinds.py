@@ -82,6 +82,11 @@ LOST_CHANGE = FaultKind(
     "repeat the change, or run 'plait cluster accept-losses'",
     subject="{title}",
 )
+UNSUPPORTED_VERSION = FaultKind(
+    "version-unsupported",
+    "this version can't work beside {programs}",
+    "upgrade each to 0.5.0 first, by the manual of 0.5.0",
+)
 CLONE = _warning("clone", "a machine has a copy of another host's identity", "run 'plait doctor' there")
 UNCODED = FaultKind(
     "other", "an older agent, or the driver of Kubernetes or OpenStack, reports it", "see 'plait status'"
@@ -707,11 +712,6 @@ DERIVED_TARGET = _warning(
     "racks can join {networks} by the derived route target AS:VNI",
     "run 'plait network share NETWORK --target AS:VNI' or 'plait network unshare NETWORK'",
 )
-OPEN_FOR_OLDER_AGENT = _warning(
-    "evpn-older-agent",
-    "racks can join {networks} by the derived route target AS:VNI, which older agents need",
-    "upgrade {hosts}",
-)
 
 # -- the path between two hosts
 
@@ -805,7 +805,7 @@ PUBLISHED_UNBOUND = FaultKind(
 FLOATING_UNSERVED = FaultKind(
     "floating-unserved",
     "no host serves {address}, because its router has no live gateway host with an uplink to {physical!r}",
-    "check that name in the hosts' option bridge_mappings, and upgrade any agent older than 0.4.0; outside "
+    "check that name in the hosts' option bridge_mappings; outside "
     "OpenStack, also give the router such a host with 'plait router set-gateway --via-host'",
     explained_by=HOST_FAILURES,
 )
@@ -940,11 +940,6 @@ GROUP_DNS_OPEN = FaultKind(
     "run 'plait group set {group} --egress deny{options}' to restrict DNS, with --lookup DOMAIN for each "
     "outside name that they need; or keep DNS open by 'plait group set {group} --no-restrict-dns{options}'",
     is_warning=True,
-)
-GROUP_IGNORED = FaultKind(
-    "group-ignored",
-    "the containers that it names start unfiltered on {hosts} with an older agent",
-    "upgrade it, and then restart podman's containers there",
 )
 RESTRICTION_IGNORED = FaultKind(
     "group-restriction-ignored",

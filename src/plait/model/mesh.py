@@ -55,7 +55,7 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     "192.0.2.11:51820", the preferred one first. `device`: random text, new for each device that the host
     creates. `seen_at`: the endpoint at which others see a host that is behind a NAT; "" without a NAT.
 
-    `key_made_at`: seconds since 1970; 0 from agents that can't rotate keys. `detour_key`: the public key of
+    `key_made_at`: seconds since 1970; 0 in a record of an early version. `detour_key`: the public key of
     the host's second device while `public_key` is about to change. `first_key`: the key that the host joined
     with, once it has another. `gossip_key`: `LiveHost.public_key`, in a cluster with a confined host.
     """
@@ -94,11 +94,6 @@ class MeshHost(Entity, frozen=True, kw_only=True, gc=False):
     def outside_addresses(self) -> list[str]:
         """The addresses of its endpoints, and that of its NAT."""
         return [endpoint(each)[0] for each in (*self.endpoints, self.seen_at) if each]
-
-    @property
-    def has_detours(self) -> bool:
-        """Whether the host's agent can rotate its key, and follows other hosts' rotations without loss."""
-        return bool(self.key_made_at)
 
     @property
     def identity(self) -> str:

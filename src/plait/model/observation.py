@@ -13,9 +13,6 @@ from plait.model.checks import Invalid
 from plait.model.entities import Entity
 from plait.model.policy import Direction, Protocol
 
-OBSERVES = "observes"
-"""The ability of an agent to answer observations."""
-
 MAX_OBSERVATIONS, MAX_OF_PROJECT = 32, 8
 MAX_SELECTED = 64
 MAX_SAMPLES = 100

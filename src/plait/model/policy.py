@@ -19,8 +19,6 @@ from plait.model.qos import Qos
 MAX_PRIORITY = 1000
 MAX_CONTAINERS = 256
 MAX_ADDED = 4096
-GROUPS_CONTAINERS = "groups containers"
-"""The ability of an agent to put its containers into the groups that name them."""
 PERSONAL = "port-"
 """Prefix of the id of a port's own security group; the port's id follows."""
 OF_SELECTOR = "named-"

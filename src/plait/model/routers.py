@@ -18,11 +18,6 @@ from plait.model.qos import Qos
 
 MAX_NEXT_HOPS = 16
 
-ROUTES_MULTICAST = "routes multicast"
-"""The ability of an agent to obey `Router.multicast`."""
-ROUTES_V4 = "routes IPv4 without SNAT"
-"""The ability of an agent to obey `RouterGateway.routes_v4`."""
-
 
 class StaticRoute(msgspec.Struct, frozen=True, gc=False):
     """A route for `destination`: to `next_hops` (several: ECMP), or through the router `router`.

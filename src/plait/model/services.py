@@ -25,8 +25,6 @@ MAX_SLOTS = 1024
 MIN_INTERVAL_MS = 100
 AFFINITY_S, MAX_AFFINITY_S = 10800, 65535
 """The time after its last new connection in which a client keeps its backend; OpenFlow has 16 bits for it."""
-CHOOSES_BACKENDS = "backend choice"
-"""The ability of an agent to read backends by address, `Backend.ports`, and services of schema 5."""
 NAMED = "@"
 """Separates the addresses of a backend from its name."""
 

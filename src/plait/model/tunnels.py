@@ -21,12 +21,8 @@ DEFAULT_PORTS: Mapping[Transport, int] = {Transport.VXLAN: 7948, Transport.GENEV
 Other overlays have 4789 (Docker, Calico), 8472 (flannel, Cilium) and 6081 (OVN, Antrea).
 """
 
-ANSWERS_PROBES = "answers probes"
-"""The ability of an agent to answer the probes of `plait doctor`."""
 OFFLOADS = "offloads"
 """The ability of a host whose switch gives its cached flows to tc."""
-RETURNS_ECHOES = "returns echoes"
-"""The ability of a host's switch to return echoes, whether its agent probes other hosts or not."""
 
 
 class Tunnel(NamedTuple):

@@ -14,10 +14,6 @@ from plait.model.routers import Router
 from plait.model.segments import physical_of
 from plait.model.topology import Topology, span
 
-RELAYS_FLOATING = "relays floating IPs"
-"""The ability of agents that follow this module."""
-FINDS_CONNECTIONS = "finds connections"
-"""The ability of gateway hosts that look connections up for others (`apps/floating_association.py`)."""
 PROBES_GATEWAYS = "probes gateways"
 """The ability of agents that report `LiveHost.answering_uplinks`."""
 
@@ -40,9 +36,7 @@ def is_silent(host: LiveHost, external: Network) -> bool:
 def by_preference(gateways: Iterable[LiveHost], external: Network) -> list[LiveHost]:
     """Sort a router's live gateway hosts: silent ones come last, and before them those without an agent."""
     hosts = sorted(gateways, key=lambda host: host.is_unattended)
-    # An older agent keeps the router's order, and all gateway hosts must choose the same host.
-    is_agreed = all(RELAYS_FLOATING in host.abilities for host in hosts)
-    if is_agreed and any(is_answering(host, external) for host in hosts):
+    if any(is_answering(host, external) for host in hosts):
         hosts.sort(key=lambda host: is_silent(host, external))
     return hosts
 
@@ -50,11 +44,10 @@ def by_preference(gateways: Iterable[LiveHost], external: Network) -> list[LiveH
 def relays_of(host: LiveHost, gateways: Sequence[LiveHost], external: Network) -> list[str]:
     """Return those of a router's live gateway hosts that relay the floating IPs of `host`, by preference."""
     is_mapped = has_uplink(host, external)
-    if RELAYS_FLOATING not in host.abilities or (is_mapped and not is_silent(host, external)):
+    if is_mapped and not is_silent(host, external):
         return []
     is_better = is_answering if is_mapped else has_uplink
-    able = (gateway for gateway in by_preference(gateways, external) if RELAYS_FLOATING in gateway.abilities)
-    return [gateway.name for gateway in able if is_better(gateway, external)]
+    return [gateway.name for gateway in by_preference(gateways, external) if is_better(gateway, external)]
 
 
 def routers_of(topology: Topology, floating: FloatingAddress) -> Iterator[Router]:

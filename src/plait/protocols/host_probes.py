@@ -15,15 +15,20 @@ from plait.model.entities import LiveHost
 from plait.model.reachability import PROBED, PROBES_HOSTS
 
 
-def next_on_ring(here: str, hosts: Iterable[LiveHost], *, ability: str = PROBES_HOSTS) -> dict[str, LiveHost]:
-    """Return the hosts that `here` probes among those with an `ability`, by name."""
+def next_on_ring(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:
+    """Return the hosts that `here` probes among those that probe, by name."""
+    return next_among(here, (host for host in hosts if PROBES_HOSTS in host.abilities))
+
+
+def next_among(here: str, hosts: Iterable[LiveHost]) -> dict[str, LiveHost]:
+    """Return the hosts that follow `here` on a ring of `hosts`, by name."""
 
     def order(host: LiveHost) -> tuple[bool, tuple[int, str]]:
         place = crc32(host.name.encode()), host.name
         return place < own, place
 
     own = crc32(here.encode()), here
-    others = (each for each in hosts if each.name != here and ability in each.abilities)
+    others = (each for each in hosts if each.name != here)
     return {each.name: each for each in sorted(others, key=order)[:PROBED]}
 
 

@@ -27,9 +27,14 @@ def is_foreign(endpoint: Endpoint) -> bool:
     return endpoint.port.startswith(FOREIGN_PORT)
 
 
-def all_members_have(ability: str, hosts: Iterable[LiveHost]) -> bool:
-    """Whether all hosts of this cluster have an ability. A foreign VTEP has none, and does not count."""
-    return all(ability in host.abilities or host.name.startswith(FOREIGN_HOST) for host in hosts)
+def members_among(hosts: Iterable[LiveHost]) -> list[LiveHost]:
+    """Return the hosts of this cluster, without foreign VTEPs."""
+    return [host for host in hosts if not host.name.startswith(FOREIGN_HOST)]
+
+
+def all_upgraded(hosts: Iterable[LiveHost]) -> bool:
+    """Whether each host of this cluster `is_upgraded`."""
+    return all(host.is_upgraded for host in members_among(hosts))
 
 
 class Announced(msgspec.Struct, frozen=True, gc=False):

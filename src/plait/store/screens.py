@@ -26,7 +26,7 @@ _MOST_TESTED, _LONGEST_LABEL = 16, 128
 
 
 def _live_host(host: LiveHost, confinement: Confinement) -> LiveHost | None:
-    """Views drop even more (`view/screening.py`), and `older_agents` limits the effect of its abilities."""
+    """Views drop even more (`view/screening.py`), and `hosts_without` limits the effect of its abilities."""
     if host.name != confinement.host:
         return None
     vtep = confinement.mesh_address or host.vtep

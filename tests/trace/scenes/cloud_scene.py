@@ -40,7 +40,6 @@ from plait.model.external import FloatingAddress, HostSnatAddresses, Publication
 from plait.model.policy import Action, Group, Protocol
 from plait.model.routers import Router, RouterInterface
 from plait.model.services import Backend, Service, ServicePort
-from plait.model.uplinks import FINDS_CONNECTIONS, RELAYS_FLOATING
 from plait.model.view.announced import endpoint_of
 from plait.model.view.numbering import renumber
 from plait.model.view.records import Attachment, Change, Neighbour, PeerPorts, PeerStates, Tunnels, Uplinks
@@ -132,9 +131,9 @@ def router_address(name: str, version: int) -> str:
     return address("wan", 210 + NETWORKS[name], version)
 
 
-def live_host(name: str, abilities: tuple[str, ...] = (RELAYS_FLOATING, FINDS_CONNECTIONS)) -> LiveHost:
+def live_host(name: str) -> LiveHost:
     uplinks = ("wan",) if name in NODES else ()
-    return LiveHost(name=name, vtep=f"172.16.0.{name[1]}", abilities=abilities, uplinks=uplinks)
+    return LiveHost(name=name, vtep=f"172.16.0.{name[1]}", uplinks=uplinks)
 
 
 def router(name: str, **options: Any) -> Router:

@@ -10,9 +10,9 @@ from plait.features.border import faults
 from plait.features.border.faults import wrong_as
 from plait.features.border.model import BgpNeighbour
 from plait.intent import Intent
-from plait.model.border import HAS_BORDER, BorderReport, ForeignMac, ForeignPrefix
+from plait.model.border import BorderReport, ForeignMac, ForeignPrefix
 from plait.model.codec import decode, encode
-from plait.model.entities import DISABLES, Health, LiveHost, Network, PortState, PortStatus
+from plait.model.entities import Health, LiveHost, Network, PortState, PortStatus
 from plait.model.faults import FaultKind
 from plait.model.host_uplink import is_closed
 from plait.model.policy import Protocol
@@ -24,7 +24,7 @@ from .living import say_up
 from .test_containers import on_store, start
 
 RACK = "192.0.2.50"
-HOST = LiveHost(name="h1", vtep="192.0.2.11", abilities=(HAS_BORDER,), border="192.0.2.11")
+HOST = LiveHost(name="h1", vtep="192.0.2.11", border="192.0.2.11")
 
 
 @pytest.fixture
@@ -61,8 +61,6 @@ def test_neighbours_are_added_replaced_and_removed(plait, refused):
         ("bgp add 224.0.0.1 --as 1", "224.0.0.1 can't be a neighbor"),
         ("bgp add 192.0.2.11 --as 1", "is this cluster's own host 'h1'"),
         ("network share web --target 100", "route target '100' is not valid"),
-        ("network share web --target *:100", "can't read a route target with '*' yet"),
-        ("network set web --import-target *:100", "can't read a route target with '*' yet"),
         ("network share web --target 65000:*", "route target '65000:*' is not valid"),
     ],
 )
@@ -128,7 +126,7 @@ def test_why_says_what_closes_the_border_for_an_address_in_a_shared_subnet(plait
     share(plait, web)
     plait.ok("host", "create", "h2")
     for host in (HOST, LiveHost(name="h2", vtep="192.0.2.12")):
-        plait.put(Put(keys.host(host.name), encode(replace(host, abilities=(HAS_BORDER, DISABLES)))))
+        plait.put(Put(keys.host(host.name), encode(host)))
     plait.ok("network", "create", "books", "--subnet", "10.7.0.0/24")
     for name, host in (("near", "h1"), ("far", "h2")):
         plait.ok("port", "create", name, "--network", "books", "--host", host)
@@ -174,14 +172,6 @@ def test_each_network_that_is_open_by_its_derived_target_is_named(derives, impor
     segment = Segment(vni=100, imports=imports, exports=exports, derives=derives)
     named = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": segment})
     assert bool(named) is ("65000:100" in segment.completed(65000).imports)
-
-
-def test_unshare_and_the_status_name_the_older_agent_that_keeps_a_network_open(plait, web):
-    plait.put(Put(keys.host("h2"), encode(LiveHost(name="h2", vtep="192.0.2.12"))))
-    done = plait("network", "unshare", "web")
-    (fault,) = open_by_derived_target([Network(id="n", name="web", vni=100)], {"n": Segment(vni=100)}, ["h2"])
-    assert (done.code, fault.remedy) == (0, "upgrade 1 host (h2)")
-    assert fault.remedy in done.err
 
 
 @pytest.mark.parametrize(("before", "after"), [(65007, 65000), (65001, 65001)])
@@ -291,7 +281,7 @@ def test_the_codes_that_why_quotes_are_declared():
 
 
 def test_why_names_a_disabled_network_once(plait, ask):
-    plait.put(Put(keys.host("h1"), encode(replace(HOST, abilities=(HAS_BORDER, DISABLES)))))
+    plait.put(Put(keys.host("h1"), encode(HOST)))
     plait.ok("network", "set", "web", "--disabled")
     port = plait.ok("port", "show", "a", "-o", "json").json["id"]
     up = decode(PortStatus, plait.stored()[keys.status("h1", port)].value)

@@ -14,7 +14,6 @@ from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.connectivity import (
     MAX_HOSTS,
-    TESTS_CONNECTIVITY,
     Check,
     Outcome,
     Report,
@@ -36,8 +35,8 @@ from .conftest import Cli
 ID = "0123456789ab"
 
 
-def alive(plait: Cli, name: str, *abilities: str) -> None:
-    living = LiveHost(name=name, vtep="192.0.2.1", abilities=abilities)
+def alive(plait: Cli, name: str) -> None:
+    living = LiveHost(name=name, vtep="192.0.2.1")
     plait.put(Put(keys.host(name), encode(living)), Put(keys.health(name), encode(Health(host=name))))
 
 
@@ -46,10 +45,9 @@ def test_each_host_without_a_result_is_named_and_nothing_is_left(plait: Cli, mon
     bare = AgentlessHost(name="bare", certificate="ab" * 32, underlay_address="192.0.2.9")
     plait.put(*(Put(keys.inventory(name), encode(Host(name=name))) for name in ("dead", "bare")))
     plait.put(Put(keys.agentless("bare"), encode(bare)))
-    alive(plait, "old")
-    alive(plait, "confined", TESTS_CONNECTIVITY)
+    alive(plait, "confined")
     plait.put(Put(keys.confined("confined"), encode(Confinement(host="confined"))))
-    alive(plait, "stuck", TESTS_CONNECTIVITY)
+    alive(plait, "stuck")
     before = plait.stored().keys()
     answer = plait("connectivity-test", "-o", "json")
     assert (answer.code, answer.json["hosts"]) == (3, ["stuck"])
@@ -57,7 +55,6 @@ def test_each_host_without_a_result_is_named_and_nothing_is_left(plait: Cli, mon
         "bare": "it has no agent",
         "confined": "it is confined, and may create no test ports: run 'plait doctor' there",
         "dead": "its agent is not running",
-        "old": "its agent is too old: upgrade it",
     }
     assert answer.json["findings"][0]["problem"] == "stuck did not finish: its agent gave no answer in 0 s"
     assert {key for key in plait.stored() if not key.startswith(keys.CURSORS)} == before
@@ -80,7 +77,7 @@ def test_a_test_without_hosts_fails(plait: Cli) -> None:
 )
 def test_a_refused_test_writes_nothing(plait: Cli, refused, options: str, code: int, says: str) -> None:
     plait.ok("network", "create", "web")
-    alive(plait, "h1", TESTS_CONNECTIVITY)
+    alive(plait, "h1")
     plait.put(Put(keys.connectivity_test(ID), b"{}"), Put(keys.leftover(ID), b""))
     refused("connectivity-test", *options.split(), code=code, says=says)
 

@@ -6,12 +6,10 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
-from plait.features.mirrors.model import MIRRORS
 from plait.features.observe.inquiry import selector
 from plait.intent import Intent, PortSpec
 from plait.model.codec import decode, encode
-from plait.model.entities import DISABLES, SAFE_DEFAULTS, LiveHost, Port
-from plait.model.policy import GROUPS_CONTAINERS
+from plait.model.entities import SAFE_DEFAULTS, LiveHost, Port
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.open import open_store
@@ -75,11 +73,7 @@ def shop(world):
         world.put(
             Put(
                 keys.host(name),
-                encode(
-                    replace(
-                        host, abilities=(*host.abilities, GROUPS_CONTAINERS, MIRRORS, DISABLES, SAFE_DEFAULTS)
-                    )
-                ),
+                encode(replace(host, abilities=(*host.abilities, SAFE_DEFAULTS))),
             )
         )
     ask(world, "network create inner --internal --subnet 10.9.0.0/24")

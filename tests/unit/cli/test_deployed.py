@@ -139,9 +139,7 @@ def test_a_service_is_not_idle_while_another_host_may_run_it(plait) -> None:
     assert notices(plait) == []
     plait.put(*silent("h2", 5), Delete(keys.host("h2")), Delete(keys.health("h2")))
     assert notices(plait) == []
-    plait.put(*with_agent("h2", abilities=()), Delete(keys.container("h2", successor.id)))
-    report(plait, "h2", db="running")
-    assert notices(plait) == [], "an older agent lists no containers"
+    plait.put(*with_agent("h2"), Delete(keys.container("h2", successor.id)))
     report(plait, "h2")
     assert notices(plait) == ["wiki:db"]
 

@@ -54,16 +54,6 @@ def test_wrong_requests_write_nothing(plait: Cli, refused: Callable[..., None]) 
     refused("host", "rotate-key", "h1", "h7", says="host 'h7' has no WireGuard key")
 
 
-def test_an_older_agent_is_passed_over_by_force_only(plait: Cli, refused: Callable[..., None]) -> None:
-    join(plait, 1)
-    join(plait, 2, key_made_at=0)
-    live(plait, "h2")
-    refused("host", "rotate-key", "h1", says="1 host (h2) with an older agent")
-    refused("host", "rotate-key", "h2", "--force", says="too old")
-    plait.ok("host", "rotate-key", "--all", "--force")
-    assert states(plait) == ["requested", "in use"]
-
-
 def test_the_agent_s_reason_is_shown_when_the_time_is_over(plait: Cli) -> None:
     join(plait, 1)
     live(plait, "h1")

@@ -14,7 +14,7 @@ from plait.intent import NotFound
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.entities import Health, Host, LiveHost
-from plait.model.observation import MAX_OBSERVATIONS, MAX_OF_PROJECT, OBSERVES, Observation
+from plait.model.observation import MAX_OBSERVATIONS, MAX_OF_PROJECT, Observation
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.memory import MemoryStore
@@ -53,17 +53,17 @@ def test_bad_input_is_refused(
 def test_each_silent_host_is_named_with_its_reason(plait: Cli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inquiry, "PATIENCE_S", 0.01)
     plait.put(Put(keys.inventory("dead"), encode(Host(name="dead"))))
-    for name, abilities in (("old", ()), ("stuck", (OBSERVES,))):
-        living = LiveHost(name=name, vtep="192.0.2.1", abilities=abilities)
-        plait.put(Put(keys.host(name), encode(living)), Put(keys.health(name), encode(Health(host=name))))
+    living = LiveHost(name="stuck", vtep="192.0.2.1")
+    plait.put(
+        Put(keys.host("stuck"), encode(living)), Put(keys.health("stuck"), encode(Health(host="stuck")))
+    )
     before = plait.stored()
     answer = plait.ok("observe", "--for", "0", "--verdict", "DROPPED", "--to", "[FD00::1]", "-o", "json").json
     assert {each["host"]: each["reason"] for each in answer["hosts"]["silent"]} == {
         "dead": "its agent is not running",
-        "old": "its agent is too old: upgrade it",
         "stuck": "its agent gives no answer",
     }
-    assert answer["drops"]["incomplete"] == ["dead", "old", "stuck"]
+    assert answer["drops"]["incomplete"] == ["dead", "stuck"]
     assert plait.stored() == before
 
 

@@ -173,13 +173,6 @@ def test_rows_of_a_silent_host_or_docker_say_how_old_they_are(plait):
     assert [row["is_current"] for row in plait("ps", "-o", "json").json] == [True, False, False, False]
 
 
-def test_a_host_of_an_earlier_version_is_named_and_its_former_rows_are_left_out(plait):
-    plait.put(*with_agent("h1", abilities=()), *stored(container("a"), container("b", "unknown")))
-    answer = plait("ps", "-o", "json")
-    assert (answer.code, answer.json) == (0, [])
-    assert "(h1) are missing: upgrade Plait there" in answer.err
-
-
 def test_a_deleted_host_leaves_no_records(plait):
     plait.put(*silent("h1", NOW), *silent("h10", NOW), *stored(container("a"), kept := container("a", "h10")))
     assert plait("host", "delete", "h1").code == 0

@@ -2,14 +2,13 @@
 
 from plait.model.codec import encode
 from plait.model.entities import Endpoint, Host, LiveHost
-from plait.model.uplinks import RELAYS_FLOATING
 from plait.store import keys
 from plait.store.api import Delete, Put
 
 
 def test_a_floating_ip_needs_an_uplink_on_its_host_or_on_a_gateway_host(plait) -> None:
-    def appear(name: str, *uplinks: str, abilities: tuple[str, ...] = (RELAYS_FLOATING,)) -> Put:
-        live = LiveHost(name=name, vtep=f"192.0.2.{name[1]}", uplinks=uplinks, abilities=abilities)
+    def appear(name: str, *uplinks: str) -> Put:
+        live = LiveHost(name=name, vtep=f"192.0.2.{name[1]}", uplinks=uplinks)
         return Put(keys.host(name), encode(live))
 
     def codes_after(*writes: Put | Delete) -> list[str]:
@@ -31,7 +30,6 @@ def test_a_floating_ip_needs_an_uplink_on_its_host_or_on_a_gateway_host(plait) -
     assert codes_after(appear("h1")) == ["floating-unserved"]
     plait.ok("router", "set-gateway", "edge", "wan", "--via-host", "h2")
     assert codes_after(appear("h1")) == []
-    assert codes_after(appear("h2", "out", abilities=())) == ["floating-unserved"]
     assert codes_after(Delete(keys.host("h2"))) == ["floating-unserved"]
     assert codes_after(Put(keys.inventory("h2"), encode(Host(name="h2", is_unattended=True)))) == []
     assert codes_after(Delete(keys.host("h1"))) == ["floating-host-down"]

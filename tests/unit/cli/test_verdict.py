@@ -17,7 +17,6 @@ from plait.intent.commit.transactions import born
 from plait.model import fault_kinds
 from plait.model.codec import encode
 from plait.model.entities import (
-    DISABLES,
     FixedAddress,
     Health,
     LiveHost,
@@ -47,7 +46,7 @@ def health(host: str, *problems: Problem) -> Put:
 @made_once
 def world(plait):
     for number, host in enumerate(("h1", "h2"), 1):
-        live = LiveHost(name=host, vtep=f"172.16.0.{number}", abilities=(DISABLES,), uplinks=("office",))
+        live = LiveHost(name=host, vtep=f"172.16.0.{number}", uplinks=("office",))
         plait.put(Put(keys.host(host), encode(live)), health(host))
     plait.ok("network", "create", "n", "--subnet", "10.0.0.0/24")
     for name in "ab":

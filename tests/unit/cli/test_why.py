@@ -10,7 +10,7 @@ import pytest
 
 from plait.diagnose.why import Question, why
 from plait.model.codec import decode, encode
-from plait.model.entities import DISABLES, LiveHost, Port, PortState, PortStatus
+from plait.model.entities import LiveHost, Port, PortState, PortStatus
 from plait.model.policy import Protocol
 from plait.model.view.announced import endpoint_of
 from plait.store import keys, kinds
@@ -95,7 +95,7 @@ def test_titles_are_shown_and_accepted_in_place_of_names(world) -> None:
 
 def test_a_disabled_object_is_named_with_the_remedy(world) -> None:
     for host, vtep in VTEPS.items():
-        living = LiveHost(name=host, vtep=vtep, abilities=(DISABLES,))
+        living = LiveHost(name=host, vtep=vtep)
         world.put(Put(keys.host(host), encode(living)))
     world.ok("router", "set", "r", "--disabled")
     reason = ask(world, "a", "d", "--port", "443", passes=False)["reason"]

@@ -11,8 +11,7 @@ from plait.model.codec import encode
 from plait.model.entities import FixedAddress, LiveHost
 from plait.model.external import HostSnatAddresses
 from plait.model.policy import Protocol
-from plait.model.routers import ROUTES_V4
-from plait.model.services import CHOOSES_BACKENDS, BackendHealth
+from plait.model.services import BackendHealth
 from plait.model.view.records import PeerStates
 from plait.store import keys
 from plait.store.api import Put
@@ -40,7 +39,7 @@ def world(plait):
         plait.put(
             Put(
                 keys.host(host),
-                encode(LiveHost(name=host, vtep=vtep, abilities=(CHOOSES_BACKENDS, ROUTES_V4))),
+                encode(LiveHost(name=host, vtep=vtep)),
             )
         )
     for number, network in enumerate(("web", "data", "other")):

@@ -5,13 +5,13 @@ import pytest
 from plait.intent.cluster.gateway_hosts import in_failover_order
 from plait.intent.cluster.host_states import HostState
 from plait.model.entities import Host, LiveHost, Network
-from plait.model.uplinks import PROBES_GATEWAYS, RELAYS_FLOATING
+from plait.model.uplinks import PROBES_GATEWAYS
 
 WAN = Network(id="wan", name="wan", vni=9, physical="out")
 
 
 def host(name, *, uplinks=("out",), answering=("out",), lost_by=()):
-    abilities = (RELAYS_FLOATING, PROBES_GATEWAYS)
+    abilities = (PROBES_GATEWAYS,)
     live = LiveHost(
         name=name, vtep="192.0.2.1", abilities=abilities, uplinks=uplinks, answering_uplinks=answering
     )

@@ -21,9 +21,7 @@ from plait.intent.external.publishing import PortNumber
 from plait.intent.label_objects import end_unused
 from plait.intent.services.service_spec import HealthCheckChange, ServiceSpec, parse_port
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.docker import DockerNetwork, DockerPool
-from plait.model.entities import LiveHost
 from plait.model.grants import Grant
 from plait.model.label_needs import LabelNeed, LabelReport
 from plait.model.membership import Admission
@@ -146,23 +144,6 @@ async def test_a_label_keeps_its_network_s_service_or_else_one_that_a_router_may
 async def dock(intent: Intent, host: str, id: str = "0" * 64) -> None:
     network = (await intent.networks.get("web")).id
     await write_docker(intent.store, DockerNetwork(host=host, id=id, network=network, project="default"))
-
-
-async def test_the_report_of_a_host_that_was_rolled_back_does_not_count():
-    async def run_agent(*abilities: str) -> None:
-        live = LiveHost(name="h1", vtep="192.0.2.1", abilities=abilities)
-        await intent.store.commit([], [Put(keys.host("h1"), encode(live))])
-
-    intent = await project()
-    removed, _ = await declare(intent, "removed"), await declare(intent, "stopped")
-    await dock(intent, "h1")
-    await report(intent, LabelNeed("default", "removed", removed.network))
-    await run_agent()
-    await intent.declarations.settle(removed.id, is_retired=True)
-    assert await left(intent) == {"removed", "stopped"}
-    assert [p.name for p in (await overview(intent.store)).verdict if p.kind == "service"] == ["stopped"]
-    await run_agent(LISTS_CONTAINERS)
-    assert await left(intent) == {"removed"}
 
 
 class Counting(MemoryStore):

@@ -15,17 +15,14 @@ from plait.manifest import applying
 from plait.manifest.applying import Applier
 from plait.manifest.text.reading import read
 from plait.model.codec import encode
-from plait.model.entities import CONFIRMS, Health, LiveHost
-from plait.model.policy import GROUPS_CONTAINERS, Action, Group
+from plait.model.entities import Health, LiveHost
+from plait.model.policy import Action, Group
 from plait.store import keys
 from plait.store.api import Put
 from plait.store.follow import reread
 
 HEALTH = Put(keys.health("h1"), encode(Health(host="h1")))
-PRESENT = Put(
-    keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1", abilities=(CONFIRMS, GROUPS_CONTAINERS)))
-)
-OLDER = Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1")))
+PRESENT = Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1")))
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +41,7 @@ async def running(file: Document, records: tuple[Put, ...] = (PRESENT, HEALTH)) 
     return intent
 
 
-@pytest.mark.parametrize("records", [(), (PRESENT,), (OLDER, HEALTH)], ids=["dead", "stopped", "older"])
+@pytest.mark.parametrize("records", [(), (PRESENT,)], ids=["dead", "stopped"])
 async def test_a_host_that_can_not_confirm_is_not_awaited(records: tuple[Put, ...]) -> None:
     report = await apply(await running(members("old"), records), members("new"), prune=True)
     assert (report["commits"], report["unconfirmed"]) == (1, [])

@@ -4,19 +4,17 @@ import pytest
 from msgspec.structs import replace
 
 from plait.model.entities import LiveHost, Network
-from plait.model.uplinks import PROBES_GATEWAYS, RELAYS_FLOATING, by_preference, relays_of
+from plait.model.uplinks import PROBES_GATEWAYS, by_preference, relays_of
 
 WAN = Network(id="wan", name="wan", vni=900, physical="out", vlan=7)
-_NEW = LiveHost(name="new", vtep="192.0.2.1", abilities=(RELAYS_FLOATING, PROBES_GATEWAYS), uplinks=("out",))
+_NEW = LiveHost(name="new", vtep="192.0.2.1", abilities=(PROBES_GATEWAYS,), uplinks=("out",))
 HOSTS = {
     "works": {"answering_uplinks": ("out/7",)},
     "silent": {"answering_uplinks": ("out/8",)},
     "mute": {},
     "unmapped": {"uplinks": ()},
     "unattended": {"answering_uplinks": ("out/7",), "is_unattended": True},
-    "unchecked": {"abilities": (RELAYS_FLOATING,)},
-    "old": {"abilities": ()},
-    "old-unmapped": {"abilities": (), "uplinks": ()},
+    "unchecked": {"abilities": ()},
 }
 
 
@@ -31,7 +29,6 @@ def hosts(names: str) -> list[LiveHost]:
         ("silent mute", "silent mute"),
         ("silent unchecked", "silent unchecked"),
         ("unchecked works", "unchecked works"),
-        ("silent old works", "silent old works"),
     ],
 )
 def test_a_silent_gateway_host_yields_only_to_one_that_answers(listed: str, preferred: str) -> None:
@@ -42,12 +39,10 @@ def test_a_silent_gateway_host_yields_only_to_one_that_answers(listed: str, pref
     ("host", "gateways", "relays"),
     [
         ("unmapped", "silent unmapped works", "works silent"),
-        ("unmapped", "old works", "works"),
         ("silent", "silent mute works", "works"),
         ("silent", "mute", ""),
         ("works", "unattended", ""),
         ("unchecked", "works", ""),
-        ("old-unmapped", "works", ""),
     ],
 )
 def test_only_hosts_with_a_better_uplink_relay(host: str, gateways: str, relays: str) -> None:

@@ -21,12 +21,12 @@ from plait.apps.transport import control_tunnel_actions
 from plait.flows.punt import Punt
 from plait.model import fault_kinds
 from plait.model.entities import LiveHost, Network, Port, Problem, Transport
-from plait.model.tunnels import RETURNS_ECHOES
 from plait.model.view.lens import Lens
 from plait.model.view.records import Key
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
-from plait.protocols.host_probes import next_on_ring
+from plait.protocols.host_probes import next_among
 from plait.protocols.unanswered_probes import UnansweredProbes
+from plait.reach.api import members_among
 from plait.tasks import next_tick, wait_at_most
 from plait.wire.tunnel_probe import MAX_BYTES, MIN_BYTES, encode_echo
 
@@ -121,8 +121,8 @@ class PathProbes(Part):
         here = view.get(LiveHost, view.host)
         if here is None:
             return [], [], {}
-        hosts = [host for host in view.all(LiveHost) if RETURNS_ECHOES in host.abilities]
-        ring = next_on_ring(view.host, hosts, ability=RETURNS_ECHOES)
+        hosts = members_among(view.all(LiveHost))
+        ring = next_among(view.host, hosts)
         others = [] if here.encryption else sorted({host.name for host in hosts} - {*ring, view.host})
         sizes: dict[Transport, int] = {}
         for network in (network for network in view.all(Network) if network.physical is None):

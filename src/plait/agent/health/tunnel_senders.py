@@ -30,11 +30,11 @@ from plait.apps.transport import control_tunnel_actions
 from plait.flows.matches import version_of
 from plait.flows.punt import Punt
 from plait.model import fault_kinds
-from plait.model.entities import SAFE_DEFAULTS, LiveHost, Network, Transport
+from plait.model.entities import LiveHost, Network, Transport
 from plait.model.faults import Fault
 from plait.model.view.lens import Lens
 from plait.model.view.records import Change, Key, TranslatedVtep, TunnelSenders
-from plait.reach.api import FOREIGN_HOST, all_members_have
+from plait.reach.api import FOREIGN_HOST, all_upgraded
 from plait.retry import Retry
 from plait.tasks import wait_at_most
 from plait.wire.tunnel_probe import MIN_BYTES, TunnelProbe, decode_probe, encode_echo, encode_probe
@@ -185,7 +185,7 @@ class TunnelSenderCheck(Part):
 
     def _faults(self) -> Iterator[tuple[str, Fault]]:
         view, translated = self._engine.view, list(self._translated())
-        if (translated or self._awaits_choice) and all_members_have(SAFE_DEFAULTS, view.all(LiveHost)):
+        if (translated or self._awaits_choice) and all_upgraded(view.all(LiveHost)):
             if self._awaits_choice:
                 yield "", fault_kinds.TUNNELS_UNCHECKED()
             for each in translated:

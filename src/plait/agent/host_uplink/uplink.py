@@ -27,7 +27,7 @@ from plait.agent.replica.replica import Replica
 from plait.intent.errors import NotUp, Taken
 from plait.model import fault_kinds
 from plait.model.docker import DockerNetwork
-from plait.model.entities import SAFE_DEFAULTS, LiveHost, Network, Port
+from plait.model.entities import LiveHost, Network, Port
 from plait.model.external import Publication
 from plait.model.faults import Fault
 from plait.model.host_uplink import ABILITY, PHYSICAL, ROUTED_PORTS, ROUTES, Listener, version_of
@@ -37,7 +37,7 @@ from plait.model.view.routed_subnets import candidates, choose, claim_of, lastin
 from plait.model.view.view import View
 from plait.net.host_uplink.link import TO_SWITCH
 from plait.net.vswitch.connection import Vswitch
-from plait.reach.api import all_members_have
+from plait.reach.api import all_upgraded
 from plait.store import keys
 from plait.tasks import until_one_ends, until_tick_s, wait_at_most
 
@@ -318,9 +318,7 @@ class HostUplink(DevicePart):
             self._described = fields
             self._on_addresses()
         warnings = report.warnings
-        if any(map(_is_new, warnings)) and not all_members_have(
-            SAFE_DEFAULTS, self._engine.view.all(LiveHost)
-        ):
+        if any(map(_is_new, warnings)) and not all_upgraded(self._engine.view.all(LiveHost)):
             warnings = tuple(fault for fault in warnings if not _is_new(fault))
         self._engine.faults.set("firewall", *warnings)
         state = Message.joined(dict.fromkeys(self._problems(report))) or "ok"

@@ -24,7 +24,7 @@ from plait.agent.part import Part
 from plait.agent.replica.replica import Replica
 from plait.model import fault_kinds
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS, MAX_ENTRIES, ContainerRecord
+from plait.model.container_records import MAX_ENTRIES, ContainerRecord
 from plait.retry import Retry
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied, StoreError, Write
@@ -52,7 +52,6 @@ class _Engine(NamedTuple):
 class ContainerRecords(Part):
     """The frontends `put` each container's record, and report whether their engines answer."""
 
-    abilities = (LISTS_CONTAINERS,)
     only_observes = True
 
     def __init__(self, replica: Replica, faults: Faults) -> None:

@@ -25,7 +25,6 @@ from plait.intent.lookup.known_hosts import older_agents
 from plait.migrations.restrictions import migrate
 from plait.model.checks import Invalid
 from plait.model.codec import encode
-from plait.model.entities import SAFE_DEFAULTS
 from plait.model.membership import Admission
 from plait.store import keys
 from plait.store.api import Conflict, Put, Store, StoreError, StoreUnavailable
@@ -80,7 +79,7 @@ async def migrate_confined(store: Store) -> None:
     """Migrate the restrictions of confined hosts' ports once all agents are upgraded. Run until cancelled."""
     while True:
         with suppress(StoreError, IntentError, Invalid):  # The next attempt makes up for it.
-            if not await older_agents(store, SAFE_DEFAULTS):
+            if not await older_agents(store):
                 for host in await Reading(store).peek_below(keys.CONFINED):
                     await migrate(UnlessFrozen(store), host)
                 break

@@ -30,7 +30,6 @@ from plait.model.codec import decode, encode
 from plait.model.connectivity import (
     LEASE_S,
     MAX_HOSTS,
-    TESTS_CONNECTIVITY,
     Report,
     Request,
     Result,
@@ -230,7 +229,7 @@ def _reason_for_absence(host: HostState, confined: Collection[str]) -> str:
         return "its agent is not running"
     if host.host.name in confined:
         return "it is confined, and may create no test ports: run 'plait doctor' there"
-    return "" if TESTS_CONNECTIVITY in host.live.abilities else "its agent is too old: upgrade it"
+    return ""
 
 
 class _FencedStore:

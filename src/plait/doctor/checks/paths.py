@@ -21,11 +21,12 @@ from plait.model.ipv6_mtu import too_small_for_ipv6
 from plait.model.mesh import Encryption
 from plait.model.messages import Message
 from plait.model.spelling import rounded_time_text
-from plait.model.tunnels import ANSWERS_PROBES, Tunnel
+from plait.model.tunnels import Tunnel
 from plait.net.netlink import device_with_address
 from plait.net.openflow import OpenFlowConnection
 from plait.net.openflow_link import SwitchRefused, SwitchUnavailable
 from plait.net.vswitch.tunnels import tunnel_ofports
+from plait.reach.api import FOREIGN_HOST
 from plait.store.api import StoreUntrusted
 from plait.tasks import closed_after
 from plait.wire.openflow.oxm import match
@@ -152,7 +153,7 @@ async def _probe(facts: Facts) -> list[ProbedPath]:
 
 def _answers(host: LiveHost, here: LiveHost) -> bool:
     is_alike = (bool(host.encryption), host.vtep_is_v6) == (bool(here.encryption), here.vtep_is_v6)
-    return is_alike and ANSWERS_PROBES in host.abilities
+    return is_alike and not host.name.startswith(FOREIGN_HOST)
 
 
 async def _send_probes(facts: Facts, here: LiveHost, hosts: list[LiveHost]) -> list[ProbedPath]:

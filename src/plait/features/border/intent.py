@@ -6,9 +6,7 @@ from plait.features.border.model import BgpNeighbour
 from plait.features.border.records import NEIGHBOURS, neighbour_key
 from plait.intent.commit.transactions import Failed, Plan, carry_out
 from plait.intent.errors import NotFound
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.model import checks, spelling
-from plait.model.border import HAS_BORDER
 from plait.model.checks import Invalid
 from plait.model.codec import encode
 from plait.model.mesh import MeshHost, endpoint
@@ -32,7 +30,6 @@ async def add_neighbours(
     `local_asn` None: the cluster keeps its AS, or takes that of its first neighbour.
     """
     wanted = _canonical(addresses)
-    await refuse_older_agents(store, HAS_BORDER, "have BGP neighbors")
     await _refuse_members(store, wanted)
     for host in hosts:
         if await read_item(store, keys.inventory(checks.name(host, "host"))) is None:

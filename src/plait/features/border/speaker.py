@@ -29,14 +29,14 @@ from plait.features.border.options import BorderOptions
 from plait.features.border.session import Session
 from plait.features.border.view import foreign_records
 from plait.model.border import ForeignPrefix
-from plait.model.entities import SAFE_DEFAULTS, Endpoint, LiveHost, Network, Port
+from plait.model.entities import Endpoint, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.mesh import Encryption
 from plait.model.route_targets import RETURNED, excess_targets, private_target
 from plait.model.routers import Router
 from plait.net.source_address import source_towards
 from plait.net.threads import to_its_end
-from plait.reach.api import all_members_have
+from plait.reach.api import all_upgraded
 from plait.reach.evpn import report
 from plait.reach.evpn.gobgp import Gobgp, GobgpError
 from plait.reach.evpn.routes import MacRoute, Segment
@@ -169,7 +169,7 @@ class Speaker:
 
     def _first(self, found: Iterator[Fault]) -> list[Fault]:
         """The count of the other faults is a new problem, so it waits until all hosts are upgraded."""
-        if all_members_have(SAFE_DEFAULTS, self._engine.view.all(LiveHost)):
+        if all_upgraded(self._engine.view.all(LiveHost)):
             return first_faults(found, _MAX_FAULTS)
         return list(islice(found, _MAX_FAULTS))
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from plait.agent.driver import Driver
 from plait.agent.engine import Engine
 from plait.agent.part import DevicePart, Part, SwitchOnly
-from plait.features.chains.model import CHAINS, CLASSIFIES, STEPS_OF_PORT, Member, Step
+from plait.features.chains.model import STEPS_OF_PORT, Member, Step
 from plait.features.chains.probes import MemberProbes
 from plait.features.chains.returning import ReturningMembers
 from plait.features.chains.view import CHAIN_KEY, STEP_KEY, chains_of, is_end, members_may_differ
@@ -47,7 +47,6 @@ def _is_in_chain(view: View, port: Port) -> bool:
 class ChainSteering(Part):
     """Keeps the ends and the members of chains off the fast path."""
 
-    abilities = (CHAINS, CLASSIFIES)
     switch_only = (SwitchOnly(_is_in_chain, (CHAIN_KEY, STEP_KEY)),)
 
 

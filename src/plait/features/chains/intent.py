@@ -12,8 +12,6 @@ from typing import Any, TypedDict, Unpack
 from msgspec.structs import replace
 
 from plait.features.chains.model import (
-    CHAINS,
-    CLASSIFIES,
     MAX_MEMBERS,
     Chain,
     ChainEnd,
@@ -37,7 +35,6 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, InUse, Taken
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects
 from plait.model.checks import Invalid
@@ -273,11 +270,6 @@ class Chains(NamedObjects[Chain]):
 
         Raises NotFound (group, function), Taken (name, position), InUse (function), IntentError, Invalid.
         """
-        await refuse_older_agents(self.store, CHAINS, "steer packets through chains", project=self.project)
-        if is_one_way or "classifiers" in course:
-            await refuse_older_agents(
-                self.store, CLASSIFIES, "obey the classifiers of chains", project=self.project
-            )
 
         async def make(failed: Failed) -> _ChainPlan:
             await self._refuse_taken(name, failed)

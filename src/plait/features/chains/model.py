@@ -22,11 +22,6 @@ from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
 from plait.model.policy import Protocol
 from plait.model.services import MIN_INTERVAL_MS
 
-CHAINS = "chains"
-"""The ability of an agent to steer packets through chains."""
-CLASSIFIES = "chain classifiers"
-"""The ability of an agent to obey `Chain.classifiers` and `Chain.is_one_way`."""
-
 STEPS, STEPS_OF_NETWORK = FeatureKey("steps"), FeatureKey("steps of network")
 STEPS_OF_PORT, HEALTHS = FeatureKey("steps of port"), FeatureKey("member healths")
 """A view's sets: the steps by chain, by network and by member's port; the members' health by chain."""

@@ -23,7 +23,6 @@ from plait.features.devices.host import UNUSABLE
 from plait.features.devices.model import (
     DEVICES,
     SESSION_S,
-    SEVERAL_NETWORKS,
     Device,
     DeviceHost,
     with_port,
@@ -63,7 +62,7 @@ FIREWALLED = FaultKind(
 class DeviceServer(DevicePart):
     """Ends the tunnels of this host's devices."""
 
-    abilities = DEVICES, SEVERAL_NETWORKS
+    abilities = (DEVICES,)
 
     def __init__(self, driver: Driver) -> None:
         self._engine = driver.engine

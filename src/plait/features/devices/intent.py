@@ -17,7 +17,6 @@ from plait.features.devices.model import (
     DEFAULT_GROUP,
     DEVICES,
     MAX_NETWORKS,
-    SEVERAL_NETWORKS,
     Device,
     DevicePort,
 )
@@ -35,7 +34,7 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, NotFound, Taken
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import known_hosts, refuse_confined, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts, refuse_confined
 from plait.intent.lookup.network_view import load
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
@@ -85,7 +84,7 @@ class Devices(NamedObjects[Device]):
         """
         checks.name(name, Device.kind)
         own_hosts = await self._able(hosts or [await self._best_host()])
-        others = await self._joinable(network, other_networks, own_hosts)
+        others = await self._joinable(network, other_networks)
         new = NewPort(self._ports, PortSpec(network=network, name=name, host=own_hosts[0]))
         groups = groups or await self._default_groups()
 
@@ -147,8 +146,6 @@ class Devices(NamedObjects[Device]):
             if hosts is not UNSET and tuple(hosts) != before.hosts:
                 after = replace(after, hosts=await self._able(hosts))
                 compares += await known_hosts(self.store, after.hosts)
-                if after.others:
-                    await self._refuse_older(after.hosts)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
             for old, unchanged in await _read_ports(self.store, before):
@@ -174,9 +171,7 @@ class Devices(NamedObjects[Device]):
         device = await carry_out(self.store, make, f"device {ref!r}")
         if other_networks is UNSET:
             return device
-        return await self._set_networks(
-            device, await self._joinable(device.network, other_networks, device.hosts)
-        )
+        return await self._set_networks(device, await self._joinable(device.network, other_networks))
 
     async def delete(self, ref: str) -> Device:
         """Remove a device with its ports. Raises NotFound."""
@@ -197,11 +192,10 @@ class Devices(NamedObjects[Device]):
             await Groups(self.store, self.project).create(DEFAULT_GROUP, isolated=True)
         return (DEFAULT_GROUP,)
 
-    async def _joinable(self, first: str, others: Sequence[str], hosts: Sequence[str]) -> Sequence[Network]:
+    async def _joinable(self, first: str, others: Sequence[str]) -> Sequence[Network]:
         """Return each of the other networks once. Raises IntentError, Invalid."""
         if not others:
             return ()
-        await self._refuse_older(hosts)
         loaded = [await load(self.store, self.project, each) for each in (first, *others)]
         views = [*{view.network.id: view for view in loaded}.values()]
         checks.at_most(MAX_NETWORKS, views, "networks", "a device")
@@ -243,10 +237,6 @@ class Devices(NamedObjects[Device]):
 
         await carry_out(self.store, make, f"device {device.name!r}")
 
-    async def _refuse_older(self, hosts: Sequence[str]) -> None:
-        for host in hosts:
-            await refuse_older_agents(self.store, SEVERAL_NETWORKS, f"serve {SEVERAL_NETWORKS}", host=host)
-
     async def _refuse_taken_key(self, device: Device, failed: Failed) -> None:
         claim = key_claim(device.public_key)
         if claim in failed and await read_item(self.store, claim) is not None:
@@ -255,14 +245,12 @@ class Devices(NamedObjects[Device]):
     async def _able(self, hosts: Sequence[str]) -> tuple[str, ...]:
         """Return each of the hosts once. Raises IntentError if one of them can't serve devices."""
         for host in hosts:
-            remedy = "upgrade it, or choose another host"
             checks.name(host, "host")
             if await read_item(self.store, keys.agentless(host)) is not None:
                 raise IntentError(
                     f"host {host!r} is driven by a controller, which serves no devices",
                     "choose a host that runs an agent",
                 )
-            await refuse_older_agents(self.store, DEVICES, "serve devices", host=host, way_out=remedy)
         await refuse_confined(self.store, hosts, "serve devices")
         return tuple(dict.fromkeys(hosts))
 

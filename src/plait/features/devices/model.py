@@ -18,7 +18,6 @@ from plait.model.entities import (
 DEVICES = "devices"
 """The ability of an agent to end the tunnels of devices."""
 
-SEVERAL_NETWORKS = "devices in several networks"
 
 DEFAULT_GROUP = "plait-devices"
 """The security group of a device that was given no other. Without a rule, it accepts no connection."""

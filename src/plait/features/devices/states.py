@@ -10,7 +10,7 @@ from plait.features.devices.records import DEVICE, REPORT
 from plait.intent.closing import named_groups
 from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.ports.port_status import not_ready, read_statuses
-from plait.model.entities import DEFAULT_PROJECT, SAFE_DEFAULTS, Port
+from plait.model.entities import DEFAULT_PROJECT, Port
 from plait.model.faults import Fault, FaultKind
 from plait.model.reachability import not_lost
 from plait.store import keys, screened
@@ -102,9 +102,7 @@ async def overviews(store: Store) -> tuple[ObjectOverview, ...]:
     devices = list(readable(Device, (await store.snapshot(DEVICE.prefix)).items))
     states = await read_states(store, devices) if devices else []
     faults = {state.device: state.fault or _open(state) for state in states}
-    if any(fault and fault.kind is OPEN for fault in faults.values()) and await older_agents(
-        store, SAFE_DEFAULTS
-    ):
+    if any(fault and fault.kind is OPEN for fault in faults.values()) and await older_agents(store):
         faults = {state.device: state.fault for state in states}
     return tuple(
         ObjectOverview(Device.kind, state.device.name, state.device.project, state.condition, (fault,))

@@ -30,7 +30,7 @@ from plait.features.domains.own_addresses import OwnAddressFollower
 from plait.features.domains.view import ADDRESS, OF_GROUP, DomainAddress
 from plait.model import checks
 from plait.model.checks import Invalid
-from plait.model.domains import DOMAIN_OPTIONS, DOMAIN_RULES, covering
+from plait.model.domains import covering
 from plait.model.entities import LiveHost, Port
 from plait.model.faults import FaultKind
 from plait.model.openings import opening
@@ -83,8 +83,6 @@ NO_EXPIRY = FaultKind(
 
 class DomainRules(Part):
     """The learned addresses of one host."""
-
-    abilities = DOMAIN_RULES, DOMAIN_OPTIONS
 
     def __init__(self, driver: Driver, dns: Dns) -> None:
         self._engine, self._view, self._switch = driver.engine, driver.engine.view, driver.switch

@@ -82,7 +82,7 @@ class PairEnd(msgspec.Struct, frozen=True):
 
 def is_needed(here: MeshHost, there: MeshHost) -> bool:
     """Return whether the pair needs the detour."""
-    return bool(here.detour_key or there.detour_key) and there.has_detours
+    return bool(here.detour_key or there.detour_key)
 
 
 def step(here: MeshHost, there: MeshHost, end: PairEnd, reply: HandoverReply | None) -> PairEnd:

@@ -4,7 +4,7 @@
         --> the store has it --> the main device has it --> all pairs return
 
 Rule 1: wait for each living host that answers in the mesh, because its packets would be lost. A request with
-`force` waits for `FORCED_AFTER_S`, and not at all for agents without detours.
+`force` waits for `FORCED_AFTER_S`.
 Rule 2: packets flow in every state, so each step may take any time.
 
 This host's ends of all handovers (`handover.py`), carried out on the detour (`kernel/mesh_detour.py`).
@@ -128,16 +128,10 @@ class Rotation:
         is_forced = request is not None and request.force
         # A key from the far future was made by a wrong clock.
         is_due = request is not None or abs(time() - here.key_made_at) >= KEY_LASTS_S
-        older = [each.name for each in installed.members.values() if not each.has_detours]
-        in_the_way = [] if is_forced else sorted(living & set(older))
-        is_changing = bool(here.detour_key) or (is_due and not in_the_way)
+        is_changing = bool(here.detour_key) or is_due
         await self._detours.take_round(installed, living, is_wanted=is_changing)
         by_force = f"or accept lost packets there: plait host rotate-key {here.name} --force"
-        if in_the_way and (is_due or is_changing):
-            return Message(
-                f"the key waits for {some('host', in_the_way)} with an older agent", f"upgrade, {by_force}"
-            )
-        if is_changing and (awaited := self._advance(installed, living - set(older), is_forced=is_forced)):
+        if is_changing and (awaited := self._advance(installed, living, is_forced=is_forced)):
             way_out = f"start the agent, let UDP port {QUESTIONS_PORT} pass on the devices wg-*, {by_force}"
             return Message(f"the key waits for {some('host', awaited)}", way_out)
         return ""

@@ -173,7 +173,7 @@ async def _host_of(store: Store, port: Port) -> LiveHost:
     if host is None or host.live is None or host.health is None:
         raise NotUp(f"the agent on {where} is not running", "start it")
     if FORWARDS not in host.live.abilities:
-        raise NotUp(f"the agent on {where} can't forward", "upgrade it, and leave option host_services on")
+        raise NotUp(f"the agent on {where} can't forward", "leave its option host_services on")
     if state_of(port, (await read_statuses(store, [port])).get(port.id), has_agent=True) != "up":
         raise NotUp(f"port {port.name!r} is not up", show)
     return host.live

@@ -16,7 +16,6 @@ from plait.agent.api.calls import Handler, NotNow
 from plait.agent.driver import Driver
 from plait.agent.part import Part
 from plait.features.https.faults import LEFTOVERS
-from plait.features.https.model import ABILITY, OPTIONS_ABILITY
 from plait.features.https.settings import (
     COMPONENT,
     SET_UP_AGAIN,
@@ -42,12 +41,6 @@ if TYPE_CHECKING:
 
 _FAILURES = (*REFUSALS, NamespaceUnusable, OSError)
 _LEFTOVERS = "leftovers of the proxy"
-
-
-class RouteSupport(Part):
-    """Announces that this host deletes HTTP routes with their containers and services."""
-
-    abilities = ABILITY, OPTIONS_ABILITY
 
 
 class ProxyCalls(Part):
@@ -170,6 +163,5 @@ class ProxyCalls(Part):
 
 
 def parts(driver: Driver) -> Iterator[Part]:
-    yield RouteSupport()
     if driver.rundir is not None:
         yield ProxyCalls(driver)

@@ -15,8 +15,6 @@ from msgspec.structs import asdict, replace
 
 from plait.features.https import nesting
 from plait.features.https.model import (
-    ABILITY,
-    OPTIONS_ABILITY,
     PLAIN,
     HttpRoute,
     RouteOptions,
@@ -35,12 +33,12 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import Full, InUse, Stale, Taken, counted
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import older_agents, refuse_older_agents
+from plait.intent.lookup.known_hosts import older_agents
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
 from plait.model.applications import project_option
 from plait.model.codec import decode
-from plait.model.entities import SAFE_DEFAULTS, Port
+from plait.model.entities import Port
 from plait.model.reachability import not_lost
 from plait.model.services import Service
 from plait.store import keys, screened
@@ -82,7 +80,7 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
     async def is_upgraded(self) -> bool:
         """Whether rule 3 is met."""
-        return not await older_agents(self.store, SAFE_DEFAULTS, project=self.project)
+        return not await older_agents(self.store, project=self.project)
 
     async def as_served(self, routes: Sequence[HttpRoute]) -> Sequence[HttpRoute]:
         """Return routes with the restrictions that they inherit."""
@@ -203,7 +201,6 @@ class HttpRoutes(NamedObjects[HttpRoute]):
     async def _claim(
         self, name: str, service: str, port: int | None, options: RouteOptions, *, container: str | None
     ) -> HttpRoute:
-        await refuse_older_agents(self.store, ABILITY, "keep HTTP routes", project=self.project)
 
         is_upgraded = await self.is_upgraded()
 
@@ -265,10 +262,6 @@ class HttpRoutes(NamedObjects[HttpRoute]):
 
     async def _check_names(self, route: HttpRoute) -> Sequence[Compare]:
         """Return compares that hold while no other route conflicts with it. Raises Taken, IntentError."""
-        if route.name != route.host or route.asked_options:
-            await refuse_older_agents(
-                self.store, OPTIONS_ABILITY, "serve paths and options of sites", project=self.project
-            )
         compares: list[Compare] = []
         for host in (route.host, *route.claimed_redirects):
             claims = await self.store.snapshot(hostname_claim(host))

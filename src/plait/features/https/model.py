@@ -16,10 +16,6 @@ from plait.model.entities import DEFAULT_PROJECT, Entity, ProjectObject
 from plait.model.policy import Protocol
 from plait.model.services import Service, ServicePort
 
-ABILITY = "http routes"
-"""An agent without it would delete a container or a service, and leave its routes behind."""
-OPTIONS_ABILITY = "http route options"
-"""A proxy without it would serve a restricted route to everybody."""
 DEVICES_GROUP = "plait-device-sites"
 """The further security group of a proxy's port in a network that has a site for devices."""
 GROUP = "plait-proxy"

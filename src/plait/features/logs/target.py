@@ -24,7 +24,7 @@ from plait.intent.errors import Ambiguous, IntentError, NotFound, NotUp, some
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import LiveHost
 from plait.model.messages import Message
 from plait.model.typos import misspelt
@@ -222,8 +222,6 @@ async def sending_host(store: Reader, name: str) -> LiveHost:
         raise NotUp(f"host {name!r} has no agent that could send logs", "use 'docker logs' there")
     if host is None or host.live is None or host.health is None:
         raise NotUp(f"the agent on host {name!r} is not running, so its logs are missing", "start it")
-    if LISTS_CONTAINERS not in host.live.abilities:
-        raise NotUp(f"the agent on host {name!r} is too old to send logs", "upgrade it")
     if SENDS_LOGS not in host.live.abilities:
         raise NotUp(
             f"host {name!r} does not send its containers' logs",

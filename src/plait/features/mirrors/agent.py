@@ -4,14 +4,12 @@ from collections.abc import Iterator
 
 from plait.agent.driver import Driver
 from plait.agent.part import Part, SwitchOnly
-from plait.features.mirrors.model import MIRRORS
 from plait.features.mirrors.view import MIRROR, is_tapped
 
 
 class MirrorSupport(Part):
     """Keeps sources and targets off the fast path, which would mistake a copy's path for the packet's."""
 
-    abilities = (MIRRORS,)
     switch_only = (SwitchOnly(is_tapped, (MIRROR,), outlasts_view=True),)
 
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from plait.features.mirrors.model import MIRRORS, Mirror, MirrorDirection, MirrorEnd
+from plait.features.mirrors.model import Mirror, MirrorDirection, MirrorEnd
 from plait.features.mirrors.records import MIRROR
 from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import (
@@ -22,7 +22,6 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import Full
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import uses_of_all
 from plait.intent.objects import NamedObjects, given
 from plait.model import collectors
@@ -67,7 +66,6 @@ class Mirrors(NamedObjects[Mirror]):
         Raises NotFound, Taken (name, VNI), Full, Invalid.
         """
         url = _canonical(collector)
-        await refuse_older_agents(self.store, MIRRORS, "mirror packets", project=self.project)
         choice = VniChoice(self.store, self.vnis, vni)
 
         async def make(failed: Failed) -> Plan[Mirror]:

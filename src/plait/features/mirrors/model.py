@@ -16,9 +16,6 @@ from plait.model.checks import Invalid
 from plait.model.collectors import Collector, collector
 from plait.model.entities import DEFAULT_PROJECT, MAX_VNI, Entity, Port, ProjectObject
 
-MIRRORS = "mirrors"
-"""The ability of an agent to copy packets."""
-
 MIRRORS_ON = FeatureKey("mirrors on")
 """A view's sets of the mirrors that concern each network."""
 

@@ -28,7 +28,7 @@ from plait.flows.pipeline import Table
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.observation import LEASE_S, MIN_INTERVAL_S, OBSERVES, Observation, Stage
+from plait.model.observation import LEASE_S, MIN_INTERVAL_S, Observation, Stage
 from plait.model.view.lens import Lens
 from plait.model.view.records import Attachment, Change, Key, Observed
 from plait.net.openflow import OpenFlowConnection
@@ -52,8 +52,6 @@ _NO_SWITCH = "its switch is not connected"
 
 class Observations(Part):
     """Follows the observations, and writes this host's reports."""
-
-    abilities = (OBSERVES,)
 
     def __init__(self, engine: Engine, store: Store, switch: SwitchLink, dns: NameHooks) -> None:
         self._dns = dns

@@ -38,7 +38,6 @@ from plait.model.observation import (
     MAX_OF_PROJECT,
     MAX_SAMPLES,
     MIN_INTERVAL_S,
-    OBSERVES,
     Cause,
     Filter,
     LiveProbe,
@@ -215,7 +214,7 @@ class Inquiry:
             return report.problem
         if host.live is None or host.health is None:
             return "its agent is not running"
-        return "" if OBSERVES in host.live.abilities else "its agent is too old: upgrade it"
+        return ""
 
 
 @asynccontextmanager

@@ -199,9 +199,6 @@ class Recorder:
                 "datagrams and packets of open connections over the sampling rate": inquiry.unsampled,
                 "the open connections of containers whose sockets can't be read": inquiry.unread,
                 "reports of hosts that were lost": inquiry.lost_reports,
-                "the DNS lookups on hosts with an older agent": sum(
-                    domains.DOMAIN_OPTIONS not in host.abilities for host in inquiry.living
-                ),
             }
         )
         # An entry of `missed`, because earlier versions refuse a recording with a new field.

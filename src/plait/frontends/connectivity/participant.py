@@ -31,7 +31,6 @@ from plait.model.connectivity import (
     LEASE_S,
     PUBLIC_PORT,
     SERVER,
-    TESTS_CONNECTIVITY,
     VERSIONS,
     Report,
     Request,
@@ -64,8 +63,6 @@ _LISTENERS = (
 
 class ConnectivityTester(Part):
     """Runs this host's part of each requested connectivity test."""
-
-    abilities = (TESTS_CONNECTIVITY,)
 
     def __init__(self, site: Site, attachments: Attachments) -> None:
         self._site = site

@@ -49,7 +49,7 @@ from plait.model import components, fault_kinds
 from plait.model.checks import Invalid
 from plait.model.container_dns import ContainerDns
 from plait.model.dns_names import has_former_name
-from plait.model.entities import INDEXED_ALIASES, SAFE_DEFAULTS, AddressPair, LiveHost, Network, Port
+from plait.model.entities import INDEXED_ALIASES, AddressPair, LiveHost, Network, Port
 from plait.model.faults import Fault
 from plait.model.messages import Message
 from plait.model.policy import PERSONAL, Group
@@ -547,7 +547,7 @@ class ContainerReconciler(Part):
                 self._report_spared(container)
         for name in hosts:
             host = self._site.engine.view.get(LiveHost, name)
-            if host is not None and SAFE_DEFAULTS not in host.abilities:
+            if host is not None and not host.is_upgraded:
                 self._older_hosts.add(name)
             elif name in self._older_hosts:
                 self._older_hosts.remove(name)

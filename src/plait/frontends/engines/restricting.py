@@ -18,12 +18,12 @@ from plait.intent import IntentError
 from plait.intent.lookup.known_hosts import older_agents
 from plait.migrations.restrictions import migrate
 from plait.model.checks import Invalid
-from plait.model.entities import SAFE_DEFAULTS, FormerNames, LiveHost
+from plait.model.entities import FormerNames, LiveHost
 from plait.model.grants import Confinement
 from plait.model.policy import Group
 from plait.model.restrictions import Restrictions, Subject, after_rename, names_in
 from plait.net.threads import to_its_end
-from plait.reach.api import all_members_have
+from plait.reach.api import all_upgraded
 from plait.store import keys
 
 _GIVEN, _RENAMED, _MIGRATED = "restrictions", "former names", "migrated"
@@ -48,12 +48,12 @@ class RestrictionNotes:
         """A step that runs the migration once, when all agents are upgraded. Managers do it if confined."""
         view, records = self._site.engine.view, self._records
         trusted = (host for host in view.all(LiveHost) if view.get(Confinement, host.name) is None)
-        if not all_members_have(SAFE_DEFAULTS, trusted):
+        if not all_upgraded(trusted):
             records.note(_MIGRATED, _GIVEN, None)
             return True  # A change of the hosts repeats this.
         if self.is_confined or _GIVEN in records.notes(_MIGRATED, bool):
             return True
-        if await older_agents(self._site.store, SAFE_DEFAULTS):
+        if await older_agents(self._site.store):
             return False
         try:
             await migrate(self._site.store, records.host, self._given)

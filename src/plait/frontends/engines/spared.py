@@ -16,11 +16,11 @@ from plait.frontends.engines.containers import Container
 from plait.frontends.engines.identity import certain
 from plait.frontends.engines.labels import ImageLabel
 from plait.model import fault_kinds
-from plait.model.entities import SAFE_DEFAULTS, LiveHost, Port
+from plait.model.entities import LiveHost, Port
 from plait.model.faults import Fault
 from plait.model.policy import CLOSED, Group
 from plait.model.view.records import Change, SparedPorts
-from plait.reach.api import all_members_have
+from plait.reach.api import all_upgraded
 from plait.store import keys
 from plait.store.api import StoreUnavailable
 
@@ -77,6 +77,6 @@ class SparedContainers:
         problem = fault_kinds.IMAGE_LABEL_SPARED(
             container=container, loss=loss, image=given.image, label=given.label
         )
-        if all_members_have(SAFE_DEFAULTS, self._site.engine.view.all(LiveHost)):
+        if all_upgraded(self._site.engine.view.all(LiveHost)):
             return problem
         return fault_kinds.IMAGE_LABEL(image=given.image, label=given.label).with_remedy(problem.remedy)

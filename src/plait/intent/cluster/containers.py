@@ -6,7 +6,7 @@ from typing import NamedTuple
 from plait.intent.cluster.host_states import HostState, host_states
 from plait.intent.errors import some
 from plait.intent.lookup.names import network_of_port
-from plait.model.container_records import LISTS_CONTAINERS, ContainerRecord
+from plait.model.container_records import ContainerRecord
 from plait.model.entities import DEFAULT_PROJECT
 from plait.model.messages import Message
 from plait.store import keys, screened
@@ -53,17 +53,11 @@ class Containers(NamedTuple):
         """Return when a record that is not current was last known to be true; None if that is unknown."""
         return record.unseen_since or self.hosts[record.host].silent_since
 
-    @property
-    def unlisted_hosts(self) -> list[str]:
-        """The hosts whose agents are of an earlier version, which lists no containers."""
-        return [name for name, state in self.hosts.items() if _is_earlier(state)]
-
 
 async def read_containers(store: Reader, *, project: str | None = None) -> Containers:
     """Return the containers of a project; with None those of all projects and of none. Raises StoreError.
 
-    The records of an unknown host, or of one that runs an earlier version again, are left out, because no
-    agent would ever correct them.
+    The records of an unknown host are left out, because no agent would ever correct them.
     """
     hosts = await host_states(store)
     return containers_among(await screened.below(store, keys.CONTAINER_RECORDS), hosts, project)
@@ -72,10 +66,9 @@ async def read_containers(store: Reader, *, project: str | None = None) -> Conta
 def containers_among(items: Items, hosts: Collection[HostState], project: str | None = None) -> Containers:
     """As `read_containers`, from records that are screened already."""
     known = {state.host.name: state for state in hosts}
-    listing = {name for name, state in known.items() if not _is_earlier(state)}
     records = _of_their_authors(items)
     return Containers(
-        [record for record in records if record.host in listing and project in (None, record.project)], known
+        [record for record in records if record.host in known and project in (None, record.project)], known
     )
 
 
@@ -90,7 +83,3 @@ def _of_their_authors(items: Items) -> Iterator[ContainerRecord]:
         record = reported(ContainerRecord, key, item.value)
         if record is not None and key == keys.container(record.host, record.id):
             yield record
-
-
-def _is_earlier(state: HostState) -> bool:
-    return state.live is not None and LISTS_CONTAINERS not in state.live.abilities

@@ -42,10 +42,6 @@ async def read_deployed(store: Reader, project: str | None) -> Deployed:
             hosts.setdefault(ProjectName(docker.project, docker.bridge.compose_project), set()).add(
                 docker.host
             )
-    for host in containers.unlisted_hosts:
-        health = containers.hosts[host].health
-        for report in (health and health.containers.services) or ():
-            hosts.setdefault(ProjectName(report.project, report.application), set()).add(host)
     applications = {
         key: Application(id=key.name, name=key.name, project=key.project)
         for key in hosts

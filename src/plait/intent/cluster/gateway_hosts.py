@@ -11,7 +11,7 @@ from typing import NamedTuple
 from plait.intent.cluster.host_states import HostState, read_hosts
 from plait.model.entities import LiveHost, Network
 from plait.model.routers import Router
-from plait.model.uplinks import RELAYS_FLOATING, by_preference, has_uplink, is_silent
+from plait.model.uplinks import by_preference, has_uplink, is_silent
 from plait.store import keys
 from plait.store.api import Store
 from plait.store.reads import read_all, readable
@@ -69,4 +69,4 @@ def _record(state: HostState) -> LiveHost:
     """Return a host's record. One that forwards without its agent has none, and counts as before."""
     if state.live is not None:
         return state.live
-    return LiveHost(name=state.host.name, vtep="0.0.0.0", abilities=(RELAYS_FLOATING,), is_unattended=True)
+    return LiveHost(name=state.host.name, vtep="0.0.0.0", is_unattended=True)

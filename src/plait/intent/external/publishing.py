@@ -35,7 +35,7 @@ from plait.intent.external.egress_routers import (
 )
 from plait.intent.external.floating import SharedFloatingIp, find_shared_floating
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.physical_networks import external_networks, load_external
 from plait.intent.objects import NamedObjects
 from plait.model import spelling
@@ -44,7 +44,6 @@ from plait.model.entities import Network, Port
 from plait.model.external import AT_FLOATING, LAST_PORT, LAST_SHARED_PORT, Publication
 from plait.model.host_uplink import (
     EVERY_ADDRESS,
-    ROUTED_PORTS,
     Listener,
     is_host_uplink,
     listen_addresses,
@@ -234,10 +233,6 @@ class PublishedPorts(NamedObjects[Publication]):
             raise Invalid(f"floating IP {address} is not tied to one host", "leave out --host")
         if address is None and network is None:
             raise Invalid("a published port is on an external network", "name it, or a floating IP there")
-        if any(each.routed_from for each in wanted):
-            await refuse_older_agents(
-                self.store, ROUTED_PORTS, "serve an address that it does not have", project=self.project
-            )
         addresses = tuple(str(spelling.address(each)) for each in inside)
 
         async def make(failed: Failed) -> Plan[list[Publication]]:

@@ -1,13 +1,13 @@
-"""Checking that the cluster knows a host, and that no agent is too old to obey a request."""
+"""Checking that the cluster knows a host, and which hosts lack an ability."""
 
 from collections.abc import Mapping, Sequence
 
-from plait.intent.errors import IntentError, NotFound, some
+from plait.intent.errors import IntentError, NotFound
 from plait.model import checks
-from plait.model.entities import LiveHost
+from plait.model.entities import SAFE_DEFAULTS
 from plait.store import keys, screened
 from plait.store.api import Compare, Item, KeyAt, Reader
-from plait.store.reads import read_all, readable
+from plait.store.reads import read_all
 
 
 def host_keys(host: str) -> list[str]:
@@ -33,41 +33,22 @@ async def known_host(store: Reader, host: str, found: Mapping[str, Item]) -> Com
     raise NotFound(f"host {host!r} is not known", way_out)
 
 
-async def older_agents(
-    store: Reader, ability: str, *, host: str | None = None, project: str = "", network: str = ""
-) -> list[str]:
-    """Return the living hosts that lack an ability, out of all or only `host`.
+async def hosts_without(store: Reader, ability: str, *, project: str = "") -> list[str]:
+    """Return the living hosts that lack an ability.
 
-    A confined host may deny any ability. So among all hosts it counts only if it is granted the `network`
-    (an id) that the request concerns, or a network of its `project`.
+    A confined host may deny any ability. So it counts only if it is granted a network of the `project`.
     """
-    if host is not None:
-        hosts = list(readable(LiveHost, await screened.read(store, [keys.host(host)])))
-    else:
-        hosts = await screened.live_hosts(store)
-    older = {each.name for each in hosts if ability not in each.abilities}
-    if older and host is None:
-        confined = screened.confinements_in(await read_all(store, map(keys.confined, older)))
-        for name, confinement in confined.items():
-            projects = {grant.project for grant in confinement.networks.values()}
-            if network not in confinement.networks and project not in projects:
-                older.remove(name)
-    return sorted(older)
+    lacking = {host.name for host in await screened.live_hosts(store) if ability not in host.abilities}
+    confined = screened.confinements_in(await read_all(store, map(keys.confined, lacking)))
+    for name, confinement in confined.items():
+        if all(grant.project != project for grant in confinement.networks.values()):
+            lacking.remove(name)
+    return sorted(lacking)
 
 
-async def refuse_older_agents(
-    store: Reader,
-    ability: str,
-    wish: str,
-    *,
-    host: str | None = None,
-    project: str = "",
-    network: str = "",
-    way_out: str = "upgrade it first",
-) -> None:
-    """Raises IntentError if there are `older_agents`. `wish` completes "can't …"."""
-    if older := await older_agents(store, ability, host=host, project=project, network=network):
-        raise IntentError(f"the agent of {some('host', older)} can't {wish} yet", way_out)
+async def older_agents(store: Reader, *, project: str = "") -> list[str]:
+    """Return the living hosts that are not `LiveHost.is_upgraded`, as `hosts_without` counts them."""
+    return await hosts_without(store, SAFE_DEFAULTS, project=project)
 
 
 async def refuse_confined(store: Reader, hosts: Sequence[str], duty: str) -> None:

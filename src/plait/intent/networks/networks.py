@@ -13,9 +13,8 @@ from plait.intent.errors import IntentError, InUse, some
 from plait.intent.external.snat_addresses import leave_network
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.additions import own_router
-from plait.intent.lookup.known_hosts import refuse_older_agents
+from plait.intent.lookup.known_hosts import hosts_without
 from plait.intent.lookup.physical_networks import refuse_gateways_on, refuse_lost_place, refuse_taken_segments
-from plait.intent.lookup.route_targets import check_targets
 from plait.intent.lookup.uses import uses_of
 from plait.intent.networks.detaching import detach
 from plait.intent.networks.subnet_options import FIRST_ADDRESS
@@ -28,7 +27,6 @@ from plait.model.checks import Invalid
 from plait.model.docker import is_podman_id
 from plait.model.entities import (
     ASKS,
-    DISABLES,
     EngineSettings,
     Network,
     Port,
@@ -172,13 +170,8 @@ class Networks(NamedObjects[Network]):
             "enabled": enabled,
             "title": title,
         }
-        await check_targets(self.store, self.project, imports=import_targets, exports=export_targets)
         if transport is not UNSET:
             wanted |= await self._carried_by(transport)
-        if enabled is False:
-            await refuse_older_agents(
-                self.store, DISABLES, "disable networks", network=(await self.get(ref)).id
-            )
         await self._refuse_unasked_hosts(reach)
         if segments is UNSET:
             return await self._update(ref, wanted, check=self._check_internal)
@@ -197,7 +190,6 @@ class Networks(NamedObjects[Network]):
                 raise Invalid(problem, "share an overlay network")
 
         both = tuple(dict.fromkeys(targets))
-        await check_targets(self.store, self.project, imports=both, exports=both)
         wanted = {"import_targets": both, "export_targets": both, "derives_target": False}
         return await self._update(ref, wanted, check=check)
 
@@ -258,9 +250,11 @@ class Networks(NamedObjects[Network]):
 
     async def _refuse_unasked_hosts(self, reach: ReachMode | UnsetType) -> None:
         """Raises IntentError if hosts are to ask, and would not find the endpoints of some host."""
-        if reach is ReachMode.ASK:
-            way_out = "upgrade it first, and give its option reach the plane watch"
-            await refuse_older_agents(self.store, ASKS, "answer on-demand lookups", way_out=way_out)
+        if reach is ReachMode.ASK and (hosts := await hosts_without(self.store, ASKS)):
+            raise IntentError(
+                f"the agent of {some('host', hosts)} can't answer on-demand lookups yet",
+                "give its option reach the plane watch",
+            )
 
     async def _on_segments(self, ref: str, segments: tuple[str, ...]) -> dict[str, Any]:
         """Return the fields of a network on physical ones that is to be on these segments. Raises Invalid."""

@@ -18,12 +18,12 @@ import msgspec
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change
 from plait.intent.errors import NotConfirmed, NotFound, some
 from plait.intent.lookup import names
-from plait.model.entities import CONFIRMS, Health, LiveHost, Port
+from plait.model.entities import Health, Port
 from plait.model.policy import AddressGroup, Group, Memberships
-from plait.store import keys, screened
+from plait.store import keys
 from plait.store.api import Store
 from plait.store.follow import Changes, Followed, Full, follow
-from plait.store.reads import portions, read_objects, readable, reported
+from plait.store.reads import portions, read_objects, reported
 
 MAX_AWAITED = 500
 """Ports in one barrier, which keeps the record of a group small."""
@@ -57,9 +57,6 @@ async def _wait_for_all_hosts(store: Store, groups: Sequence[Group], what: str, 
     for group in groups:
         for host in await _hosts_of(store, group):
             awaited.setdefault(host, []).append(group)
-    if older := await _with_older_agents(store, set(awaited)):
-        problem = f"{what} are stored, but the agent of {some('host', older)} can't confirm them yet"
-        raise NotConfirmed(problem, "upgrade it, or leave out --wait")
     if late := await _late_hosts(store, awaited, timeout_s):
         raise not_confirmed(late, timeout_s, what)
 
@@ -101,9 +98,8 @@ async def wait_for_entries(
 
 
 async def confirming_hosts(store: Store) -> set[str]:
-    """Return the hosts whose agents run, and are new enough to confirm barriers."""
-    running = {key.removeprefix(keys.HEALTH) for key in (await store.snapshot(keys.HEALTH)).items}
-    return running.difference(await _with_older_agents(store, running))
+    """Return the hosts whose agents run."""
+    return {key.removeprefix(keys.HEALTH) for key in (await store.snapshot(keys.HEALTH)).items}
 
 
 async def _late_hosts(
@@ -151,11 +147,6 @@ async def _hosts_of(store: Store, group: Group) -> set[str]:
     records = [key for each in members if (key := names.record_key(Port, each.removeprefix(prefix)))]
     ports = await read_objects(store, Port, records)
     return {port.host for port in ports if port.host is not None}
-
-
-async def _with_older_agents(store: Store, hosts: set[str]) -> list[str]:
-    living = readable(LiveHost, await screened.read(store, map(keys.host, hosts)))
-    return sorted(host.name for host in living if CONFIRMS not in host.abilities)
 
 
 def _reports(news: Followed) -> list[Health]:

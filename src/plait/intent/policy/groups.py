@@ -27,7 +27,6 @@ from plait.intent.commit.transactions import (
 from plait.intent.errors import InUse, NotFound, some
 from plait.intent.lookup import listing, names
 from plait.intent.lookup.containers import PortLookup
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject, NamedObjects
 from plait.intent.policy.isolation import MEMBERS_RULE, isolated_among, members_rule
 from plait.intent.policy.rules import Rules
@@ -36,10 +35,9 @@ from plait.intent.ports.port_spec import check_policy
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode
-from plait.model.domains import DOMAIN_OPTIONS, DOMAIN_RULES, MAX_LOOKUPS, domain
+from plait.model.domains import MAX_LOOKUPS, domain
 from plait.model.entities import Port
 from plait.model.policy import (
-    GROUPS_CONTAINERS,
     IMPLICIT,
     MAX_CONTAINERS,
     PERSONAL,
@@ -86,9 +84,7 @@ class Groups(NamedObjects[Group]):
         `restrict_dns`, a group that denies egress restricts DNS, unless a rule allows egress to anywhere.
         """
         check_group_name(name)
-        if restrict_dns:
-            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS", project=self.project)
-        named = await self._containers(name, containers)
+        named = _containers(name, containers)
 
         async def make(failed: Failed) -> Plan[Group]:
             await self._refuse_taken(name, failed)
@@ -105,7 +101,7 @@ class Groups(NamedObjects[Group]):
                 is_dns_open=restrict_dns is False,
                 dns_follows_egress=restrict_dns is None and egress is Action.DENY,
                 containers=named,
-                lookups=await self._lookups(lookups),
+                lookups=_lookups(lookups),
                 is_ingress_interim=is_ingress_interim,
             )
             rules = [] if isolated else [members_rule(names.new_id(group.id), group.id)]
@@ -156,12 +152,10 @@ class Groups(NamedObjects[Group]):
             wanted["dns_follows_egress"] = True
         if name is not UNSET:
             check_group_name(name)
-        if restrict_dns is True:
-            await refuse_older_agents(self.store, DOMAIN_RULES, "restrict DNS", project=self.project)
         if lookups is not UNSET:
-            wanted["lookups"] = await self._lookups(lookups)
+            wanted["lookups"] = _lookups(lookups)
         if containers is not UNSET:
-            wanted["containers"] = await self._containers(ref, containers)
+            wanted["containers"] = _containers(ref, containers)
         if stateful is UNSET or (await self.get(ref)).stateful == stateful:
             return await self._update(ref, wanted)
         wanted["stateful"] = stateful
@@ -191,24 +185,19 @@ class Groups(NamedObjects[Group]):
         await remove_all(self.store, rest)
         return group
 
-    async def _lookups(self, texts: Sequence[str]) -> tuple[str, ...]:
-        """Return domains as a group stores them. Raises Invalid, IntentError."""
-        if lookups := tuple(sorted(set(map(domain, texts)))):
-            checks.at_most(MAX_LOOKUPS, lookups, "lookups", "a security group")
-            await refuse_older_agents(
-                self.store, DOMAIN_OPTIONS, "allow lookups without a rule", project=self.project
-            )
-        return lookups
 
-    async def _containers(self, group: str, containers: Sequence[str]) -> tuple[str, ...]:
-        """Return containers in canonical form. Raises Invalid, and IntentError if an agent is too old."""
-        named = tuple(sorted(set(map(checks.workload, containers))))
-        checks.at_most(MAX_CONTAINERS, named, "containers", f"group {group!r}")
-        if named:
-            await refuse_older_agents(
-                self.store, GROUPS_CONTAINERS, "put containers into groups by name", project=self.project
-            )
-        return named
+def _lookups(texts: Sequence[str]) -> tuple[str, ...]:
+    """Return domains as a group stores them. Raises Invalid."""
+    lookups = tuple(sorted(set(map(domain, texts))))
+    checks.at_most(MAX_LOOKUPS, lookups, "lookups", "a security group")
+    return lookups
+
+
+def _containers(group: str, containers: Sequence[str]) -> tuple[str, ...]:
+    """Return containers in canonical form. Raises Invalid."""
+    named = tuple(sorted(set(map(checks.workload, containers))))
+    checks.at_most(MAX_CONTAINERS, named, "containers", f"group {group!r}")
+    return named
 
 
 async def plan_group_deletion(

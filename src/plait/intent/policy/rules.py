@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from plait.intent.commit.transactions import Failed, Plan, born, carry_out, plan_deletion
 from plait.intent.errors import InUse, NotFound, SoughtName, Taken
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.objects import InProject
 from plait.intent.policy.connections import pair_policy
 from plait.intent.ports.known_groups import MAX_REMEMBERED, KnownGroup, KnownGroups, forget
@@ -120,14 +119,6 @@ class Rules(InProject):
         if len(rules) > MAX_AT_ONCE:
             raise Invalid(
                 f"these are {len(rules)} rules", f"add at most {MAX_AT_ONCE} at once, or use a range"
-            )
-        if any(each.get("domain") is not None for each in rules):
-            await refuse_older_agents(
-                self.store, domains.DOMAIN_RULES, "enforce rules with domains", project=self.project
-            )
-        if any(each.get("domain") and each.get("cidr") for each in rules):
-            await refuse_older_agents(
-                self.store, domains.DOMAIN_OPTIONS, "enforce a domain within a prefix", project=self.project
             )
         called = [None if name is None else numbered_name(rule_name(name), at) for at in range(len(rules))]
 

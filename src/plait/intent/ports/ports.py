@@ -11,7 +11,7 @@ from plait.intent.commit.allocation import AddressSearches
 from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_change, subject
 from plait.intent.errors import IntentError, NotFound, Unmet
 from plait.intent.lookup import listing
-from plait.intent.lookup.known_hosts import known_hosts, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts
 from plait.intent.lookup.network_view import load, touched
 from plait.intent.lookup.uses import readdressed
 from plait.intent.objects import InProject, NamedObjects
@@ -34,7 +34,7 @@ from plait.intent.ports.waiting import wait_ports_up
 from plait.model import addresses, checks, spelling
 from plait.model.checks import Invalid
 from plait.model.dns_names import names_of_port
-from plait.model.entities import DISABLES, Endpoint, FixedAddress, Port, PortStatus
+from plait.model.entities import Endpoint, FixedAddress, Port, PortStatus
 from plait.model.policy import IMPLICIT, PERSONAL
 from plait.store import keys
 from plait.store.api import Compare, Delete, Write
@@ -69,8 +69,6 @@ class Ports(NamedObjects[Port]):
 
         `on_progress` receives the number that exist so far.
         """
-        for host in {spec.host for spec in specs if spec.host is not None and not spec.enabled}:
-            await refuse_older_agents(self.store, DISABLES, "disable ports", host=host)
         self._forget_titles(specs)
         remembered = {*self._views, *self._groups}
         if max(len(self._views), len(self._groups)) > MAX_REMEMBERED:
@@ -192,8 +190,6 @@ class Ports(NamedObjects[Port]):
                     [Delete(keys.status(before.host, before.id))] if before.host is not None else []
                 )
             check_policy(after)
-            if not after.enabled and after.host is not None and after != before:
-                await refuse_older_agents(self.store, DISABLES, "disable ports", host=after.host)
             conditions, service_writes = await readdressed(self.store, before, after)
             compares.extend(conditions)
             more_writes.extend(service_writes)

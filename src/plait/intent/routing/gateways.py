@@ -8,7 +8,7 @@ from plait.intent.commit.transactions import Failed, Plan, carry_out, plan_chang
 from plait.intent.errors import NotFound, Taken
 from plait.intent.external.outside_addresses import AddressChoice
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import known_hosts, refuse_confined, refuse_older_agents
+from plait.intent.lookup.known_hosts import known_hosts, refuse_confined
 from plait.intent.lookup.physical_networks import load_external, refuse_host_uplink
 from plait.intent.lookup.router_checks import PlannedRouters, RouterState, read_planned
 from plait.intent.objects import InProject
@@ -18,7 +18,7 @@ from plait.model.checks import Invalid
 from plait.model.entities import FixedAddress
 from plait.model.external import RouterGateway, V6Egress
 from plait.model.host_uplink import is_host_uplink, version_of
-from plait.model.routers import ROUTES_V4, Router
+from plait.model.routers import Router
 from plait.store import keys
 from plait.store.api import Store
 
@@ -49,7 +49,7 @@ class Gateways(InProject):
         (`mac`, or a free one). `may_change`: a gateway to the same network is changed in one commit, and
         keeps the addresses and the MAC that are not given. Raises NotFound (router, network, host), Taken (it
         has a gateway already), Clash (the same addresses inside), Full (no address is left), IntentError (not
-        external, or older agents), Invalid.
+        external), Invalid.
         """
         _check_hosts(hosts)
         if not hosts and (addresses or mac is not None):
@@ -97,10 +97,6 @@ class Gateways(InProject):
                 addresses=tuple(own),
                 mac=(given or own_mac) if hosts else None,
             )
-            if gateway.routes_v4:
-                await refuse_older_agents(
-                    self.store, ROUTES_V4, "route IPv4 without SNAT", project=self.project
-                )
             known = await known_hosts(self.store, hosts)
             await refuse_confined(self.store, hosts, "be a gateway")
             plan = await self._plan(planned, state, gateway)

@@ -10,16 +10,13 @@ from plait.intent.commit.allocation import VniChoice
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone, plan_creation, remove_all
 from plait.intent.errors import InUse, some
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.names import qualified_name
-from plait.intent.lookup.route_targets import check_targets
 from plait.intent.lookup.router_checks import RouterState, read_router
 from plait.intent.objects import NamedObjects
 from plait.intent.routing.interfaces import Interfaces
 from plait.intent.routing.peerings import Peerings
-from plait.model.entities import DISABLES
 from plait.model.numbers import Space
-from plait.model.routers import ROUTES_MULTICAST, Peering, Router
+from plait.model.routers import Peering, Router
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged
 from plait.store.kinds import records_of
@@ -82,11 +79,6 @@ class Routers(NamedObjects[Router]):
             "title": title,
             "multicast": multicast,
         }
-        await check_targets(self.store, self.project, imports=import_targets, exports=export_targets)
-        if multicast is True:
-            await refuse_older_agents(self.store, ROUTES_MULTICAST, "route multicast", project=self.project)
-        if enabled is False:
-            await refuse_older_agents(self.store, DISABLES, "disable routers", project=self.project)
         return await self._update(ref, wanted)
 
     async def delete(self, ref: str, *, cascade: bool = False) -> Router:

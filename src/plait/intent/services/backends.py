@@ -20,7 +20,7 @@ from plait.intent.lookup.uses import count_users
 from plait.intent.objects import InProject
 from plait.intent.services import backend_spec
 from plait.intent.services.backend_spec import BackendSpec, Slots
-from plait.intent.services.replacing import Refusal, Replacing, refuse_unreadable, removal
+from plait.intent.services.replacing import Refusal, Replacing, removal
 from plait.model import checks
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
@@ -128,8 +128,6 @@ class Backends(InProject):
                 ports=ports,
                 name=found.own_name,
             )
-            if backend.needs_schema > 1:
-                await refuse_unreadable(self.store, self.project)
             return plan_creation(backend, *found.unchanged, found.same_backends)
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")
@@ -199,8 +197,6 @@ class Backends(InProject):
             after = change(found, before)
             if after == before:
                 return Plan(after)
-            if after.needs_schema > before.needs_schema:
-                await refuse_unreadable(self.store, self.project)
             return Plan(after, (is_there, found.same_backends), (Put(is_there.key, encode(after)),))
 
         return await carry_out(self.store, make, f"backend {port!r} of service {service!r}")

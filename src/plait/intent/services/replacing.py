@@ -14,14 +14,13 @@ from msgspec.structs import replace
 from plait.intent.commit.transactions import Failed, Plan, carry_out, gone
 from plait.intent.errors import IntentError
 from plait.intent.lookup import names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.uses import count_users
 from plait.intent.services import backend_spec
 from plait.intent.services.backend_spec import BackendSpec, Slots
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
 from plait.model.entities import Port
-from plait.model.services import CHOOSES_BACKENDS, Backend, Service
+from plait.model.services import Backend, Service
 from plait.store import keys
 from plait.store.api import MAX_COMMIT_OPS, Compare, KeyAt, PrefixUnchanged, Put, Store, Write
 from plait.store.kinds import key_of, records_of
@@ -35,13 +34,6 @@ _AT_ONCE = MAX_COMMIT_OPS // 2
 def removal(backend: Backend) -> list[Write]:
     """Return the writes that remove a backend, with its health."""
     return gone([*records_of(backend), keys.backend_health(backend.service, backend.key)])
-
-
-async def refuse_unreadable(store: Store, project: str) -> None:
-    """Raise IntentError if an agent could not read a backend by address, or one with its own ports."""
-    await refuse_older_agents(
-        store, CHOOSES_BACKENDS, "use backends by address or with their own ports", project=project
-    )
 
 
 @dataclass
@@ -68,7 +60,6 @@ class Replacing:
         self._service = service
         self._check_reach = check_reach
         self._reached: set[str] = set()
-        self._are_agents_new = False
         self._wanted: dict[str, BackendSpec] = {}
         """By `Backend.key`, without those that can't be added."""
         self._refusals: list[Refusal] = []
@@ -160,7 +151,6 @@ class Replacing:
                         name=spec.name,
                         health=spec.health,
                     )
-                    await self._check_agents(new)
                 except (IntentError, Invalid) as error:
                     self._refusals.append((self._wanted.pop(key), error))
                     continue
@@ -194,18 +184,13 @@ class Replacing:
             self._reached.add(port.network)
         return backend, [unchanged]
 
-    async def _check_agents(self, backend: Backend) -> None:
-        if backend.needs_schema > 1 and not self._are_agents_new:
-            await refuse_unreadable(self._store, self._service.project)
-            self._are_agents_new = True
-
     async def _changed(self, before: Backend, slots: Slots) -> Backend:
         spec = self._wanted[before.key]
         after = replace(before, is_draining=spec.is_draining)
         try:
             backend_spec.check(spec)
             if (spec.ports, spec.health) != (before.ports, before.health):
-                await self._check_agents(changed := replace(after, ports=spec.ports, health=spec.health))
+                changed = replace(after, ports=spec.ports, health=spec.health)
                 after = changed
             return replace(after, slots=slots.for_weight(spec.weight, before.slots))
         except (IntentError, Invalid) as error:

@@ -22,7 +22,6 @@ from plait.intent.commit.transactions import (
 )
 from plait.intent.errors import IntentError, InUse, NotFound, some
 from plait.intent.lookup import listing, names
-from plait.intent.lookup.known_hosts import refuse_older_agents
 from plait.intent.lookup.network_view import NetworkView, load, touched
 from plait.intent.lookup.uses import uses_of
 from plait.intent.objects import NamedObjects, given
@@ -40,7 +39,6 @@ from plait.model.entities import ProjectObject
 from plait.model.external import Publication
 from plait.model.policy import Protocol
 from plait.model.services import (
-    CHOOSES_BACKENDS,
     Affinity,
     Backend,
     Declaration,
@@ -63,8 +61,6 @@ class Services(NamedObjects[Service]):
 
         Raises NotFound (network, subnet), Taken (name, alias, address), Full, Invalid.
         """
-        if spec.is_local or spec.sticky_ports:
-            await _refuse_older_agents(self.store, self.project)
         making = _Making(self.store, self.project, spec)
         return await carry_out(self.store, making.plan, f"service {spec.name!r}")
 
@@ -107,8 +103,6 @@ class Services(NamedObjects[Service]):
                 wanted = None if health is None else health.of(before.health)
                 after = msgspec.structs.replace(after, health=wanted)
             service_spec.check(after)
-            if after.needs_schema > before.needs_schema:
-                await _refuse_older_agents(self.store, self.project)
             if after.name != before.name:
                 await self._refuse_taken(after.name, failed)
                 if after.declared is not None and after.orchestration is None:
@@ -143,15 +137,6 @@ class Services(NamedObjects[Service]):
                     f"run 'plait unpublish {each.name}' first",
                 )
         return uses.unchanged
-
-
-async def _refuse_older_agents(store: Store, project: str) -> None:
-    await refuse_older_agents(
-        store,
-        CHOOSES_BACKENDS,
-        "keep a service local, or a client at one backend for a single port",
-        project=project,
-    )
 
 
 class _Making:

@@ -286,7 +286,7 @@ async def confine(
 
 
 class HostKeyRow(TypedDict):
-    """A host's WireGuard key. `made` is its creation date in UTC, or None if the agent is too old."""
+    """A host's WireGuard key. `made` is its creation date in UTC, or None if that is unknown."""
 
     name: str
     state: Literal["in use", "requested", "changing"]
@@ -303,9 +303,7 @@ async def list_keys(context: Context) -> Result[list[HostKeyRow]]:
 @host.operation("rotate-key", "plait host rotate-key h1", "plait host rotate-key --all")
 @click.argument("hosts", metavar="[HOST]...", nargs=-1, shell_complete=names_of("host"))
 @click.option("--all", "is_for_all", is_flag=True, help="Rotate the keys of all hosts at once.")
-@click.option(
-    "--force", is_flag=True, help="Do not wait for stopped or older agents. Their hosts lose packets."
-)
+@click.option("--force", is_flag=True, help="Do not wait for stopped agents. Their hosts lose packets.")
 @timeout_option(120, "How long to wait for the new keys; 0 does not wait.", type=click.FloatRange(min=0))
 async def rotate_key(
     context: Context, hosts: tuple[str, ...], is_for_all: bool, force: bool, timeout_s: float

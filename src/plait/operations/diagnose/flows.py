@@ -207,11 +207,10 @@ def _compiled(stored: "Stored", host: str) -> list[SwitchFlowRow]:
     from plait.flows.flow import Flow
     from plait.flows.matches import version_of
     from plait.flows.pipeline import table_name
-    from plait.model.entities import SAFE_DEFAULTS
     from plait.model.view.records import Change, TunnelSenders
 
     view, live = stored.view(host), stored.hosts.get(host)
-    if live and SAFE_DEFAULTS in live.abilities and not live.encryption:  # Only the agent has this record.
+    if live and live.is_upgraded and not live.encryption:  # Only the agent has this record.
         view.apply([Change(TunnelSenders, "", TunnelSenders(version_of(live.vtep)))])
     site = SimulatedHost(view)
     rows: list[SwitchFlowRow] = []

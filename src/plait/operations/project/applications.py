@@ -201,7 +201,7 @@ async def _await_end(context: Context, ended: Application, hosts: Sequence[str],
     awaited = set()
     for host in hosts:
         state = seen.hosts.get(host)
-        if state and (state.agentless or host in seen.unlisted_hosts):
+        if state and state.agentless:
             warn_of_rest(host)
         elif state and state.alive and state.health:
             awaited.add(host)

@@ -104,9 +104,6 @@ def _warn_of_gaps(context: Context, containers: Containers, records: Iterable[Co
                 f"the rows of {some('host', sorted(hosts))} may be outdated, because no {what} answers there"
             )
             context.warn(Message(problem, "see 'plait status'"))
-    if unlisted := containers.unlisted_hosts:
-        named = some("host", unlisted) if context.is_admin else "some hosts"
-        context.warn(Message(f"the containers of {named} are missing", "upgrade Plait there"))
 
 
 def _in_short(row: ContainerRow, now: float | None) -> Row:

@@ -179,13 +179,7 @@ async def share(context: Context, network: str, targets: tuple[str, ...]) -> Res
 @NETWORKS.argument
 async def unshare(context: Context, network: str) -> Result[NetworkRow]:
     """Stop sharing a network: remove all its route targets, also a derived one."""
-    from plait.intent.lookup.known_hosts import older_agents
-    from plait.model.border import HAS_BORDER
-
     closed = await context.intent.networks.share(network, ())
-    if older := await older_agents(context.store, HAS_BORDER):
-        problem = f"with the reach plane evpn, older agents keep {closed.name!r} open as AS:{closed.vni}"
-        context.warn(f"{problem}: upgrade {some('host', older)}")
     for router in await listing.routers_on(context.store, closed.id):
         if router.speaks_bgp:
             context.warn(

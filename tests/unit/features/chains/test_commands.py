@@ -9,7 +9,7 @@ from tests.unit.cli.living import port_of, say_up
 from tests.unit.cli.made_once import made_once
 
 from plait.features.chains import model as chains
-from plait.features.chains.model import CHAINS, MemberHealth
+from plait.features.chains.model import MemberHealth
 from plait.features.chains.records import CHAIN, HEALTH
 from plait.model.checks import Invalid
 from plait.model.codec import encode
@@ -29,10 +29,8 @@ chain create inspect --from web --to db --port 443 --through fw
 """
 
 
-def alive(plait, host: str, *abilities: str) -> None:
-    plait.put(
-        Put(keys.host(host), encode(LiveHost(name=host, vtep=f"172.16.0.{host[1]}", abilities=abilities)))
-    )
+def alive(plait, host: str) -> None:
+    plait.put(Put(keys.host(host), encode(LiveHost(name=host, vtep=f"172.16.0.{host[1]}"))))
 
 
 def shown(plait, kind: str, name: str) -> dict:
@@ -44,7 +42,7 @@ def shown(plait, kind: str, name: str) -> dict:
 def world(plait):
     for host in ("h1", "h2"):
         plait.ok("host", "create", host)
-        alive(plait, host, CHAINS)
+        alive(plait, host)
     plait.ok("network", "create", "net", "--subnet", "10.0.0.0/24")
     for name, host in PORTS.items():
         plait.ok("port", "create", name, "--network", "net", "--host", host)
@@ -187,11 +185,6 @@ def test_a_wrong_request_is_refused_in_one_line(world, refused, line: str, says:
 def test_a_group_at_the_end_of_a_chain_stays(world, refused) -> None:
     world.ok("group", "member", "remove", "web", "a")
     refused("group", "delete", "web", says="is an end of chain 'inspect'")
-
-
-def test_no_chain_is_made_while_an_agent_would_ignore_it(world, refused) -> None:
-    alive(world, "h2")
-    refused(*shlex.split("chain create c --from db --to web --through fw"), says="(h2) can't steer packets")
 
 
 def test_a_file_that_makes_a_port_anew_keeps_it_in_its_function(world, tmp_path: Path) -> None:

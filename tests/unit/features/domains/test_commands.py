@@ -4,11 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from plait.model.codec import encode
-from plait.model.entities import LiveHost
-from plait.store import keys
-from plait.store.api import Put
-
 
 @pytest.fixture(autouse=True)
 def web(plait) -> None:
@@ -82,7 +77,7 @@ def test_why_judges_an_outside_name_by_its_query_and_by_its_connection(plait) ->
     assert "--egress --protocol tcp --port 443 --domain evil.example" in refused["way_out"]
 
 
-def test_lookups_and_prefixes_outlast_an_export_and_need_newer_agents(plait, refused, tmp_path: Path) -> None:
+def test_lookups_and_prefixes_outlast_an_export(plait, refused, tmp_path: Path) -> None:
     rule = "rule", "add", "web", "--egress", "--domain", "registry.corp"
     assert "to domain registry.corp in 10.9.0.0/24" in plait.ok(*rule, "--cidr", "10.9.0.0/24").err
     plait.ok("group", "set", "web", "--lookup", "_DB._tcp.example.com")
@@ -92,20 +87,3 @@ def test_lookups_and_prefixes_outlast_an_export_and_need_newer_agents(plait, ref
     assert plait.ok("export").out == exported
     assert plait.ok("group", "show", "web", "-o", "json").json["lookups"] == ["_db._tcp.example.com"]
     refused("group", "set", "web", "--lookup", "a b", says="is not a DNS name")
-    plait.put(
-        Put(keys.host("old"), encode(LiveHost(name="old", vtep="192.0.2.1", abilities=("domain rules",))))
-    )
-    refused(*rule, "--cidr", "10.8.0.0/24", says="the agent of 1 host (old)")
-    refused("group", "set", "web", "--lookup", "b.example", says="the agent of 1 host (old)")
-
-
-def test_domains_are_refused_while_an_older_agent_runs(plait, refused, tmp_path: Path) -> None:
-    plait.put(Put(keys.host("old"), encode(LiveHost(name="old", vtep="192.0.2.1"))))
-    refused(
-        "rule", "add", "web", "--egress", "--domain", "a.example", says="can't enforce rules with domains"
-    )
-    refused("group", "set", "web", "--restrict-dns", says="can't restrict DNS")
-    refused("group", "create", "new", "--restrict-dns", says="can't restrict DNS")
-    for group in ("restrict_dns: true", "rules: [{direction: egress, domain: a.example}]"):
-        (file := tmp_path / "new.yaml").write_text(f"groups: {{new: {{{group}}}}}")
-        refused("apply", "-f", str(file), says="the agent of 1 host (old)")

@@ -22,7 +22,6 @@ from plait.features.logs.target import select, sending_host
 from plait.intent.cluster.containers import Scope
 from plait.intent.errors import IntentError, NotGranted
 from plait.model.codec import encode
-from plait.model.container_records import LISTS_CONTAINERS
 from plait.model.entities import LiveHost
 from plait.store import keys
 from plait.store.api import Delete, Put, StoreDenied
@@ -83,7 +82,7 @@ async def test_no_record_of_the_store_turns_a_host_s_option_on(h1, start, monkey
     monkeypatch.setattr(callback, "CALLBACK_TIMEOUT_S", 0.1)
     async with log_host(h1.store, "h2", remote_logs=False) as h2:
         (await h2.add("db")).say(b"secret\n")
-        live = LiveHost(name="h2", vtep="127.0.0.1", abilities=(LISTS_CONTAINERS, SENDS_LOGS))
+        live = LiveHost(name="h2", vtep="127.0.0.1", abilities=(SENDS_LOGS,))
         await h1.store.commit([], [Put(keys.host("h2"), encode(live))])
         (failure,) = await lines(await start("db"))
         assert "the agent on host 'h2' did not connect" in failure

@@ -7,11 +7,8 @@ from tests.unit.cli.made_once import made_once
 
 from plait.features.mirrors.model import MAX_NETWORKS, MAX_SOURCES
 from plait.model.checks import Invalid
-from plait.model.codec import encode
 from plait.model.collectors import collector, collector_of
-from plait.model.entities import LiveHost
 from plait.store import keys
-from plait.store.api import Put
 
 
 @pytest.fixture(autouse=True)
@@ -108,13 +105,6 @@ def test_a_port_is_in_four_mirrors_at_most(plait, refused) -> None:
     for name in ("two", "three", "four"):
         plait.ok("mirror", "create", name, "--port", "a", "--collector", "gre://192.0.2.9")
     refused("mirror", "create", "five", "--port", "a", "--to", "b", says="port 'a' is in 4 mirrors")
-
-
-def test_an_older_agent_is_upgraded_first(plait, refused) -> None:
-    plait.put(Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="192.0.2.1"))))
-    plait.ok("router", "create", "edge")
-    refused("mirror", "create", "m", "--port", "a", "--to", "b", says="can't mirror packets yet")
-    refused("router", "set", "edge", "--multicast", says="can't route multicast yet")
 
 
 _PARTS = (

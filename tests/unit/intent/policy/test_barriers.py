@@ -6,7 +6,7 @@ from plait.intent import Intent, PortSpec
 from plait.intent.errors import NotConfirmed
 from plait.intent.policy.barriers import wait_in_force
 from plait.model.codec import encode
-from plait.model.entities import Health, LiveHost
+from plait.model.entities import Health
 from plait.store import keys
 from plait.store.api import Put
 
@@ -30,11 +30,4 @@ async def test_an_earlier_confirmation_does_not_count(intent: Intent) -> None:
     health = Health(host="h1", barriers=((group.id, group.barrier),))
     await intent.store.commit([], [Put(keys.health("h1"), encode(health))])
     with pytest.raises(NotConfirmed, match=r"1 host \(h1\) did not confirm"):
-        await wait(intent)
-
-
-async def test_an_older_agent_is_named_and_not_awaited(intent: Intent) -> None:
-    hosts = [LiveHost(name=f"h{number}", vtep=f"192.0.2.{number}") for number in (1, 2)]
-    await intent.store.commit([], [Put(keys.host(each.name), encode(each)) for each in hosts])
-    with pytest.raises(NotConfirmed, match=r"1 host \(h1\) can't confirm them yet: upgrade"):
         await wait(intent)

@@ -10,11 +10,9 @@ from plait.intent import Clash, Full, Intent, IntentError, InUse, NotFound, Port
 from plait.intent.external.snat_addresses import claim_exit
 from plait.model.checks import Invalid
 from plait.model.codec import decode, encode
-from plait.model.entities import Ipv6Mode, LiveHost, Network
+from plait.model.entities import Ipv6Mode, Network
 from plait.model.external import V6Egress
-from plait.model.routers import ROUTES_V4
 from plait.store import keys
-from plait.store.api import Put
 from plait.store.memory import MemoryStore
 
 
@@ -194,15 +192,11 @@ async def test_a_gateway_changes_in_one_commit_and_keeps_its_addresses(
     await refused(change("bare"), Taken, "has a gateway already, to network 'ext'")
 
 
-async def test_ipv4_is_routed_only_when_all_agents_can(intent: Intent, store: MemoryStore, refused) -> None:
+async def test_only_a_gateway_that_routes_ipv4_has_schema_5(intent: Intent) -> None:
     await routed_out(intent)
     await intent.hosts.create("h1")
     change = partial(intent.gateways.set, "edge", "ext", hosts=["h1"], snat=False, may_change=True)
-    await store.commit([], [Put(keys.host("h1"), encode(LiveHost(name="h1", vtep="172.16.0.1")))])
-    await refused(change(), IntentError, "(h1) can't route IPv4 without SNAT yet")
     assert encode(await change(v6=V6Egress.NAT66)).startswith(b'{"schema":1,')
-    new = LiveHost(name="h1", vtep="172.16.0.1", abilities=(ROUTES_V4,))
-    await store.commit([], [Put(keys.host("h1"), encode(new))])
     assert encode(await change()).startswith(b'{"schema":5,')
 
 
